@@ -37,7 +37,8 @@ fn check_key(cli: &mut Cli, matches: &clap::ArgMatches) -> Result<(), Failure> {
         Command::Run(run) => run.keys().any(is_address),
         command => command.key().is_some_and(is_address),
     };
-    // A shell splits `--nodes $NODES` at spaces, and lock names are printed and stored.
+    // Refuse a lock name that looks like an address. An unquoted `--nodes $NODES` can put one there, and lock names are
+    // printed and stored, password included.
     if has_stray_address && !cli.global.nodes.is_empty() {
         return Err(Failure::usage("the lock name looks like a node address")
             .next("separate nodes with commas, without spaces"));
@@ -112,7 +113,7 @@ fn mask_input(error: &mut clap::Error) {
     };
     let Some(ContextValue::String(input)) = error.get(kind) else { return };
     let is_secret = match kind == ContextKind::InvalidValue && is_value_of_long_option(input, error) {
-        // No password precedes a leading `@`, as in `@daily`.
+        // A leading `@`, as in `@daily`, cannot be the end of a password.
         true => may_be_secret(input.trim_start_matches('@')),
         false => may_be_secret(input) || may_be_in_split_password(input),
     };

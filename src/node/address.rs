@@ -1,4 +1,4 @@
-//! The address of a node of any kind.
+//! A node's address, which names either a Redis server or an in-memory one.
 
 use std::sync::Arc;
 

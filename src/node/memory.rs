@@ -44,7 +44,7 @@ struct ServerState {
     listeners: Vec<Listener>,
     /// Whether new connections get no wake-ups.
     needs_polling: bool,
-    /// A point in time, and the server's memory age at that time.
+    /// How long the server had kept its data at a given time, as the pair of that time and that duration.
     memory: (Instant, Duration),
 }
 
@@ -105,7 +105,7 @@ impl Server {
         state.store.wipe();
         state.memory = (self.clock.now(), Duration::ZERO);
         drop(state);
-        // Connected clients notice at once, as they notice a restart or a flush.
+        // Notify the connections, so that clients notice the data loss at once, as they would a restart or a flush.
         self.switch(|_| {});
     }
 
@@ -154,7 +154,7 @@ impl Server {
         reply
     }
 
-    /// From now on this server can wake no waiter, as with an ACL that forbids publishing.
+    /// Makes the server stop sending wake-ups, as an ACL that forbids `PUBLISH` does.
     pub(crate) fn forbid_wake_ups(&self) {
         let mut state = self.lock();
         state.needs_polling = true;
@@ -209,7 +209,7 @@ impl fmt::Debug for Server {
     }
 }
 
-/// Serves the inbox of one client from the server, until the client is gone.
+/// Runs one client's connections to the in-memory server, executing the calls in its inbox until the client shuts down.
 pub(crate) async fn serve(
     mut inbox: Inbox,
     server: Arc<Server>,
@@ -225,7 +225,7 @@ pub(crate) async fn serve(
     }
     loop {
         let reachable = async {
-            // The sender is in `server`, so waiting cannot fail.
+            // The watch channel's sender lives in `server`, so this wait cannot fail.
             let _ = changed.wait_for(|_| server.faults().is_reachable()).await;
         };
         tokio::select! {
@@ -289,7 +289,8 @@ impl Session<'_> {
                 self.inbox.report_nobody_listens();
                 return false;
             }
-            // As on a network, a connection that has lost replies does not recover.
+            // A real connection that has lost replies is out of sync and does not recover. So close this one once the
+            // fault is switched off.
             if !self.server.faults().loses_replies && self.waiting.front().is_some_and(|first| first.executed)
             {
                 self.end("connection reset");
@@ -352,7 +353,7 @@ impl Session<'_> {
         }
         let now = self.clock.now();
         let mut next = Vec::new();
-        // There are no probes here, so refresh the eligibility with every reply.
+        // In-memory nodes are not probed, so refresh the vote eligibility with every reply instead.
         self.inbox.set_eligibility(self.server.eligibility(self.delay));
         for waiting in self.waiting.iter_mut().filter(|waiting| !waiting.executed) {
             if now < waiting.since.after(faults.delay) {

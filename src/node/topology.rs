@@ -26,9 +26,9 @@ pub(crate) struct Topology {
 /// Where to ask for a group's primary.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Discovery {
-    /// `None` for a cluster.
+    /// The Sentinel settings; `None` for a Redis Cluster.
     pub(crate) sentinel: Option<Sentinel>,
-    /// Never empty.
+    /// The Sentinels or cluster nodes to ask. There is at least one.
     pub(crate) seeds: Vec<Endpoint>,
 }
 
@@ -88,7 +88,8 @@ impl fmt::Display for Endpoint {
 }
 
 impl Topology {
-    /// Whether the node's replies need a confirmation; if so, by how many replicas.
+    /// The number of replicas that must confirm the primary before its replies count. `None` if no confirmation is
+    /// needed.
     pub(crate) fn required_acks(&self) -> Option<u8> {
         self.confirm.filter(|confirm| *confirm > 0)
     }
@@ -143,7 +144,7 @@ pub(super) struct Parser {
     mode: Option<Mode>,
     sentinel: Sentinel,
     seeds: Vec<Endpoint>,
-    /// The database of a discovered primary, as written.
+    /// The database number for the primary, as the unparsed text from the address.
     pub(super) database: Option<String>,
 }
 
@@ -155,7 +156,8 @@ impl Parser {
         let mut segments = path.split('/').filter(|segment| !segment.is_empty());
         if mode == Mode::Sentinel {
             let group = segments.next().ok_or(format!("the group's name is missing: {SENTINEL_FORM}"))?;
-            // The name appears in logs and reports, and misplaced options may include a password.
+            // Refuse a group name that looks like misplaced query options. The name appears in logs, and the options
+            // may include a password.
             if group.contains(['&', '=']) {
                 return Err("the group's name must not contain & or =: start the options with ?".into());
             }

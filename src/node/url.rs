@@ -12,9 +12,9 @@ use super::topology::{Mode, Parser, SENTINEL_FORM, Topology};
 /// Why an address cannot be used. Never contains a password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AddressError {
-    /// It is not the URL of a server.
+    /// The address is not a valid server URL.
     Malformed { url: String, reason: String },
-    /// It asks for TLS, which was not compiled in.
+    /// The address asks for TLS, but the library was built without a TLS feature.
     TlsNotCompiled { url: String },
 }
 
@@ -206,7 +206,8 @@ fn is_ip(host: &str) -> bool {
     host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
 }
 
-/// The scheme, and what follows its colon. `redis:6379` has none: it is a host and a port.
+/// Splits an address into its scheme and the rest after the colon. Returns `None` for `redis:6379`, which is a host and
+/// a port.
 fn scheme(address: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = address.split_once(':')?;
     let is_scheme = scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-".contains(c));
@@ -267,9 +268,9 @@ fn check_authority(after_scheme: &str) -> Result<(), AddressError> {
 
 /// Whether a query option has no effect here.
 ///
-/// Returns an error for options that other libraries use to select the server, keys, credentials or
-/// encryption. Ignoring those would put this client's locks apart from such libraries' locks.
-/// Obeying them would put its locks apart from those of earlier releases, which ignore them.
+/// Returns an error for options with which other libraries select the server, keys, credentials or encryption. Neither
+/// choice would be safe for them: ignoring one would separate this client's locks from those libraries' locks, and
+/// obeying it would separate them from the locks of earlier releases, which ignore it.
 fn is_ignored(name: &str, value: &str, info: &ConnectionInfo) -> Result<bool, AddressError> {
     let is_socket = matches!(info.addr(), ConnectionAddr::Unix(_));
     let is_tls = matches!(info.addr(), ConnectionAddr::TcpTls { .. });

@@ -1,4 +1,4 @@
-//! A node's reply, with the context that a lease needs to count it.
+//! The `Answer` type: a node's reply together with its connection, its timing and the node's vote eligibility.
 
 use crate::protocol::message::{CallId, ConnectionId, Reply};
 use crate::protocol::quorum::NodeId;
@@ -21,10 +21,11 @@ pub struct Answer {
     pub read: Instant,
 }
 
-/// Grants that cannot decide the current round, so that the driver need not be woken for them.
+/// Tells the mailbox how many grants it may buffer without waking the lease's driver, because they cannot decide the
+/// current round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeferrableGrants {
-    /// The current round. All grants of other rounds can be deferred.
+    /// The call ID of the current round. Grants with any other ID never need to wake the driver.
     pub call: CallId,
     /// How many more grants of the current round can arrive before the driver must be woken.
     pub count: u8,

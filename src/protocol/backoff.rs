@@ -25,8 +25,8 @@ pub struct Backoff {
     others: u32,
 }
 
-/// Except after a split vote, a pause is drawn between half of its upper bound and the full bound. This spreads
-/// contenders out, and keeps every pause well above zero.
+/// The lower bound of a random pause is its upper bound divided by this number, which keeps pauses well above zero.
+/// After a split vote the lower bound is zero instead.
 const JITTER_DIVISOR: u32 = 2;
 
 impl Backoff {

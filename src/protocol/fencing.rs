@@ -21,8 +21,8 @@ pub const MAX_CLOCK_LEAD: Duration = Duration::from_secs(10);
 const PLAUSIBILITY_SLACK: Duration = Duration::from_secs(1);
 
 /// How far a node's clock may lag behind the candidate of a [fenced
-/// set](crate::protocol::message::Operation::SetFenced). A counter's TTL includes this margin, so that even a lagging
-/// node keeps the counter for the full retention.
+/// set](crate::protocol::message::Operation::SetFenced). A fencing counter's TTL includes this margin, so that even a
+/// lagging node keeps the counter for the full retention.
 pub const MAX_CLOCK_LAG: Duration = Duration::from_secs(1);
 
 /// The exclusive upper limit of counters. It is just below 2^53, beyond which Lua numbers are inexact, and corresponds
@@ -101,15 +101,15 @@ impl Retention {
         self.least_millis().saturating_add(self.0 / 8).saturating_add(1_000)
     }
 
-    /// The minimum remaining TTL of a counter, in milliseconds. If a fenced set finds a shorter TTL, the client must
-    /// follow up with a claim, which renews the TTL.
+    /// The minimum remaining TTL of a counter, in milliseconds. If a scriptless acquire (a fenced set) finds a shorter
+    /// TTL, the client must also run the claim script, which renews it.
     pub fn least_millis(self) -> u64 {
         self.0.saturating_add(u64::try_from(MAX_CLOCK_LAG.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
-/// An existing token that accompanies an operation. If the key is this owner's, the node raises its counter to at least
-/// the token and renews the retention.
+/// The holder's fencing token, sent along with an extension or a key restore. If the node has the holder's key, it
+/// raises its fencing counter to at least this token and renews the counter's TTL.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Carry {
     pub token: FencingToken,
@@ -117,7 +117,7 @@ pub struct Carry {
     pub retention: Retention,
 }
 
-/// What a claim does to the node's counter.
+/// How the claim script updates the node's fencing counter.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Fence {
     /// Advances the counter to max(stored + 1, candidate), for a new holder.
@@ -140,8 +140,8 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// The counter after a claim that was granted at `now`, the node's time in microseconds. `None` if the counter is
-    /// exhausted, which refuses the claim.
+    /// Returns the counter's new state after a granted claim. `now` is the node's time in microseconds. Returns `None`
+    /// if the counter has reached its limit, in which case the node refuses the claim.
     pub fn claimed(stored: Option<Self>, fence: Fence, now: u64) -> Option<Self> {
         let number = stored.map_or(0, |stored| stored.number);
         let (next, retention) = match fence {
@@ -183,8 +183,8 @@ pub fn candidate(wall: u64, nodes: impl IntoIterator<Item = u64>) -> u64 {
     nodes.into_iter().max().map_or(wall, |highest| wall.min(highest.saturating_add(ahead)))
 }
 
-/// Whether a fenced set may be used: the candidate is below [`END`], and no known node clock lags it by more than
-/// [`MAX_CLOCK_LAG`].
+/// Whether the proposed token is close enough to the nodes' clocks to acquire without a script (a fenced set). It must
+/// be below [`END`], and at most [`MAX_CLOCK_LAG`] ahead of every known node clock.
 pub fn is_near(candidate: u64, nodes: impl IntoIterator<Item = u64>) -> bool {
     let near = u64::try_from(MAX_CLOCK_LAG.as_micros()).unwrap_or_default();
     let lowest = nodes.into_iter().min();
@@ -212,12 +212,13 @@ pub fn max_plausible(wall: u64, nodes: impl IntoIterator<Item = u64>, quorum: Qu
     trusted.map(|time| time.saturating_add(beyond))
 }
 
-/// A grant whose counter is implausibly high. It is held back until another node reports a counter as high.
+/// A grant whose fencing counter is implausibly high. It does not count until another node reports a counter at least
+/// as high.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Doubted {
     pub node: NodeId,
     pub number: FencingToken,
-    /// Whether the grant counts as a vote once another node reports a counter as high.
+    /// Whether the grant will count as a vote if another node corroborates its counter.
     pub counts: bool,
 }
 
@@ -226,7 +227,7 @@ pub struct Doubted {
 pub struct Fencing {
     candidate: u64,
     retention: Retention,
-    /// Whether the first attempt may use fenced sets.
+    /// Whether the first attempt may use plain commands instead of the claim script. See [`is_near`].
     near: bool,
     /// The start of the acquire. The validity counts from this time, even if a second round has to raise counters.
     started: Instant,
@@ -234,14 +235,14 @@ pub struct Fencing {
     highest: u64,
     /// The voting nodes whose counter equals `highest`.
     at_highest: NodeSet,
-    /// The nodes that granted a claim, and so keep the key for the full TTL. A queue reservation has the same owner but
-    /// expires sooner.
+    /// The nodes that granted this acquire's claim, and so keep the key for the full TTL. Other nodes may have the key
+    /// only as a short-lived queue reservation.
     claimed: NodeSet,
-    /// Whether a quorum of nodes has the counter value `highest`, which is then the token.
+    /// Whether a quorum of nodes has stored `highest`, which makes that value the lock's token.
     settled: bool,
     /// The highest plausible counter.
     expected: u64,
-    /// The grant with the highest implausible counter. It is held back until another node reports a counter as high.
+    /// The held-back grant with the highest implausible counter, if there is one.
     doubted: Option<Doubted>,
 }
 
@@ -271,7 +272,8 @@ impl Fencing {
         Fence::Advance { candidate: self.candidate, retention: self.retention }
     }
 
-    /// The arguments of a fenced set, if one may be used.
+    /// The proposed token and the retention for a scriptless acquire (a fenced set). `None` if the claim script must be
+    /// used.
     pub fn plain(&self) -> Option<(u64, Retention)> {
         self.near.then_some((self.candidate, self.retention))
     }
@@ -314,15 +316,15 @@ impl Fencing {
         (believed, confirmed.then_some(other))
     }
 
-    /// Stops waiting for corroboration of the held-back grant, and returns its node. The grant's counter can still
-    /// corroborate later grants.
+    /// Gives up on the grant that was held back for its implausibly high counter, and returns the grant's node. The
+    /// counter is remembered, since it can still corroborate a later grant.
     pub fn take_doubted(&mut self) -> Option<NodeId> {
         let doubted = self.doubted.as_mut().filter(|doubted| doubted.counts)?;
         doubted.counts = false;
         Some(doubted.node)
     }
 
-    /// Whether a grant awaits corroboration.
+    /// Whether a grant is held back until another node corroborates its implausibly high counter.
     pub fn has_doubted(&self) -> bool {
         self.doubted.is_some_and(|doubted| doubted.counts)
     }
@@ -516,7 +518,8 @@ mod tests {
             split.granted(NodeId::new(node), FencingToken(number));
         }
         assert!(!split.is_agreed(three), "two nodes, but not at the highest");
-        // A grant that is not a vote may still raise the token, but its node does not count towards the token's quorum.
+        // A grant from a node that may not vote can still raise the token. That node does not count towards the quorum
+        // that must store the token.
         split.seen(FencingToken(11));
         assert_eq!(split.carry().token, FencingToken(12));
         same.seen(FencingToken(11));
@@ -525,7 +528,6 @@ mod tests {
         assert_eq!(split.token(), Some(FencingToken(12)));
     }
 
-    /// A token converts to its number. A retention is rounded down to milliseconds, and capped at a hundred years.
     #[test]
     fn tokens_convert_to_numbers_and_retentions_are_rounded_and_capped() {
         assert_eq!((FencingToken::new(4711).as_u64(), u64::from(FencingToken::new(4711))), (4711, 4711));

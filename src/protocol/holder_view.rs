@@ -120,13 +120,14 @@ impl HolderView {
         }
     }
 
-    /// Whether the lease is still valid although its holder was told that the lock had expired or reached `max_hold`.
-    /// The lease must then be released, or the lock would stay held while nobody works under it.
+    /// Whether a late extension kept the lease valid after its holder was told that the lock had expired or reached
+    /// `max_hold`. The lease must then be released, or the lock would stay held while nobody works under it.
     pub fn is_outlived_by(self, lease: &Lease, now: Instant) -> bool {
         self.has_run_out() && lease.validity().is_some_and(|validity| validity.holds_at(now))
     }
 
-    /// The result that the holder gets for an extension that ended with `event`. `None` means that no result arrived.
+    /// Converts the lease's `event` into the result of the holder's `extend` call. `event` is `None` if the extension
+    /// ended without one.
     pub fn extension_result(self, event: Option<Event>, now: Instant) -> Result<(), NotExtended> {
         match event {
             Some(Event::NotExtended(NotExtended::Lost)) => Err(NotExtended::Lost),

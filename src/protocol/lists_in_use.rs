@@ -18,10 +18,12 @@ pub const MAX_ENTRIES_READ: usize = 16;
 /// The longest entry, in bytes. Lists with longer addresses are not recorded.
 const MAX_ENTRY_BYTES: usize = 4_096;
 
-/// A client skips renewing its entry if another client with the same lists renewed it within this many microseconds.
+/// A client does not rewrite its entry if it is younger than this many microseconds. Clients with the same node lists
+/// share one entry, so another of them has just renewed it.
 const RENEWAL_SHARING_MICROS: u64 = 1_000_000;
 
-/// An entry that has not been renewed for this long belongs to no running client.
+/// A running client renews its entry at every probe. An entry older than this is assumed to belong to a client that has
+/// exited.
 pub const ENTRY_LIFETIME: Duration = PROBE_INTERVAL.saturating_add(Duration::from_secs(3));
 
 /// Entries older than this many microseconds are removed.
@@ -60,9 +62,9 @@ impl NodeLists {
         Self(quorum.lists().map(|list| list.map(member).collect()).collect())
     }
 
-    /// Whether clients with these two configurations exclude each other, so that they can never hold a lock at the same
-    /// time. Each client is assumed to get grants only from the nodes to which it was connected. If there are too many
-    /// nodes to compare, the result is true.
+    /// Whether a client with these node lists and a client with `others` can never hold the same lock at once. Each
+    /// client is assumed to get grants only from the nodes to which it was connected. If there are too many nodes to
+    /// compare, the result is true.
     pub fn exclude(&self, others: &Self) -> bool {
         let mut nodes: Vec<&Member> = Vec::new();
         let (Some(mine), Some(theirs)) = (self.quorum(&mut nodes), others.quorum(&mut nodes)) else {
@@ -74,7 +76,7 @@ impl NodeLists {
         if shared.len() > MAX_SHARED_NODES {
             return true;
         }
-        // Try every way of dividing the shared nodes' votes between the two clients.
+        // Look for a split of the shared nodes' votes that gives both clients a quorum.
         let all_shared = my_nodes & their_nodes;
         !(0..1_u32 << shared.len()).any(|chosen| {
             let to_me = shared.iter().enumerate().filter(|(bit, _)| chosen & (1 << bit) != 0);
@@ -83,8 +85,8 @@ impl NodeLists {
         })
     }
 
-    /// The quorum of these lists, and the set of their connected nodes. Node IDs are indices into `nodes`; members that
-    /// are not yet in `nodes` are appended. `None` if there are too many nodes, or none.
+    /// Converts these lists to a [`Quorum`], and also returns the set of their connected nodes. Node IDs are indices
+    /// into `nodes`, to which unknown members are appended. Returns `None` if there are no nodes or too many.
     fn quorum<'a>(&'a self, nodes: &mut Vec<&'a Member>) -> Option<(Quorum, NodeSet)> {
         let mut connected = NodeSet::EMPTY;
         let mut lists = [NodeSet::EMPTY; 2];
@@ -180,7 +182,7 @@ impl Entry {
     }
 }
 
-/// A snapshot of the entries on one node.
+/// The node lists that clients have recorded on one node, as read at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Record {
     /// The node's time, in microseconds.
@@ -188,7 +190,7 @@ pub struct Record {
     entries: Vec<Entry>,
 }
 
-/// An update of a record.
+/// The writes and deletions that bring a node's record of node lists up to date.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Change {
     /// Entries to write, with `time` as their timestamp.
@@ -202,9 +204,9 @@ pub struct Change {
 /// Whether an entry belongs to a running client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Liveness {
-    /// The entry was renewed since the first reading.
+    /// The entry was renewed between two readings, so its client is running.
     Alive,
-    /// The entry is recent, but its client may have exited since.
+    /// The entry is recent but has not been renewed between two readings, so its client may have exited.
     Open,
     Over,
 }
@@ -214,7 +216,7 @@ enum Liveness {
 pub enum Compatibility {
     /// No conflict: the client may start.
     Clear,
-    /// Conflicting clients may be running. Read the record again.
+    /// Clients with conflicting node lists may still be running. The caller must read the record again later.
     Undecided,
     /// All running clients conflict with the starting client. The value is the node lists of one running client.
     Conflict(NodeLists),
@@ -232,8 +234,9 @@ impl Record {
         Self { time, entries: entries.into_iter().take(MAX_ENTRIES_READ).filter_map(entry).collect() }
     }
 
-    /// The update that a lock-taking client with the lists `mine` must write. `starts` is true for the client's first
-    /// write to this node. `None` if the same entry has just been renewed, or is too long to record.
+    /// Returns the update with which a client records its node lists, `mine`, on this node. `starts` is true for the
+    /// client's first write to the node. Returns `None` if the entry has just been renewed by another client, or is too
+    /// long to store.
     pub fn change(&self, mine: &NodeLists, starts: bool) -> Option<Change> {
         let text = |kind: Kind, lists: &NodeLists| format!("{} {}", kind.word(), lists.write());
         let is_recent = |entry: &Entry| {
@@ -294,11 +297,11 @@ impl Record {
         used.find(is_stranger).map(|entry| &entry.lists)
     }
 
-    /// The node lists of a client that conflicts with `mine` and was active within [`ENTRY_LIFETIME`]. Unlike
-    /// [`Record::stranger`], this uses a single reading, so the conflicting client may have exited since.
+    /// Returns the node lists of a recently active client that conflict with `mine`. Unlike [`Record::stranger`], this
+    /// uses a single reading, so that client may have exited within the last [`ENTRY_LIFETIME`].
     ///
-    /// During a change of nodes, clients have both the old and the new list. If such a client is compatible with `mine`
-    /// and was active later than the conflicting client, the conflicting client is assumed to have exited.
+    /// The conflict is ignored if a compatible client with two lists was active later. That indicates a
+    /// reconfiguration, during which the conflicting client has probably been replaced.
     pub fn recent_conflict(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let used = || self.entries.iter().filter(|entry| entry.kind == Kind::Use);
         let joint = used().filter(|entry| entry.lists.0.len() == 2 && mine.exclude(&entry.lists));
@@ -307,9 +310,9 @@ impl Record {
         used().find(|entry| entry.at >= since && !mine.exclude(&entry.lists)).map(|entry| &entry.lists)
     }
 
-    /// Detects a change of nodes that this client may have missed. The signs are that no client takes locks on this
-    /// node any more, and that the last client to start here was moving to a list that conflicts with `mine`. Returns
-    /// that client's lists.
+    /// Detects that all other clients may have migrated away from this node. That is assumed if no client uses the node
+    /// any more, and the last one to start here had a next node list that conflicts with `mine`. Returns that client's
+    /// lists.
     pub fn gone_on(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let is_recent = |entry: &Entry| {
             entry.kind == Kind::Use && self.time.abs_diff(entry.at) <= ENTRY_LIFETIME.as_micros() as u64
@@ -414,7 +417,6 @@ mod tests {
         assert!(mine.exclude(&renamed));
     }
 
-    /// Entries round-trip, and malformed ones are skipped.
     #[test]
     fn entries_round_trip_and_malformed_ones_are_skipped() {
         let all = [lists("abc", ""), lists("abC", "cde"), written_as("a", "", "[::1]")];
@@ -495,7 +497,8 @@ mod tests {
             Compatibility::Undecided
         );
 
-        // After a power failure, one stale client with the old list locks nobody out.
+        // After a power failure, a single client with the old list starts first. It must not keep out the clients with
+        // the new list.
         let forgotten = [started(&new), used(&old, 99), used(&new, 60)];
         assert_eq!(compatibility(&new, &forgotten, &[started(&new), used(&old, 104)]), Compatibility::Clear);
 
@@ -516,8 +519,8 @@ mod tests {
         assert_eq!(at(10).stranger(&mine, &at(10)), None);
     }
 
-    /// After all clients have moved to different nodes, an old node's record still shows that its last client had a
-    /// next list.
+    /// After all clients have migrated to other nodes, the record on an old node still shows the migration: its last
+    /// client had two node lists.
     #[test]
     fn a_completed_move_to_other_nodes_is_detected_on_the_old_nodes() {
         let old = lists("abc", "");

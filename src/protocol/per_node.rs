@@ -48,7 +48,6 @@ impl<T> DerefMut for PerNode<T> {
 mod tests {
     use super::*;
 
-    /// The length equals the number of nodes, inline or on the heap.
     #[test]
     fn each_node_has_one_element() {
         for nodes in [1, INLINE_NODES, INLINE_NODES + 1, 64] {

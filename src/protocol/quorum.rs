@@ -180,8 +180,8 @@ impl Quorum {
         self.is_reached_by(self.all() - nodes)
     }
 
-    /// Adds the nodes of `moments` to `nodes` in order of time, and returns the time at which the set first becomes a
-    /// quorum.
+    /// Returns the earliest time at which there is a quorum. The set starts as `nodes`, and each entry of `moments`
+    /// adds one node at the given time.
     pub fn reached_at<T: Ord + Copy>(
         self,
         mut nodes: NodeSet,
@@ -233,7 +233,7 @@ impl Quorum {
         present + next - (self.present & self.next).len().min(present).min(next)
     }
 
-    /// The length of an array that is indexed by these nodes.
+    /// The highest node index plus one, which is the length that an array with an element per node needs.
     pub fn places(self) -> usize {
         MAX_NODES - self.all().0.leading_zeros() as usize
     }
@@ -280,7 +280,6 @@ mod tests {
         assert_eq!([1, 2, 3, 4, 5, 6, 7].map(|n| Quorum::of(n).unwrap().fewest()), [1, 2, 2, 3, 3, 4, 4]);
     }
 
-    /// A node may be in the present list, in the next one, or in both.
     #[test]
     fn a_node_is_in_one_list_or_both() {
         let quorum = Quorum::joint(set(&[0, 1, 2]), set(&[2, 3, 4])).unwrap();
@@ -321,7 +320,6 @@ mod tests {
         assert_eq!(Quorum::of(5).unwrap().to_string(), "3");
     }
 
-    /// A joint quorum of two equal lists equals the quorum of that single list.
     #[test]
     fn two_equal_lists_give_the_quorum_of_a_single_list() {
         let once = Quorum::of(3).unwrap();
@@ -345,8 +343,9 @@ mod tests {
         );
     }
 
-    /// For all pairs of lists drawn from four nodes, two quorums overlap if their clients have a list in common.
-    /// Without the two-list phase, a client with the old list and one with the new list can both win.
+    /// Tests all pairs of lists over four nodes. Two clients' quorums always overlap if the clients have a list in
+    /// common. Without the step in which clients have both lists, one with the old list and one with the new list can
+    /// both get a quorum.
     #[test]
     fn quorums_of_consecutive_reconfiguration_steps_overlap() {
         let sets = || (0..16_u64).map(NodeSet);

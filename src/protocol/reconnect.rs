@@ -17,14 +17,16 @@ const PAUSE_JITTER: Duration = Duration::from_millis(200);
 /// The cap of the backoff, before jitter is subtracted. A server that stops rejecting is used within two seconds.
 const MAX_PAUSE: Duration = Duration::from_millis(1_950);
 
-/// A different error is logged only if it persists this long, because a starting server returns several errors in turn.
+/// After the first connection error, a different one is logged only if it persists this long, because a starting server
+/// returns several errors in turn.
 const LOG_CHANGE_AFTER: Duration = Duration::from_secs(2);
 
 /// The client reconnects to a node that has been a replica for this long. The value is below the probe interval, so the
 /// second probe that finds a replica triggers the reconnection.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Each reconnection that a replica causes doubles [`REPLICA_TIMEOUT`], at most this many times (to about 4 minutes).
+/// [`REPLICA_TIMEOUT`] doubles each time that a reconnect finds a replica again, at most this many times (to about 4
+/// minutes).
 const MAX_REPLICA_DOUBLINGS: u32 = 6;
 
 /// How often a node's name is resolved again, to check that it still leads to the connected address.

@@ -15,13 +15,13 @@ use crate::protocol::validity::Ttl;
 /// An extension is due after a third of the TTL. The other two thirds are for retries.
 pub const INTERVAL_DIVISOR: u32 = 3;
 
-/// If the only node is a replicated group, an extension is due after the TTL divided by this number, but no more often
-/// than the group is confirmed. No extension counts during a failover, so a lease should have most of its validity left
-/// when one begins.
+/// If the only node is a replicated group, the renewal interval is the TTL divided by this number, but no shorter than
+/// the interval at which the group's primary is confirmed. Extensions fail during a failover, so a lease should have
+/// most of its validity left when one begins.
 const GROUP_INTERVAL_DIVISOR: u32 = 10;
 
-/// The shorter renewal interval for a single replicated group applies only while a client renews at most this many
-/// leases. It therefore costs about this many extensions a second at most.
+/// A client that renews more leases than this does not use the shorter renewal interval for a replicated group. This
+/// caps the extra load at about as many extensions per second.
 const MAX_HASTENED: usize = 1_000;
 
 /// A client of a single replicated group that renews at most this many leases does so [`FEW_LEASES_SPEEDUP`] times as
@@ -44,7 +44,7 @@ pub const RETRY_DIVISOR: u32 = 30;
 /// The resolution of timers.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 
-/// The shortest duration of a failed explicit extension.
+/// A failed manual extension returns no sooner than this, so that a caller's retry loop does not spin.
 const MIN_FAILURE_DURATION: Duration = Duration::from_millis(50);
 
 /// The renewal state of one lease. It is driven by the renewal task, by a request that holds some keys while it waits
@@ -60,20 +60,21 @@ pub struct Renewal {
     explicit: Option<Explicit>,
     /// Whether the lease is renewed automatically. If not, it is only checked after a node has lost data.
     renews: bool,
-    /// Set while the lease must be checked for data loss. Only an extension that starts at this time or later counts as
-    /// that check.
+    /// Set after a node may have lost the key. The lease is then extended until a round that started at this time or
+    /// later is confirmed.
     check_from: Option<Instant>,
 }
 
 /// An extension that the holder asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Explicit {
-    /// The requested extension has not started yet, so the next result may belong to an earlier, automatic extension.
+    /// The holder's extension has not started yet. A result that arrives in this state belongs to an earlier, automatic
+    /// extension.
     Wanted(Ttl),
     Started,
 }
 
-/// What a renewed lease waits for.
+/// The next action for a lease that is being renewed, and its time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Due {
     /// Call [`Renewal::extend`] at this time.
@@ -92,15 +93,16 @@ impl Renewal {
         Self { schedule: Schedule { ttl, ..first }, explicit: None, renews: true, check_from: None }
     }
 
-    /// The schedule of a lease that is not renewed. Nothing is due before [`Renewal::handle_data_loss`].
+    /// The state for a lease without automatic renewal. It needs no action until [`Renewal::handle_data_loss`]
+    /// schedules a check.
     pub fn checks_only(lease_ttl: Ttl) -> Self {
         let schedule = Schedule { ttl: lease_ttl, due: Instant::default() };
         Self { schedule, explicit: None, renews: false, check_from: None }
     }
 
     /// Records that a node may have lost the key before `seen`. The lease is then checked until a quorum confirms a
-    /// round that started at `seen` or later. An extension in flight is awaited first, because it may be the last one
-    /// that can succeed.
+    /// round that started at `seen` or later. An extension in flight is not interrupted for this, because a new one
+    /// might come too late.
     pub fn handle_data_loss(&mut self, seen: Instant) {
         self.check_from = self.check_from.max(Some(seen));
     }
@@ -139,7 +141,8 @@ impl Renewal {
             (Some(validity), None) => match self.check_due(lease) {
                 Some(check) => Due::Extension(check.min(validity.until())),
                 None if self.can_renew(lease) => Due::Extension(self.schedule.due.min(validity.until())),
-                // The lease has reached `max_hold`. Extending it at its deadline ends and releases it.
+                // The lease cannot be renewed beyond `max_hold`. Schedule one more extension at its deadline, which
+                // finds the lease expired and releases it.
                 None if self.renews => Due::Extension(validity.until()),
                 None => Due::Nothing,
             },
@@ -203,8 +206,8 @@ impl Schedule {
         Self { ttl, due: started.after((interval - earlier).max(MIN_PAUSE)) }
     }
 
-    /// Schedules the next extension after a confirmed one. If the holder extended the lease to less than the TTL, the
-    /// next extension is brought forward, so that two thirds of the TTL still remain for retries.
+    /// Schedules the next extension after a confirmed one that started at `started` and is valid until `until`. After a
+    /// short manual extension it comes earlier than usual, so that two thirds of the TTL remain for retries.
     fn extended(&mut self, started: Instant, until: Instant, random: u32) {
         *self = Self::new(self.ttl, started.min(until.before(self.ttl.duration())), random);
     }
@@ -231,7 +234,7 @@ pub fn interval(ttl: Ttl) -> Duration {
     (ttl.duration() / INTERVAL_DIVISOR).max(MIN_PAUSE)
 }
 
-/// A random duration between zero and `whole`.
+/// Scales `whole` by the uniform number `random`, which gives a duration between zero and `whole`.
 fn share(whole: Duration, random: u32) -> Duration {
     let nanos = whole.as_nanos() * u128::from(random) / u128::from(u32::MAX);
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
@@ -332,8 +335,8 @@ mod tests {
             Renewal { schedule: Schedule::new(ttl(9_000), at(0), 0), ..Renewal::checks_only(ttl(9_000)) };
         assert!(!keep.may_join(at(3_000), at(2_909)));
         assert!(keep.may_join(at(3_000), at(2_910)) && keep.may_join(at(3_000), at(9_999)));
-        // A lease that has reached `max_hold` is due only at its deadline. Its earlier scheduled time must not let it
-        // join a batch.
+        // A lease that has reached `max_hold` is next due at its deadline. It must not join a batch at the time at
+        // which it would otherwise have been renewed.
         assert!(!keep.may_join(at(8_000), at(3_000)));
     }
 

@@ -191,8 +191,8 @@ impl Round {
         self.votes.iter().all(|cast| matches!(cast.kind, VoteKind::Pending | VoteKind::Granted))
     }
 
-    /// How many more votes can arrive without deciding the round, whatever they are. `None` if any vote so far is not a
-    /// grant.
+    /// How many more votes of any kind can arrive before the round may be decided. Returns `None` once a node has
+    /// replied with anything but a grant.
     pub fn deferrable_votes(&self) -> Option<u8> {
         let granted = self.granted();
         let spare = |list: NodeSet| {
@@ -202,7 +202,8 @@ impl Round {
         self.quorum.lists().map(spare).min().filter(|_| self.is_unanimous())?.try_into().ok()
     }
 
-    /// The time from the start to the latest vote, if a quorum has replied and at least one vote is not a grant.
+    /// If a quorum has replied but not all of those replies are grants: the time from the round's start to the latest
+    /// reply. The timeout for the remaining nodes is derived from it.
     pub fn quorum_replied(&self) -> Option<Duration> {
         let has_replied =
             !self.is_unanimous() && self.quorum.is_reached_by(self.nodes_where(Reply::is_an_answer));
@@ -249,7 +250,8 @@ impl Round {
         self.nodes_where(|reply| matches!(reply, Reply::Uncounted(Uncounted::TooYoung { .. })))
     }
 
-    /// Whether the grants would form a quorum if those of nodes in their restart delay counted.
+    /// Whether only the restart delay prevents a quorum: the round would succeed if the grants of delayed nodes
+    /// counted.
     pub fn is_young_only(&self) -> bool {
         let young = self.young();
         !young.is_empty() && self.quorum.is_reached_by(self.granted() | young)
@@ -273,8 +275,8 @@ impl Round {
         self.nodes_where(Reply::denies_ownership)
     }
 
-    /// Whether a release may have found a revoked key. Either a reply shows a tombstone, or a reply comes from a native
-    /// compare-and-delete, which does not report the key's value.
+    /// Whether this release round may have hit a revoked key. That is so if a reply shows a tombstone. It is also
+    /// possible after a failed native compare-and-delete, which does not report the key's value.
     pub fn may_have_met_tombstone(&self) -> bool {
         let may_be = |reply: &Reply| match reply {
             Reply::Held(holder) => holder.value.revoked().is_some(),
@@ -283,11 +285,11 @@ impl Round {
         !self.nodes_where(may_be).is_empty()
     }
 
-    /// Whether a release that was sent twice is confirmed. This round has the first attempt's votes, and `replies` has
-    /// the second attempt's replies, indexed by node.
+    /// Whether a release that had to be repeated is confirmed by a quorum. This round has the votes of the first
+    /// attempt, and `replies` has each node's reply to the second.
     ///
-    /// `kept` are the nodes that can have lost the key only through the release. If such a node no longer has this
-    /// owner, the first attempt must have arrived.
+    /// `kept` are the nodes that can have lost the key only through this release. If one of them no longer has the key,
+    /// the first attempt must have deleted it.
     pub fn is_released_after(&self, replies: &[Reply], kept: NodeSet) -> bool {
         let confirms = |node: &NodeId| {
             let reply = replies.get(node.index());
@@ -314,8 +316,8 @@ impl Round {
         !held.is_empty() && self.quorum.is_reached_by(self.granted() | self.young() | held | self.pending())
     }
 
-    /// A holder that may have a majority, counting the nodes that name it and those that gave no definite reply. `None`
-    /// if there is no such holder, as after a split vote.
+    /// Returns a holder that may have the key on a majority, assuming that it also has the nodes that gave no definite
+    /// reply. Returns `None` if there is none, as after a split vote.
     ///
     /// With two node lists, a majority of either is enough, because the holder may know only one of them.
     pub fn majority_holder(&self) -> Option<&HolderValue> {
@@ -339,14 +341,14 @@ impl Round {
         })
     }
 
-    /// Whether one holder may have a majority: a stricter [`Round::majority_holder`] for waiters.
+    /// Whether a waiter's failed claim suggests that another client holds the lock, as opposed to a split vote.
     ///
-    /// Pending nodes are assumed to have the holder's key. That is not assumed of unreachable nodes, or of `ours`, the
-    /// node that reserved the key for this client.
+    /// This is stricter than [`Round::majority_holder`]. Pending nodes are assumed to have that client's key, but
+    /// unreachable nodes are not. Nor is `ours`, the node that reserved the key for the waiter.
     pub fn shows_a_holder(&self, ours: NodeId) -> bool {
-        // With two lists, pending nodes are not counted. A single refusal can decide the round while most nodes are
-        // pending, and that refusal may come from another waiter's reservation. If pending nodes counted, the two
-        // waiters would mistake each other for the holder forever.
+        // With two node lists, do not count pending nodes. One refusal can then decide the round while most nodes are
+        // pending, and it may come from another waiter's reservation. The two waiters would each take the other for the
+        // holder forever.
         let mut open = if self.quorum.is_joint() { NodeSet::EMPTY } else { self.pending() };
         open.remove(ours);
         self.votes().any(|vote| match vote.reply {
@@ -358,7 +360,8 @@ impl Round {
         })
     }
 
-    /// Whether the key has a redquorum owner but no TTL on every refusing node, so that it will never expire there.
+    /// Whether the lock is blocked by keys that will never expire: every refusing node has a redquorum owner's key
+    /// without a TTL.
     pub fn is_endless(&self) -> bool {
         let holders = || {
             self.votes().filter_map(|vote| match vote.reply {
@@ -459,14 +462,12 @@ mod tests {
         assert!(!round.record(NodeId::new(7), Reply::Granted, Instant::default()), "no such node");
     }
 
-    /// Contention and an outage are distinguished.
     #[test]
     fn a_failed_round_distinguishes_contention_from_an_outage() {
         assert!(after(&[down(), down(), held_by(1), held_by(1), held_by(1)]).is_contention());
         assert!(!after(&[down(), down(), down(), held_by(1), held_by(1)]).is_contention());
     }
 
-    /// A majority holder is found; after a split vote there is none.
     #[test]
     fn split_vote_has_no_majority_holder() {
         let held = after(&[Reply::Granted, held_by(1), held_by(1), held_by(1)]);
@@ -544,8 +545,8 @@ mod tests {
         }
     }
 
-    /// A holder may have a majority if the nodes that name it, plus the pending nodes, form a quorum. The node that
-    /// reserved the key for this client does not count.
+    /// Another client is assumed to hold the lock if the nodes that name it, plus the pending nodes, form a quorum. The
+    /// node that reserved the key for this waiter is not counted.
     #[test]
     fn a_lock_counts_as_held_if_the_holders_and_pending_nodes_form_a_quorum() {
         let ours = 4;
@@ -565,8 +566,8 @@ mod tests {
         assert!(whole.majority_holder().is_some(), "all have answered, and three name one");
     }
 
-    /// With two lists, pending nodes are not assumed to have the holder's key. Otherwise the first waiters of two
-    /// queues would yield to each other forever.
+    /// With two node lists, pending nodes are not assumed to have the holder's key. Otherwise two waiters at the front
+    /// of different queues would each take the other for the holder forever.
     #[test]
     fn with_two_node_lists_one_refusal_does_not_imply_a_holder() {
         let list = |nodes: &[usize]| nodes.iter().copied().map(NodeId::new).collect();
@@ -582,7 +583,7 @@ mod tests {
         assert!(round.shows_a_holder(ours));
     }
 
-    /// Keys never expire if all refusing nodes have owners and none reports a TTL.
+    /// The lock is reported as never expiring if every refusing node names a redquorum owner and no TTL.
     #[test]
     fn keys_without_a_ttl_are_recognised() {
         let held = |value: HolderValue, millis: Option<u64>| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// The upper bound of all default timeouts.
 const MAX_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Round-trip samples up to this length are never capped as outliers.
+/// Round-trip samples are capped to limit the effect of outliers, but never to less than this.
 const MIN_OUTLIER: Duration = Duration::from_millis(150);
 
 /// The smoothed round trip of one node and its variation, with the gains of RFC 6298, section 2.
@@ -63,8 +63,8 @@ impl RoundTrip {
 /// How long requests wait for replies.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Timeouts {
-    /// The shortest timeout of a round that is still undecided after a quorum has replied, counted from the round's
-    /// start. A hung minority of nodes delays a round by this much.
+    /// The minimum time, from the start of a round, for which it waits for the remaining nodes once a quorum has
+    /// replied without deciding it. A hung minority delays such a round by this much.
     pub reply: Duration,
     /// How long a round waits for a quorum to reply at all. `None` if the user has set a fixed `reply` timeout, which
     /// then applies to this wait too.
@@ -101,9 +101,9 @@ impl Timeouts {
         self.limit.unwrap_or(self.reply)
     }
 
-    /// The round's total timeout. `quorum_replied` is the time from the round's start to the latest reply, once a
-    /// quorum has replied. The timeout is then at least twice that time, in case the whole network has slowed down, but
-    /// never exceeds the longest wait for a quorum.
+    /// The timeout of a round, counted from its start. Until a quorum has replied, it is [`Timeouts::longest`]. After
+    /// that, `quorum_replied` is the time that the replies took, and the timeout is at least twice that, in case the
+    /// whole network has slowed down. It never exceeds [`Timeouts::longest`].
     pub fn of_round(self, quorum_replied: Option<Duration>) -> Duration {
         let wanted = quorum_replied.map_or(Duration::MAX, |took| self.reply.max(took.saturating_mul(2)));
         wanted.min(self.longest())

@@ -121,8 +121,8 @@ impl Validity {
         self.until
     }
 
-    /// The smallest TTL that covers this validity if it is sent at `now`. The result never exceeds the TTL that the
-    /// validity came from.
+    /// The smallest TTL with which a key that is written at `now` outlasts this validity. The result never exceeds the
+    /// TTL that the validity came from.
     ///
     /// Solves ttl − (ttl × drift + 2 ms) = remaining, rounding up to milliseconds.
     pub fn ttl_from(self, now: Instant, drift: Drift) -> Ttl {

@@ -49,7 +49,7 @@ pub async fn refusal(redlock: &Redlock, prefix: &str, mut error: AcquireError, b
         _ => None,
     };
     let mut failure = Failure::from(error);
-    // Redis 6.2 and Kvrocks do not name the holder when they refuse a lock.
+    // Redis 6.2 and Kvrocks do not return the holder when they refuse a lock, so fill it in from the inspection.
     if let Some(start) = failure.what.strip_suffix("another")
         && lock.as_ref().is_some_and(|lock| lock.details().readers.is_some())
     {
@@ -149,7 +149,7 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
             "attempts_exhausted",
             "check what that attempt did; --again runs the job once more (name a past period with --once)",
         ),
-        // The message already names the cause, which `--no-restart-delay` would not fix.
+        // The error has a more specific cause than the restart delay, so do not suggest `--no-restart-delay`.
         AcquireError::NodesTooYoung { report, .. } if report.hint().is_some() => (
             NO_QUORUM,
             "too_young",

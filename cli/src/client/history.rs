@@ -45,30 +45,33 @@ pub fn value(run: &JobRun) -> json::JobRun {
     }
 }
 
-/// Whether `run` may be the current holder of `lock`. The recorded runner is a prefix of the holder's
-/// metadata, with tabs and newlines replaced.
+/// Whether the job attempt `run` may be what currently holds `lock`. The history stores the runner as a prefix of the
+/// holder's metadata, with tabs and newlines replaced by spaces.
 fn may_hold(run: &JobRun, lock: &LockView) -> bool {
     let holder = lock.details();
     let is_runner = |metadata: String| metadata.replace(['\t', '\n'], " ").starts_with(&run.runner);
     lock.state() == State::Held && !holder.revoked && holder.metadata.is_none_or(is_runner)
 }
 
-/// A success that seems to lie no further in the future has just happened, on a clock that is slightly ahead.
+/// A success whose timestamp is at most this far in the future counts as having just happened. The runner's clock may
+/// be slightly ahead.
 const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_secs(30);
 
-/// How long before UTC a date begins in the easternmost time zone.
+/// The largest UTC offset of any time zone. A local date can begin this long before the same date in UTC.
 const MAX_UTC_OFFSET: SignedDuration = SignedDuration::from_hours(14);
 
-/// The latest period of a job, apart from one that is running and has not succeeded yet.
+/// The latest period of a job, which `status --succeeded-within` judges. A period whose attempt is still running is
+/// skipped, unless it has succeeded before.
 pub struct LatestPeriod {
     last_run: JobRun,
-    /// How long ago it succeeded; `None` if it has not. A wrong clock can make it negative.
+    /// How long ago the period succeeded; `None` if it has not. A wrong clock can make the age negative.
     success_age: Option<SignedDuration>,
 }
 
 impl LatestPeriod {
     pub async fn fetch(redlock: &Redlock, key: &str, runs: &[JobRun], lock: &LockView) -> Option<Self> {
-        // The last attempt may be a rerun of a period that had succeeded. Reading ignores the retention.
+        // If the last attempt did not succeed, it may have been a rerun, so also read the period's success record. The
+        // retention passed here is unused.
         let success = async |run: &JobRun| match run.result {
             JobResult::Succeeded => Some(run.clone()),
             _ => redlock.lock(key).once_per(&run.period, Duration::from_secs(1)).success().await,
@@ -76,7 +79,8 @@ impl LatestPeriod {
         let newest = runs.first()?;
         let is_pending =
             newest.result == JobResult::Unknown && may_hold(newest, lock) && success(newest).await.is_none();
-        // The later clock counts, since one that is behind would hide an overdue job.
+        // Use the later of the local clock and the nodes' clock, since a clock that is behind would hide an overdue
+        // job.
         let now = timestamp(node_time(redlock).into_iter().fold(SystemTime::now(), Ord::max));
         let last_run = of_latest_period(&runs[usize::from(is_pending)..], now)?.clone();
         let success_age = success(&last_run).await.map(|run| {
@@ -86,7 +90,7 @@ impl LatestPeriod {
         Some(Self { last_run, success_age })
     }
 
-    /// Whether it succeeded, but longer ago than `limit`, or as far in the future.
+    /// Whether the period succeeded, but at a time more than `limit` away from now, in the past or the future.
     pub fn is_outside(&self, limit: Duration) -> bool {
         self.success_age.is_some_and(|age| age.unsigned_abs() > limit)
     }
@@ -114,8 +118,8 @@ impl LatestPeriod {
     }
 }
 
-/// The newest of `runs`, unless it went back to an earlier period than another. Periods that have not begun do not count as
-/// later, so that one mistyped ID does not hide the runs after it.
+/// Returns the run of the latest period. That is the newest run, unless its ID is a date and another run has a later
+/// date. Dates in the future are ignored, so that one mistyped ID does not hide all later runs.
 fn of_latest_period(runs: &[JobRun], now: Timestamp) -> Option<&JobRun> {
     let newest = runs.first()?;
     let Some((form, start)) = period_start(&newest.period) else { return Some(newest) };

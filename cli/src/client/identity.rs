@@ -1,6 +1,6 @@
 //! How this process describes itself as a lock's holder.
 
-/// Leaves room for the host and the process id within the library's limit for metadata.
+/// The longest `--reason`, in bytes. It leaves room for the host name and PID within the library's limit for metadata.
 const MAX_REASON: usize = 400;
 
 pub fn parse_reason(text: &str) -> Result<String, String> {

@@ -99,8 +99,8 @@ impl LockView {
         self.inspection.is_writer_waiting()
     }
 
-    /// The states of the nodes in `list` that store a holder. Nodes in their restart delay count, but
-    /// replicas, duplicates and unconfirmed primaries do not.
+    /// The states of the nodes in `list` on which the lock has a holder. Nodes in their restart delay are included.
+    /// Replicas, duplicates and unconfirmed primaries are not.
     fn holding_nodes<'a>(&'a self, list: &'a [usize]) -> impl Iterator<Item = &'a NodeState> {
         let is_independent = |vote: &NodeVote| matches!(vote, NodeVote::Counts | NodeVote::TooYoung { .. });
         let nodes = list.iter().filter_map(|number| self.nodes().get(*number).zip(self.votes.get(*number)));
@@ -108,8 +108,8 @@ impl LockView {
         nodes.filter_map(|(node, _)| node.state.as_ref().ok().filter(|state| state.value.is_some()))
     }
 
-    /// Finds a holder stored on a majority of some list, and returns one node's state and that list. One list
-    /// is enough, because the holder may not know the other.
+    /// Finds a holder that has a majority in one of the node lists. Returns the state of one of its nodes, and that
+    /// list. One list is enough, because during a reconfiguration the holder may not know the other.
     fn majority_holder(&self) -> Option<(&NodeState, &[usize])> {
         self.lists.iter().find_map(|list| {
             let same = |state: &NodeState| {
@@ -129,7 +129,7 @@ impl LockView {
         }
     }
 
-    /// The complete value that the majority stores.
+    /// The key's full value on the majority of nodes, if the lock is held.
     pub fn value(&self) -> Option<&str> {
         self.majority_holder()?.0.value.as_deref()
     }

@@ -1,4 +1,4 @@
-//! What several commands need on top of the library.
+//! Helpers on top of the library that several commands share.
 
 pub mod errors;
 pub mod history;

@@ -40,8 +40,8 @@ pub fn readers_marker(redlock: &Redlock, key: &str) -> String {
         .join(",")
 }
 
-/// Identifies a lock by its key and by the fingerprints of nodes and prefix that end the client's name, so
-/// that the same key on other nodes does not match.
+/// A hash that identifies a lock by its key, its node list and its prefix, so that the same key on other nodes does not
+/// match. The fingerprints of list and prefix are taken from the end of the client's name.
 fn digest(redlock: &Redlock, key: &str) -> String {
     let mut hasher = DefaultHasher::new();
     (redlock.client_name().rsplit('@').next(), key).hash(&mut hasher);
@@ -49,7 +49,7 @@ fn digest(redlock: &Redlock, key: &str) -> String {
 }
 
 fn has_enclosing_reader(redlock: &Redlock, key: &str) -> bool {
-    // A daemon keeps the variable after the `run` that started it has ended.
+    // Ignore entries whose `run` process has exited. A daemon that it started still has them in its environment.
     let is_alive = |pid: i32| {
         #[cfg(unix)]
         return nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), None)

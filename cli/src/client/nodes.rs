@@ -15,7 +15,8 @@ use crate::output::style::Tone;
 /// How long a probing client may take to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Lets a healthy node catch up with the quorum on a busy machine.
+/// The minimum time to wait for the remaining nodes after a quorum has replied, so that a healthy node is not reported
+/// as slow on a busy machine.
 const MIN_GRACE: Duration = Duration::from_millis(150);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -26,8 +27,8 @@ pub const OBSERVER_NAME: &str = "redquorum-look";
 /// The number of requests used to measure a round trip, or to retry a probe.
 pub const SAMPLES: usize = 3;
 
-/// Splits `nodes` into labelled lists: one, or the present and the next during a reconfiguration. A quorum
-/// needs a majority of each.
+/// Splits `nodes` into labelled node lists. There is one list, or two during a reconfiguration: the present and the
+/// next.
 pub fn lists<T: Copy>(
     nodes: impl Iterator<Item = T>,
     list: impl Fn(T) -> NodeList,
@@ -136,10 +137,11 @@ pub fn current(redlock: &Redlock) -> Vec<NodeStatus> {
     nodes
 }
 
-/// Why a client would refuse to start, if the nodes are Sentinels, replicas of each other or a misconfigured group. The
-/// library's error has the address to use instead.
+/// Returns the error with which a client would refuse these nodes because they are Sentinels, replicas of each other or
+/// a misconfigured group. The error names the address to use instead.
 pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<String> {
-    // Building a client takes a whole connect timeout if the nodes are merely down.
+    // Build a client only if a node's status suggests such a problem. If the nodes are merely down, building would take
+    // a whole connect timeout.
     let is_suspect = |node: &NodeProbe| match &node.status.health {
         Health::Down(why) => why.contains("is a Sentinel"),
         _ => node.status.vote == NodeVote::Replica,
@@ -154,7 +156,7 @@ pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<Stri
 /// Tries a lock on one node, and returns why it failed. Returns `None` on success, and also if the node is
 /// down or cannot vote, which its status already shows.
 async fn refusal(config: &Config, node: &NodeAddress) -> Option<String> {
-    // This single-node list necessarily differs from that of the other clients.
+    // This client has only one node, so disable the check that its node list matches that of other clients.
     let one = config.settings().client_name(OBSERVER_NAME).node(node).allow_other_lists();
     let redlock = one.build().await.ok()?;
     let mut refusal = None;
@@ -181,7 +183,8 @@ async fn refusal(config: &Config, node: &NodeAddress) -> Option<String> {
     refusal
 }
 
-/// A client that takes no locks. Returns when every node has been tried, or shortly after a quorum can vote.
+/// Connects a client for read-only commands. Returns when every node has been tried, or shortly after a quorum can
+/// vote.
 pub async fn connect_observer(config: &Config) -> Result<Redlock, BuildError> {
     let began = Instant::now();
     let redlock = config.builder().client_name(OBSERVER_NAME).lazy().build().await?;
@@ -199,8 +202,8 @@ pub async fn try_all_nodes(redlock: &Redlock) {
     }
 }
 
-/// Warns about each node that rejects the first login. Unlike an outage this does not go away, and it goes
-/// unnoticed while the other nodes form a quorum.
+/// Warns about each node that rejects the credentials on the first connection. Unlike an outage, this does not fix
+/// itself, and it would go unnoticed while the other nodes form a quorum.
 pub fn warn_about_rejected_logins(redlock: &Redlock) {
     for index in 0..redlock.nodes().len() {
         let redlock = redlock.clone();
@@ -224,7 +227,8 @@ fn is_connecting(redlock: &Redlock) -> bool {
     redlock.nodes().iter().any(|node| node.health == Health::Connecting)
 }
 
-/// How long to wait for the other nodes once a quorum has completed a step: as long again as the quorum took.
+/// How long to wait for the remaining nodes after a quorum has replied. It equals the time that the quorum took since
+/// `began`, but at least [`MIN_GRACE`].
 pub fn straggler_grace(began: Instant) -> Duration {
     began.elapsed().max(MIN_GRACE)
 }

@@ -52,7 +52,8 @@ pub async fn save_parts(
     }
 }
 
-/// Prints the result of a step. A closed standard output is no failure: the file has the same information.
+/// Prints the result of `acquire`, `extend` or `release`. A closed stdout is not an error, because the parts file has
+/// the same information.
 pub fn print_result(
     output: &Output,
     event: &'static str,
@@ -117,15 +118,16 @@ pub fn read_parts(path: &Path) -> Result<PartsFile, Failure> {
     let text = read_text(path).map_err(|error| {
         unusable(path, error).next("`redquorum acquire` writes such a file, `release` removes it")
     })?;
-    // The parser's message may quote the file, and this may be the wrong file.
+    // Do not show the parser's message. It may quote the contents, and the user may have named a file with secrets by
+    // mistake.
     serde_json::from_str(&text).map_err(|error| {
         unusable(path, format!("it holds no lock (line {}, column {})", error.line(), error.column()))
             .next("use a whole copy of the file; without one, the lock ends by itself at the end of its TTL")
     })
 }
 
-/// Allows overwriting only an empty file or the parts of the same key, which are obsolete once that lock has
-/// been acquired again.
+/// Fails if `path` exists and is neither empty nor a parts file for the same key. Such a parts file may be overwritten,
+/// because it is obsolete once the lock has been acquired again.
 pub fn check_overwrite(path: &Path, key: &str) -> Result<(), Failure> {
     match fs::metadata(path) {
         Ok(found) if found.len() > 0 => {}

@@ -1,10 +1,10 @@
-//! The time that a period's ID names, if it has one of the forms of `--schedule` and `--every`.
+//! Parses the start time from a period ID in one of the formats that `--schedule` and `--every` produce.
 
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::Offset;
 
-/// Only IDs of one form can be compared: a month neither precedes nor follows its days.
+/// The format of a period ID. Only IDs of the same format can be ordered, since a month overlaps its days.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     Instant,
@@ -13,7 +13,8 @@ pub enum Form {
     Month,
 }
 
-/// The form of an ID, and when its period begins. An ID without an offset is read as UTC.
+/// Returns the format of a period ID and the time at which the period begins, or `None` if the ID is not a date or
+/// time. An ID without an offset is read as UTC.
 pub fn period_start(id: &str) -> Option<(Form, Timestamp)> {
     if let Ok(instant) = id.parse() {
         return Some((Form::Instant, instant));

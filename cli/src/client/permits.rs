@@ -1,4 +1,4 @@
-//! The permits of a semaphore that are in use. The nodes do not know how many it has.
+//! Finds the permits of a semaphore that are in use. The total number of permits is not stored on the nodes.
 
 use redquorum::{QueryError, Redlock};
 
@@ -21,7 +21,7 @@ pub struct Permit {
 #[derive(Clone, Debug)]
 pub struct Permits {
     pub held: Vec<Permit>,
-    /// Slots that exist on some node, but that no majority shows as held or free.
+    /// Slots whose key exists on some node, but for which no majority shows whether they are held or free.
     pub unknown: Vec<Permit>,
     /// Why the permits could not be read, if so.
     pub error: Option<QueryError>,
@@ -60,7 +60,8 @@ impl Permits {
         self.held.is_empty()
     }
 
-    /// Each slot reports the waiters of the whole semaphore.
+    /// The number of waiters for the semaphore. Every slot reports that same number, so this is a maximum and not a
+    /// sum.
     pub fn waiting(&self) -> u32 {
         self.held.iter().map(|permit| permit.lock.waiting()).max().unwrap_or_default()
     }

@@ -15,12 +15,13 @@ use crate::exit::{self, Failure};
 use crate::output::Output;
 use crate::output::file::{AtomicFile, MODE_PRIVATE};
 
-/// Takes a lock for several processes, which find it in a file.
+/// Acquires a lock and saves it in a file, so that other processes can extend or release it.
 ///
-/// The file is the lock: give it to the step of your pipeline that extends or releases the lock. Only its owner may read it.
+/// Pass the file to the later steps of your pipeline. Whoever can read it controls the lock, so only its owner has
+/// access.
 ///
-/// Nothing extends the lock by itself. So the TTL must cover the time to the next `extend` or `release`, and the restart delay of
-/// all clients must cover the TTL. If one process does all the work, use `run`.
+/// The lock is not renewed automatically. The TTL must cover the time until the next `extend` or `release`, and the
+/// restart delay of all clients must cover the TTL. If one process does all the work, use `run`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "\
 Example:
@@ -79,7 +80,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             if let Err((_, Some(parts))) = &saved
                 && let Ok(guard) = redlock.resume(parts.clone()).await
             {
-                // Without the file no process could release it.
+                // Without the parts file, no other process could release the lock, so release it now.
                 let _ = guard.release().await;
             }
             saved.map(|valid| (valid, token)).map_err(|(failure, _)| failure)

@@ -22,7 +22,8 @@ _redquorum_or_command() {
 complete -F _redquorum_or_command -o bashdefault -o default redquorum
 "#;
 
-/// The same for zsh. It replaces the first line of the generated function.
+/// Makes zsh complete the words after `run … --` as a command line of their own. It replaces the first line of the
+/// generated function.
 const AFTER_DASHES_IN_ZSH: &str = r#"_redquorum() {
     local at=${words[(i)--]}
     if (( at < CURRENT )) && [[ " ${words[1,at]} " == *" run "* ]]; then
@@ -33,7 +34,7 @@ const AFTER_DASHES_IN_ZSH: &str = r#"_redquorum() {
     fi
 "#;
 
-/// The same for fish.
+/// Makes fish complete the words after `run … --` as a command line of their own.
 const AFTER_DASHES_IN_FISH: &str = r#"
 function __redquorum_command
     set -l words (commandline -opc)

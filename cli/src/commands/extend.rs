@@ -34,7 +34,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let draft = AtomicFile::new(&args.parts, MODE_PRIVATE)?;
     let redlock = Config::find(global)?.client(ttl, Wait::No).await?;
     let extended = match redlock.resume(saved.parts).ttl(ttl).without_keep_alive().keep_metadata().await {
-        // If writing fails, the old file is unchanged and still usable.
+        // If saving fails, the old parts file is unchanged and still usable, so the lock is not released.
         Ok(guard) => save_parts(guard, draft, &saved.key, ttl).await.map_err(|(failure, _)| failure),
         Err(error) => Err(resume_error(&saved.key, error)),
     };

@@ -55,8 +55,8 @@ fn render(command: &clap::Command) -> std::io::Result<Vec<u8>> {
         man.render_subcommands_section(&mut text)?;
     }
     let mut rest = String::new();
-    // Each block of the help's trailer becomes a section, except for the exit codes, which are listed in full
-    // below.
+    // Each block of the text after the help's options becomes a section. The exit codes are skipped, because they are
+    // listed in full below.
     let help = command.get_after_long_help().or_else(|| command.get_after_help());
     let help = help.map(ToString::to_string).unwrap_or_default();
     for block in help.split("\n\n").filter(|block| !block.starts_with("Exit codes")) {

@@ -115,13 +115,13 @@ pub enum Command {
 }
 
 impl Command {
-    /// The tracing fields that mark the library warnings to show even without `--verbose`.
+    /// The library's warnings that are shown even without `--verbose`, identified by the names of their tracing fields.
     pub fn shown_warnings(&self) -> &'static [&'static str] {
         match self {
             Self::Run(run) if run.quiet => &[],
             Self::Nodes(nodes) if nodes.check => &[],
-            // These commands would repeat the warnings for each of their clients, or have them corrupt the
-            // screen.
+            // These commands omit the safety warnings. Most create several clients, which would each repeat them, and
+            // they would corrupt the screen of `watch`.
             Self::Nodes(_) | Self::Doctor(_) | Self::Bench(_) | Self::Watch(_) | Self::Demo { .. } => {
                 &[IGNORED_OPTIONS]
             }

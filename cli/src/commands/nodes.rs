@@ -72,7 +72,8 @@ All clients of a lock need the same nodes and prefix, and a restart delay that c
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
-    // The other nodes matter only if they are shown, or if a node of the first quorum refuses locks.
+    // With `--check` alone, nothing is printed and a quorum is enough. The other nodes are awaited only if a node of
+    // that quorum refuses locks.
     let is_silent = args.check && args.metrics.is_none() && !output.json;
     if is_silent && require_quorum(&probe_nodes(&config, &redlock).await).is_ok() {
         return Ok(exit::OK);

@@ -37,7 +37,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
             Err(error @ (ReleaseError::Expired { .. } | ReleaseError::TakenOver { .. })) => {
                 Err(lost_error(&saved.key, &error.to_string()))
             }
-            // The client keeps retrying the release on the nodes that did not reply.
+            // The release is unconfirmed so far, but the client keeps retrying it on the nodes that did not reply.
             Err(_) => Ok(false),
         },
         Err(ResumeError::Lost { .. }) if redlock.release_revoked(&saved.parts).await => {
@@ -46,7 +46,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         }
         Err(error) => Err(resume_error(&saved.key, error)),
     };
-    // Once a quorum has confirmed, a key left on the other nodes blocks nobody.
+    // If a quorum has confirmed the release, wait only briefly for the other nodes, since a key left there blocks
+    // nobody.
     let limit = if matches!(released, Ok(true)) { straggler_grace(began) } else { CLOSE_TIMEOUT };
     let is_settled = redlock.close(limit).await;
     let released = released.and_then(|is_confirmed| match is_confirmed || is_settled {

@@ -34,7 +34,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let redlock = connect_observer(&config).await?;
     try_all_nodes(&redlock).await;
     let (key, found) = choose(&redlock, args, output).await?;
-    // The empty value matches no holder, so the library's error explains why there is none.
+    // If the lock has no holder, pass an empty value. It matches nothing, and the library's error then explains the
+    // lock's state.
     let holder = args.holder.as_deref().or(found.value()).unwrap_or_default();
     let revoked = redlock.revoke(&key, holder).await;
     redlock.close(Duration::ZERO).await;
@@ -83,7 +84,8 @@ async fn choose(redlock: &Redlock, args: &Args, output: &Output) -> Result<(Stri
         .unknown
         .first()
         .map(|permit| format!("permit \"{}\": {}", permit.name, permit.lock.summary()));
-    // If the lock itself is unreadable too, revoking it gives the more specific error.
+    // Report unreadable permits only if the plain lock could be read. Otherwise the attempt to revoke it gives a more
+    // specific error.
     let unread = permits
         .error
         .as_ref()

@@ -1,6 +1,6 @@
-//! `redquorum status`: who holds a lock, for how long, and who waits, on every node.
+//! `redquorum status`: shows a lock's holder, remaining TTL and waiters on every node.
 //!
-//! A lock is called held or free only if enough nodes say so whose word counts. Else it is not known.
+//! A lock is reported as held or free only if a majority of eligible nodes agrees. Otherwise its state is unknown.
 
 use std::time::Duration;
 
@@ -23,7 +23,8 @@ use crate::output::table::{Table, cell, plain};
 
 /// Shows who holds a lock, for how long, and who waits. For a scheduled job, also its latest periods.
 ///
-/// A lock is called held or free only if a majority of the nodes says so. Else it is not known, and the exit code is 69.
+/// A lock is called held or free only if a majority of the nodes says so. Otherwise its state is unknown, and the exit
+/// code is 69.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// For scripts: exits with 0 if the lock is free, with 75 if it or any permit is held, with 69 if that is not known
@@ -39,7 +40,7 @@ pub struct Args {
     pub key: String,
 }
 
-/// Everything that is stored under one name.
+/// The plain lock, the semaphore permits and the job history that exist under one name.
 struct Named {
     lock: LockView,
     permits: Permits,
@@ -62,7 +63,7 @@ impl Named {
         self.permits.state_with(&self.lock)
     }
 
-    /// Why the state is not known.
+    /// The message that explains why the lock's state is unknown.
     fn doubt(&self) -> String {
         match &self.permits.error {
             Some(error) if self.lock.state() == State::Free => error.to_string(),
@@ -96,7 +97,7 @@ impl Named {
         Ok(())
     }
 
-    /// The exit code of `--succeeded-within`.
+    /// Prints the state of the job's latest period, and returns the exit code for `--succeeded-within`.
     fn check_job(&self, output: &Output, key: &str, limit: Duration) -> Result<u8, Failure> {
         if self.history.is_none() {
             let what = format!("too few nodes reported the history of job \"{key}\"");
@@ -122,7 +123,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let redlock = connect_observer(&config).await?;
     let mut found = Named::fetch(&redlock, &args.key).await?;
     if found.state() == State::Unknown || (args.succeeded_within.is_some() && found.history.is_none()) {
-        // A slower node may decide it.
+        // The nodes that have not connected yet may decide the result, so wait for them and read again.
         try_all_nodes(&redlock).await;
         found = Named::fetch(&redlock, &args.key).await?;
     }
@@ -138,7 +139,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     match found.state() {
         State::Unknown if output.json => Err(Failure::new(exit::NO_QUORUM, "unknown", found.doubt())
             .next("`redquorum doctor` checks each node")),
-        // The summary has the reason.
+        // The printed summary already gives the reason, so add only the advice.
         State::Unknown => {
             output.remark(&Event::Warning, None, "`redquorum doctor` checks each node");
             Ok(exit::NO_QUORUM)
@@ -148,7 +149,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     }
 }
 
-/// What the library says of a key that is an application's. It must not be deleted.
+/// The library's description of a key that holds application data instead of a lock. No delete command is suggested for
+/// such a key.
 const NO_LOCK: &str = "data that is no lock";
 
 fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> Result<(), Failure> {
@@ -192,7 +194,7 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
     Ok(())
 }
 
-/// A lock for machines.
+/// The JSON output of `status`.
 fn value(key: &str, named @ Named { lock: found, permits, history, latest_period }: &Named) -> json::Status {
     let node = |(number, node): (usize, &NodeInspection)| {
         let state = node.state.as_ref().ok();

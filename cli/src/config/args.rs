@@ -62,7 +62,7 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub tls_cert: Option<PathBuf>,
 
-    /// Its private key, as a PEM file [default: the certificate's file]
+    /// The client certificate's private key, as a PEM file [default: the certificate's file]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub tls_key: Option<PathBuf>,
 

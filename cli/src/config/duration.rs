@@ -26,7 +26,8 @@ impl Wait {
     }
 }
 
-// Not a doc comment, which clap would take for the description of the command.
+// The flags that limit the wait for a lock. This is not a doc comment, because clap would use that as the command's
+// description.
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub struct WaitArgs {
     /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or `forever` [default: 30s, plus a restart delay]

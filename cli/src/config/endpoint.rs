@@ -81,8 +81,8 @@ impl Endpoint {
 
     /// The ACL user as which the client is logged in.
     pub fn user(&self) -> &str {
-        // Without a password there is no login, and `word` in `redis://word@host` may be a misplaced
-        // password.
+        // Without a password the client does not log in. Do not show the user name then, because `word` in
+        // `redis://word@host` may be a misplaced password.
         let settings = self.info.redis_settings();
         settings.password().and(settings.username()).unwrap_or("default")
     }
@@ -138,7 +138,8 @@ impl Endpoint {
     }
 }
 
-/// A node's name, or its whole address if that has seeds or `confirm`.
+/// The address to display for a node: its host and port, or the whole address without credentials if it has seeds or a
+/// `confirm` option.
 pub fn shown_address(node: &NodeAddress) -> String {
     let url = node.redacted_url();
     if node.is_group() || url.contains("confirm=") { url } else { node.to_string() }
@@ -160,8 +161,8 @@ fn host_and_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Joins commands into one line if any prompts for a password, because the prompt would consume the next
-/// pasted line.
+/// Joins the commands into one line if any of them prompts for a password. Otherwise the prompt would read the next
+/// pasted line as the password.
 pub fn pasteable(commands: &[String]) -> Vec<String> {
     match commands.iter().any(|command| command.contains(" --askpass")) {
         true => vec![commands.join("; ")],

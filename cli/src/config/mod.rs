@@ -123,9 +123,9 @@ impl Config {
         Ok(config)
     }
 
-    /// Rejects a prefix with stray quotes, spaces or control characters, as env files and CRLF scripts add
-    /// them. Trimming them would separate this client's locks from those of clients that already run with
-    /// that prefix.
+    /// Rejects a prefix with stray quotes, spaces or control characters, which env files and CRLF scripts tend to add.
+    /// They are not trimmed, because this client would then use different keys than clients that already run with the
+    /// untrimmed prefix.
     fn check_prefix(&self) -> Result<(), Failure> {
         let prefix = &self.prefix;
         let source = self.origins.of("prefix");
@@ -158,8 +158,7 @@ impl Config {
             Wait::Forever => false,
         };
         match builder.clone().build().await {
-            // With no time left, keep the error: it has the cause, while a new lazy client would only report
-            // that it is connecting.
+            // Retry with a lazy client only if there is time left. Otherwise return this error, which names the cause.
             Err(error @ BuildError::NotConnected { .. }) if !wait_is_over() && !is_login_refused(&error) => {
                 builder.lazy().build().await
             }
@@ -169,7 +168,7 @@ impl Config {
 
     /// All nodes in the library's order: the present list, then those that only the next list has.
     pub fn all_nodes(&self) -> impl Iterator<Item = &NodeAddress> {
-        // Several groups may have the same Sentinel as their first seed.
+        // Compare groups by their whole address, because several groups may have the same Sentinel as their first seed.
         let name = |node: &NodeAddress| match node.to_string() {
             name if name.starts_with("sentinel") && name.contains("://") => Some(name),
             _ => Endpoint::of(node).map(|endpoint| endpoint.name.to_lowercase()),
@@ -213,8 +212,8 @@ impl Config {
         if let Some(timeout) = self.reply_timeout {
             builder = builder.reply_timeout(timeout);
         }
-        // The restart delay must cover the TTL. Read-only commands acquire no locks, so lower the default TTL
-        // to fit a short delay.
+        // The library requires the restart delay to cover the TTL. Read-only commands acquire no locks, so lower the
+        // default TTL if the configured delay is shorter.
         let shorter = match self.delay {
             RestartDelay::Of(delay) => Some(delay).filter(|delay| *delay < TTL),
             RestartDelay::Default | RestartDelay::Off => None,

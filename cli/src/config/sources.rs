@@ -116,7 +116,7 @@ pub trait Setting: Sized {
     fn parse(value: &Value) -> Result<Self, String>;
 }
 
-/// A single value as text, without the white space and quotes that an env file leaves around it.
+/// Converts a single setting to text, and strips the white space and quotes that an env file may leave around it.
 fn scalar(value: &Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text.trim().trim_matches(['"', '\'']).to_lowercase()),

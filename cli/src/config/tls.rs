@@ -54,7 +54,8 @@ impl Tls {
             key: read(key.as_ref().or(cert.as_ref()), "PRIVATE KEY")
                 .map_err(|failure| failure.next("name the private key with --tls-key"))?,
         };
-        // Parses the files without connecting. The parser's message may quote a line of the key.
+        // Building a client validates the files without connecting. The parser's message is not shown, because it may
+        // quote a line of the private key.
         #[cfg(feature = "tls")]
         redis::Client::build_with_tls("rediss://localhost", tls.certificates()).map_err(|_| {
             Failure::config("the file of tls-roots, tls-cert or tls-key is damaged, or the key is encrypted")

@@ -61,7 +61,7 @@ impl AtomicFile {
 impl Drop for AtomicFile {
     fn drop(&mut self) {
         if let Some(path) = &self.path {
-            // After `finish`, the file no longer exists under this name.
+            // Removing the temporary file fails harmlessly if `finish` has renamed it.
             let _ = fs::remove_file(path);
         }
     }

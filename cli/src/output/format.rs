@@ -62,7 +62,7 @@ pub fn shell_quote(word: &str) -> String {
         let octal: String = word.bytes().map(|byte| format!("\\{byte:03o}")).collect();
         return format!("\"$(printf '{octal}')\"");
     }
-    // `=` and `~` are not on the list: zsh expands a leading `=`, and all shells a leading `~`.
+    // `=` and `~` need quoting, because zsh expands a leading `=`, and all shells a leading `~`.
     let harmless = |byte: u8| byte.is_ascii_alphanumeric() || b":_.-/@+,%".contains(&byte);
     match !word.is_empty() && word.bytes().all(harmless) {
         true => word.to_owned(),
@@ -89,7 +89,7 @@ pub fn may_be_secret(text: &str) -> bool {
     ["@", "://", "pass=", "password="].iter().any(|pattern| text.contains(pattern))
 }
 
-/// "1 node", "2 nodes".
+/// Formats a number with a noun in the singular or plural: "1 node", "2 nodes".
 pub fn count(number: usize, noun: &str) -> String {
     if number == 1 { format!("{number} {noun}") } else { format!("{number} {noun}s") }
 }

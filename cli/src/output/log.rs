@@ -14,12 +14,14 @@ use super::format::{escape_controls, with_flag_names};
 use crate::output::json::Event;
 use crate::output::stderr;
 
-/// The field that marks a warning about a possible second holder, or about lasting loss of fault tolerance.
+/// The tracing field that marks a library warning about a possible second holder, or about a lasting loss of fault
+/// tolerance.
 pub const SAFETY: &str = "safety";
-/// The field of the warning about address options without effect.
+/// The tracing field that marks the library's warning about address options that have no effect.
 pub const IGNORED_OPTIONS: &str = "ignored_options";
 
-/// The field of the warning that this client's restart delay is too short, which matters only if it takes locks.
+/// The tracing field that marks the library's warning about a restart delay that is too short. That warning is shown
+/// only by commands that take locks.
 const RESTART_DELAY: &str = "delay";
 
 /// Installs the tracing subscriber. Events with one of the `shown` fields are printed as warnings regardless

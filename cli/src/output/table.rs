@@ -45,16 +45,18 @@ impl Table {
 
     pub fn lines(&self, width: u16, coloured: bool) -> Vec<String> {
         let mut table = self.0.clone();
-        // The gap after the last column is trimmed.
+        // Allow one extra gap, because the padding after the last column is trimmed from the output.
         let room = width.saturating_add(GAP);
         let wanted: u32 =
             table.column_max_content_widths().into_iter().map(|text| u32::from(text) + u32::from(GAP)).sum();
-        // Dynamic arrangement would wrap columns at their lower boundary even if everything fits.
+        // Enable wrapping only if the table is too wide. comfy-table's dynamic arrangement would otherwise shrink
+        // columns even though everything fits.
         if width < u16::MAX && wanted > room.into() {
             table.set_content_arrangement(ContentArrangement::Dynamic).set_width(room);
         }
         for column in table.column_iter_mut() {
-            // An address should not be broken while other columns have spaces to break at.
+            // Keep a column as wide as its longest word, so that an address is not split while other columns can wrap
+            // at spaces.
             let cells: Vec<_> = self.0.column_cells_iter(column.index).flatten().map(Cell::content).collect();
             let words = cells
                 .iter()

@@ -13,11 +13,11 @@ use rustix::termios::tcgetpgrp;
 
 use crate::exit::SIGNALLED;
 
-/// The signal that interrupted the work, and whether it must still be sent to this process group.
+/// The signal that interrupted the work, and whether it must also be sent to the rest of this process group.
 static ENDED_BY: OnceLock<(Signal, bool)> = OnceLock::new();
 
-/// Records a signal that interrupted the CLI itself. It counts only in the foreground, where the terminal has
-/// sent it to the whole group.
+/// Records a signal that interrupted the CLI itself, so that [`reraise`] can repeat it. This applies only in the
+/// foreground, where the terminal has already sent it to the whole process group.
 pub fn record_interruption(signal: Signal) {
     let foreground = File::open("/dev/tty").and_then(|tty| Ok(tcgetpgrp(&tty)?));
     if foreground.is_ok_and(|group| group == getpgrp()) {

@@ -56,10 +56,11 @@ pub fn ignore_termination() {
     IGNORES_TERMINATION.store(true, Ordering::Relaxed);
 }
 
-/// The flag that asks the work to finish early, if it has one.
+/// If set, a termination signal sets this flag and lets the work finish, instead of cancelling it.
 static WIND_DOWN: OnceLock<&AtomicBool> = OnceLock::new();
 
-/// From now on a signal sets `flag` and waits for the work, which must then end soon. The exit code is still the signal's.
+/// Makes later termination signals set `flag` instead of cancelling the work. The work must then end soon. The exit
+/// code still reports the signal.
 pub fn wind_down_on_termination(flag: &'static AtomicBool) {
     let _ = WIND_DOWN.set(flag);
 }

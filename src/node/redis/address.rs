@@ -18,7 +18,8 @@ const REDACTED: &str = "***";
 pub(crate) struct Address {
     info: ConnectionInfo,
     name: Arc<str>,
-    /// With discovery, `info` has the first seed's address, and the credentials and database of the data servers.
+    /// The node's replication settings. For a Sentinel or cluster address, `info` holds the first seed's host and port,
+    /// but the credentials and database of the data servers.
     topology: Topology,
 }
 
@@ -84,8 +85,8 @@ impl Address {
         &self.topology
     }
 
-    /// The address of a discovered server. It inherits this address's name, credentials and TLS
-    /// settings.
+    /// The address of a group's server that was found through its seeds. It inherits this address's name, credentials
+    /// and TLS settings.
     pub(crate) fn at(&self, Endpoint { host, port }: &Endpoint) -> Self {
         let host = host.clone();
         let port = *port;
@@ -122,8 +123,8 @@ impl Address {
         }
     }
 
-    /// Whether the server, transport, database, topology and credentials are all equal. Addresses
-    /// with certificates never are, because certificates cannot be compared.
+    /// Whether the server, transport, database, topology and credentials are all equal. Returns false if either address
+    /// has TLS certificates, because those cannot be compared.
     pub(crate) fn is_same(&self, other: &Address) -> bool {
         let [mine, theirs] = [&self.info, &other.info].map(ConnectionInfo::redis_settings);
         let has_certificates =

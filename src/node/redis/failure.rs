@@ -8,12 +8,12 @@ use crate::node::redis::server_error;
 use crate::protocol::message::ServerMessage;
 use crate::protocol::reconnect::Failure;
 
-/// The hint that is appended to every authentication error. Callers also match on it.
+/// The hint that is appended to every authentication error. Other code recognises such errors by this text.
 pub(crate) const REJECTED: &str = " (authentication failed: check the user and the password)";
 
 /// A failed connection attempt.
 pub(crate) struct Failed {
-    /// Sanitized for display.
+    /// The error message, sanitized for display.
     pub(crate) reason: ServerMessage,
     pub(crate) failure: Failure,
     /// No process accepts connections at the address.
@@ -26,7 +26,7 @@ pub(crate) struct Failed {
 /// Why a handshake ended without a usable connection.
 pub(crate) enum Aborted {
     Error(RedisError),
-    /// The server works, but cannot serve as this node.
+    /// The server responds, but cannot be used as this node, for example because it is a Sentinel.
     Unusable(Failed),
 }
 
@@ -62,8 +62,8 @@ impl Failed {
     ) -> Self {
         let text = server_error::describe(error, address);
         let nobody_listens = error.is_connection_refusal();
-        // A TLS server answers plain text with an alert or by disconnecting. A disconnect suggests
-        // TLS only if no connection has ever worked.
+        // A TLS server answers a plain-text client with a TLS alert or by disconnecting. Suggest TLS after a disconnect
+        // only if no connection to this node has ever worked.
         let is_protocol_mismatch =
             error.kind() == ErrorKind::Parse || (error.is_connection_dropped() && !has_connected);
         let is_rejected = error.kind() == ErrorKind::AuthenticationFailed
@@ -92,15 +92,15 @@ fn is_refusal(error: &RedisError) -> bool {
     }
 }
 
-/// Infers from an error whether the server supports `HELLO`. Newer servers reply `NOAUTH` even to
-/// unknown commands. `HELLO` carries the password, so `NOAUTH` means that it was not recognized.
+/// Infers from the error of a `HELLO` whether the server supports that command. `HELLO` carries the password, so
+/// `NOAUTH` despite a password means that the server did not recognise it.
 pub(super) fn hello_support(error: &RedisError, gave_password: bool) -> HelloSupport {
     let no = error.kind() == ErrorKind::RESP3NotSupported
         || error.code() == Some("NOPROTO")
         || (gave_password && error.code() == Some("NOAUTH"))
         || is_unknown_command(error);
-    // Proxies reject `HELLO` with a generic `ERR`. A server at its client limit uses that code for
-    // every command.
+    // Proxies reject `HELLO` with a generic `ERR`. A server at its client limit also replies `ERR`, to any command, so
+    // exclude that case.
     let perhaps = error.code() == Some("ERR") && !error.to_string().contains("max number of clients");
     match () {
         () if no => HelloSupport::No,

@@ -19,8 +19,8 @@ pub(super) fn counter(key: &[u8], prefix: &[u8]) -> SmallVec<[u8; 96]> {
     name
 }
 
-/// Calls `with` with the names of a key's wait queue and of the hash that records its clients'
-/// polls. Both are built in one buffer.
+/// Calls `with` with two key names: that of the lock's wait queue, and that of the hash that records when each client
+/// last polled it. Both are built in one buffer.
 pub(super) fn with_queue(key: &[u8], prefix: &[u8], with: impl FnOnce(&[u8], &[u8])) {
     let mut names = SmallVec::<[u8; 128]>::new();
     push(&mut names, key, prefix, QUEUE_SUFFIX);

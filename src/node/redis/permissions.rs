@@ -16,14 +16,14 @@ use crate::registry::ScriptUse;
 #[derive(Debug, Default)]
 pub(super) struct Permissions {
     pub(super) missing: Vec<&'static str>,
-    /// If scripts cannot be used, the missing permission.
+    /// The name of the missing permission, if scripts cannot be used.
     no_scripts: Option<&'static str>,
     /// Whether both `EVALSHA` and `EVAL` succeeded.
     pub(super) runs_scripts: bool,
     no_time: bool,
     batches: bool,
-    /// The tested support for `SET IFEQ` and a native delete. `None` means that the server's
-    /// version decides.
+    /// Whether `SET IFEQ`, and a native compare-and-delete, worked when tested. `None` means untested, so that the
+    /// server's version decides.
     set_ifeq: Option<bool>,
     delete: Option<Option<NativeDelete>>,
 }
@@ -69,9 +69,11 @@ impl Permissions {
         Ok(Self { missing, no_scripts, runs_scripts, no_time, batches, ..Self::default() })
     }
 
-    /// Tests the native commands, in one round trip. Without scripts, all are tried regardless of
-    /// the version. With scripts, only the version's delete command is tried: if the first release
-    /// were refused, its fallback would run after the next acquire.
+    /// Tests which native compare-and-set and compare-and-delete commands work, in one round trip.
+    ///
+    /// Without scripts, all of them are tried, whatever the server's version. With scripts, only the delete command
+    /// that the version implies is tried. It must be tested in advance, because the fallback for a refused release
+    /// would be sent after the next acquire.
     pub(super) async fn check_native(
         &mut self,
         connection: &MultiplexedConnection,
@@ -129,7 +131,7 @@ pub(crate) fn permission_probes(prefix: &[u8], client_name: &str) -> Vec<(&'stat
         ("EVALSHA", digest),
         ("SCRIPT LOAD", command!("SCRIPT", "LOAD", "return 1")),
         ("MGET", command!("MGET", &none)),
-        // The invalid increment creates no key, and the server checks the permission first.
+        // The increment is invalid, so it creates no key. The server checks the permission before the arguments.
         ("HINCRBY", command!("HINCRBY", &none, "f", "x")),
         ("TIME", command!("TIME")),
         ("INFO", command!("INFO", "server")),

@@ -14,8 +14,7 @@ pub(super) fn without_password(operation: &Operation, mut reply: Value, address:
         let shown = parts.iter_mut().skip(1).enumerate().filter(|(index, _)| index % 5 != 0);
         shown.for_each(|(_, part)| redact(part, 0, address));
     } else if address.has_password() {
-        // A queue position starts with four numbers, one of them as a string, which must stay
-        // parseable.
+        // The reply with a queue position starts with four numbers. One is sent as a string, and must not be masked.
         redact(&mut reply, if matches!(operation, Operation::Queue { .. }) { 4 } else { 0 }, address);
     }
     reply

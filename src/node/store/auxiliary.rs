@@ -1,4 +1,4 @@
-//! The model of the auxiliary operations: records, revocation, existence checks and scans.
+//! The in-memory implementation of the auxiliary operations: records, revocation, existence checks and scans.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The model of one server's fencing counters.
+//! The in-memory implementation of a server's fencing counters.
 
 use super::{Store, StoredValue, millis};
 use crate::protocol::fencing::{Carry, Counter, Fence, FencingToken, Retention};
@@ -27,8 +27,8 @@ impl Store {
         Reply::Fenced(FencingToken::new(claimed.number))
     }
 
-    /// The `ZADD` of a fenced set, which runs even if the set was refused. Returns the reply for a granted set, or
-    /// `None` if a claim must follow.
+    /// Models the `ZADD` that a scriptless fenced acquire sends after its `SET`, whether or not that was granted.
+    /// Returns the reply for a granted set, or `None` if the claim script must follow.
     pub fn offer_candidate(
         &mut self,
         key: &Key,
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(claim(&mut store, 2, 50, at(2)), Reply::Fenced(FencingToken::new(102)));
     }
 
-    /// A counter is gone after its retention, and only then.
+    /// A counter expires after its retention, and not before.
     #[test]
     fn fencing_counters_expire() {
         let mut store = Store::default();

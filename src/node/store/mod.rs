@@ -292,7 +292,7 @@ mod tests {
         Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes([byte; 16])), remaining: None })
     }
 
-    /// Rule 7: an extension lengthens and never shortens; a claim by the same owner does too.
+    /// Rule 7: an extension can lengthen the TTL but never shortens it. The same holds for a claim by the key's owner.
     #[test]
     fn extending_never_shortens_the_ttl() {
         let key = Key::new(*b"k");

@@ -1,4 +1,4 @@
-//! The model of a server's wait queues, which the scripts keep in a sorted set and a hash per key.
+//! The in-memory implementation of a server's wait queues. The Lua scripts keep each one in a sorted set and a hash.
 
 mod turns;
 
@@ -20,7 +20,7 @@ pub struct WakeUp {
     pub client: ClientId,
     /// The owner for which the key is reserved.
     pub owner: Owner,
-    /// The key.
+    /// The lock's key.
     pub key: Key,
 }
 
@@ -31,11 +31,12 @@ pub struct QueueRecord {
     pub entries: Vec<(Owner, ClientId, u64)>,
     /// The expiry of the sorted set.
     pub entries_end: u64,
-    /// For each client with entries: its last poll, whether it gets no wake-ups, and its number of entries.
+    /// For each client with queue entries: the time of its last poll, whether it relies on polling instead of wake-ups,
+    /// and its number of entries.
     pub polls: Vec<(ClientId, u64, bool, u64)>,
     /// The clients that count as unresponsive until they poll again, and how many entries each has.
     pub suspended: Vec<(ClientId, u64)>,
-    /// The recipient of the last hand-over, until it releases.
+    /// The waiter that last got the key from this queue, until it releases the key.
     pub last: Option<(Owner, ClientId)>,
     /// The expiry of the hash.
     pub polls_end: u64,
@@ -46,14 +47,14 @@ pub struct QueueRecord {
 pub(super) struct WaitQueue {
     scores: BTreeMap<Member, u64>,
     order: BTreeSet<(u64, Member)>,
-    /// The sorted set's expiry time, in milliseconds.
+    /// The expiry time of the sorted set of waiters, in milliseconds.
     expires: u64,
     last_polls: BTreeMap<ClientId, Poll>,
-    /// The recipient of the last hand-over, until it releases.
+    /// The waiter that last got the key from this queue, until it releases the key.
     last: Option<Member>,
     /// A semaphore's outstanding offers, by slot.
     offers: BTreeMap<u8, turns::Offer>,
-    /// The hash's expiry time, in milliseconds.
+    /// The expiry time of the hash of polls, in milliseconds.
     polls_expire: u64,
 }
 
@@ -68,9 +69,9 @@ struct Poll {
 
 /// The outcome of handing over a free key.
 enum Turn {
-    /// The polling waiter is first, and gets the key.
+    /// The waiter that sent this poll is first in the queue, and gets the key.
     Asking,
-    /// The first live waiter got the key, or there is none that can be woken.
+    /// The key went to the first live waiter, or no waiter can be woken.
     Settled,
     /// Undecided, because the queue has more dead entries than one call may skip.
     Unfinished,
@@ -159,8 +160,8 @@ impl WaitQueue {
             .filter(|poll| poll.at.is_some_and(|at| now.saturating_sub(at) <= silent))
     }
 
-    /// Clears the last hand-over. Unless its recipient is the owner that `released` the key, the
-    /// reservation expired unclaimed, so that client is marked as unresponsive.
+    /// Clears the record of the last hand-over. If its recipient is not the owner that has just `released` the key, it
+    /// let its reservation expire, so its client is marked as unresponsive.
     fn forget_last(&mut self, released: Option<Owner>) {
         if let Some((owner, client)) = self.last.take()
             && Some(owner) != released
@@ -255,8 +256,8 @@ impl Store {
         Reply::Queued(place)
     }
 
-    /// Reserves the free key for the first live waiter, and wakes it. If that waiter is `asking`,
-    /// the reservation is left to the caller.
+    /// Reserves the free key for the first live waiter, and wakes it. If that waiter is `asking`, the one whose poll is
+    /// being executed, the caller makes the reservation instead.
     fn reserve_for_first(
         &mut self,
         key: &Key,
@@ -521,8 +522,8 @@ mod tests {
         assert_eq!(holder(&mut store, at(3)), None);
     }
 
-    /// An abandoned entry never polls. So any poll must hand it the free key, which its client then
-    /// passes on.
+    /// A waiter that has gone may leave its entry behind. Any other waiter's poll must then reserve the free key for
+    /// that entry, so that its client passes the key on.
     #[test]
     fn any_poll_hands_a_free_key_to_the_first_waiter() {
         let mut store = held();
@@ -546,7 +547,8 @@ mod tests {
         assert_eq!(holder(&mut store, at(2)), Some(HolderValue::Owner(owner(1))));
     }
 
-    /// An unclaimed hand-over drops the client's other entries. A poll restores an entry at its old position.
+    /// If a client lets a reservation expire, its other queue entries are dropped. A poll restores an entry at its old
+    /// position.
     #[test]
     fn a_client_that_misses_a_hand_over_loses_its_queue_entries() {
         let mut store = held();
@@ -628,7 +630,7 @@ mod tests {
         assert_eq!(queue(&mut store, 1, 1, at(2)), Reply::Reserved);
     }
 
-    /// A rename moves the reservation and the position to the new owner.
+    /// Replacing a waiter's owner moves its reservation and its queue position to the new owner.
     #[test]
     fn changing_the_owner_keeps_the_reservation_and_queue_position() {
         let mut store = held();
@@ -641,8 +643,7 @@ mod tests {
         assert_eq!(release(&mut store, 2, 1, at(4)), Reply::Granted);
     }
 
-    /// A rename removes the previous owner's entry, even if that owner claimed the key while
-    /// queued.
+    /// Replacing a waiter's owner removes the previous owner's entry, even if that owner claimed the key while queued.
     #[test]
     fn changing_the_owner_removes_the_old_owners_queue_entry() {
         let mut store = held();

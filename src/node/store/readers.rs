@@ -1,4 +1,4 @@
-//! The model of a read lock's holders, as `reader.lua` stores them.
+//! The in-memory implementation of a read lock's set of readers, as `reader.lua` stores it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

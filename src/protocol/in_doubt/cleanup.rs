@@ -26,14 +26,16 @@ pub struct Cleanup {
     pub owner: Owner,
     /// Whether the owner is one of the key's readers, which a compare-and-delete would not find.
     pub is_reader: bool,
-    /// Set if the node may keep the key's wait queue: this client's ID, and the TTL of the next waiter's reservation.
+    /// Present if the node may host the key's wait queue, so that the release must hand the key over. The values are
+    /// this client's ID and the TTL of the next waiter's reservation.
     queue: Option<(ClientId, Ttl)>,
     doubt: Doubt,
-    /// The latest expiry of the key, if the node executed all writes promptly.
+    /// The latest time at which the key can expire, assuming that the node executed all writes without delay.
     ends: Instant,
     /// Keep trying until this time, because the node may still execute an unanswered write and create the key.
     late_until: Instant,
-    /// The longest lifetime of a key that is created late: its TTL, the drift allowance and [`TRANSIT_MARGIN`].
+    /// The longest time that the key can exist after a delayed set is executed: its TTL plus the drift allowance and
+    /// [`TRANSIT_MARGIN`].
     key_lifetime: Duration,
     /// Whether the node has replied to a release of this cleanup.
     has_replied: bool,
@@ -46,7 +48,8 @@ impl Cleanup {
     pub fn new(node: NodeId, key: Key, owner: Owner, doubt: Doubt, ttl: Ttl, drift: Drift) -> Self {
         let allowance = drift.allowance(ttl);
         let ends = doubt.expires_by.after(allowance).after(TRANSIT_MARGIN);
-        // A departing waiter may also have an unanswered claim, whose TTL is longer than a reservation's.
+        // A waiter that leaves the queue may have an unanswered claim. That claim's TTL is longer than `ttl`, which
+        // only covers the waiter's reservation.
         let longest_ttl = Ttl::unchecked(ttl.duration().max(doubt.longest_ttl()));
         let key_lifetime = longest_ttl
             .duration()
@@ -74,8 +77,9 @@ impl Cleanup {
         self
     }
 
-    /// Call this when the cleanup enters the cleanup queue. An unanswered set can sit in a paused node's socket buffer
-    /// indefinitely, so its cleanup lasts until the node replies to a release, or for [`LONGEST_SILENCE`].
+    /// Extends the cleanup's deadline when it enters the cleanup queue. An unanswered set can sit in a paused node's
+    /// socket buffer indefinitely. Such a cleanup therefore lasts until the node replies to a release, but at most
+    /// [`LONGEST_SILENCE`].
     pub fn taken_on(mut self, now: Instant) -> Self {
         if !self.has_replied && !self.doubt.is_answered() {
             self.late_until = now.after(self.key_lifetime.max(LONGEST_SILENCE));
@@ -94,8 +98,8 @@ impl Cleanup {
         }
     }
 
-    /// Records that nothing listened at the node's address at `now`, so the process that could execute a late set is
-    /// gone.
+    /// Records that the node's address refused a connection at `now`. The server process has then exited, and can no
+    /// longer execute a delayed set.
     pub fn handle_gone(&mut self, now: Instant) {
         self.late_until = self.late_until.min(now.after(self.key_lifetime));
     }
@@ -115,7 +119,7 @@ impl Cleanup {
         self.has_replied
     }
 
-    /// When the cleanup is given up, unless a reply settles it first.
+    /// When the cleanup is given up if no reply has confirmed the deletion by then.
     pub fn ends(&self) -> Instant {
         self.ends.max(self.late_until).max(self.doubt.queued_until.after(TRANSIT_MARGIN))
     }
@@ -133,7 +137,7 @@ impl Cleanup {
         if self.doubt.is_settled_by(connection, reply) {
             return None;
         }
-        // The key is deleted, but the waiter that the release found still needs its hand-over.
+        // The key is deleted, but the release found a waiter. The cleanup stays pending to hand the key to that waiter.
         if *reply == Reply::Awaited && self.doubt.is_settled_by(connection, &Reply::Granted) {
             self.doubt.handle_deleted();
             self.is_reader = false;

@@ -25,7 +25,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct CleanupId(pub u64);
 
-/// One attempt at a cleanup, for the driver to send.
+/// A retry of a pending cleanup, which the driver must send now.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settlement {
     /// The ID to pass to [`CleanupQueue::handle_reply`].
@@ -37,11 +37,11 @@ pub struct Settlement {
 /// Counts of finished cleanups, by outcome.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Settled {
-    /// Settled by a reply.
+    /// Ended because a reply confirmed that the key is gone.
     pub answered: u64,
     /// Ended because the key must have expired.
     pub expired: u64,
-    /// Dropped on overflow.
+    /// Dropped because the node's cleanup queue was full.
     pub dropped: u64,
 }
 
@@ -49,8 +49,8 @@ pub struct Settled {
 pub struct CleanupCounts {
     /// The number of pending cleanups.
     pub open: usize,
-    /// Until when `close` should wait for the pending cleanups. By this time, each node with a pending cleanup has been
-    /// silent for longer than the keys on it can live.
+    /// The time until which `close` should wait for pending cleanups. After that, the keys on all unresponsive nodes
+    /// have expired anyway.
     pub worth_waiting: Instant,
     pub settled: Settled,
 }
@@ -73,8 +73,8 @@ struct OpenCleanup {
     /// When the next attempt is due; `None` while one is in flight.
     due: Option<Instant>,
     repetitions: u32,
-    /// Whether the client learnt of closed connections while the current attempt was in flight. That attempt may have
-    /// been executed before the last writes on those connections, so its reply does not cover them.
+    /// Whether old connections were found closed while the current attempt was in flight. The server may have executed
+    /// that attempt before their last writes, so its reply does not prove that those writes are undone.
     forgotten: bool,
 }
 
@@ -85,13 +85,14 @@ struct NodeCleanups {
     in_flight: usize,
     /// Set while the node rejects calls: when to try it again with a single cleanup.
     blocked_until: Option<Instant>,
-    /// A connection ID below which the server has closed all connections, and when the client learnt of the closing.
+    /// The server is known to have closed all of this client's connections with an ID below this one. The time is when
+    /// the client found out.
     forgotten: (ConnectionId, Instant),
-    /// Since when nothing has been listening at the node's address.
+    /// Since when the node's address has refused connections, if it does.
     gone: Option<Instant>,
     /// When a cleanup was last added, or the node last replied or became usable.
     last_activity: Instant,
-    /// The longest key lifetime of any cleanup added since this node last had none pending.
+    /// The longest [`Cleanup::key_lifetime`] among the cleanups added since this node's queue was last empty.
     longest_key_lifetime: Duration,
 }
 
@@ -181,14 +182,14 @@ impl CleanupQueue {
         }
     }
 
-    /// The server has closed this client's connections older than `before`, so their writes are no longer in flight.
-    /// All the node's cleanups become due, since the next reply can settle them.
+    /// Handles the news that the server has closed this client's connections older than `before`. No write on them can
+    /// arrive any more, so one more reply can complete each of the node's cleanups. They all become due at once.
     pub fn handle_connections_closed(&mut self, node: NodeId, before: ConnectionId, now: Instant) {
         self.nodes.entry(node).or_default().forgotten = (before, now);
         self.change_all(node, |entry| match entry.due {
             Some(_) => entry.cleanup.handle_connections_closed(before, now),
-            // The attempt in flight may have been executed before the closed connections' last writes, so apply the
-            // change only after its reply.
+            // The server may have executed the attempt in flight before the last writes of the closed connections. So
+            // mark those writes as finished only after that attempt's reply.
             None => entry.forgotten = true,
         });
         self.handle_usable(node, now);

@@ -1,4 +1,4 @@
-//! Whether an owner may be on a node, and which replies rule that out.
+//! Tracks whether a node may have a key with this client's owner value, and which replies prove that it does not.
 
 use std::time::Duration;
 
@@ -6,8 +6,9 @@ use crate::protocol::message::{ConnectionId, Reply};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
-/// The writes of one owner to one node: which are unanswered, on which connection, and whether any succeeded. A *set*
-/// here is any command that can create the key, including claims and queue polls.
+/// The state of one owner's writes to one node, which shows whether the node may have its key. It records which writes
+/// are unanswered, on which connection, and whether any succeeded. A *set* here is any command that can create the key,
+/// including claims and queue polls.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Doubt {
     /// The connection on which the latest set was sent.
@@ -22,7 +23,7 @@ pub struct Doubt {
     granted: bool,
     /// Whether any write was handed to the node.
     written: bool,
-    /// The latest expiry of the key, if unanswered commands are executed promptly.
+    /// The latest time at which the key can expire, assuming that the node executes unanswered commands without delay.
     pub(super) expires_by: Instant,
     /// The longest TTL requested so far, in milliseconds. A `Duration` would take twice the space, for every node of
     /// every lease.
@@ -44,7 +45,7 @@ impl Doubt {
         Self { granted: false, is_transferred: true, ..Self::known(now, ttl) }
     }
 
-    /// Records that a hand-over may also have written this owner's key.
+    /// Records that the key may also exist because a queue node reserved it for this owner.
     #[must_use]
     pub fn with_reservation(self) -> Self {
         Self { granted: true, ..self }
@@ -114,8 +115,8 @@ impl Doubt {
         (self.connection, self.unanswered_here)
     }
 
-    /// Marks `count` unanswered writes as executed, because a later command on their connection got a reply. The
-    /// replies to those writes went to the waiter and are unknown here, so assume that the writes succeeded.
+    /// Marks `count` unanswered writes as executed, because a later command on their connection got a reply. Their own
+    /// replies were delivered to the waiter and are not available here, so they are assumed to have succeeded.
     pub fn executed(&mut self, connection: ConnectionId, count: u8) {
         let unanswered = if connection == self.connection {
             &mut self.unanswered_here
@@ -185,8 +186,9 @@ impl Doubt {
         let unanswered = elsewhere.saturating_add(self.unanswered_here);
         let open = if connection == self.connection { elsewhere } else { unanswered };
         match reply {
-            // The node deleted the key. That suffices if no write is unanswered on another connection. It also suffices
-            // if the only possible creator of the key is a single unanswered write, which must then have been executed.
+            // The node deleted the key. This is final if no set is unanswered on another connection. It is also final
+            // if there is exactly one unanswered set and no granted one, since that set must have created the deleted
+            // key.
             Reply::Granted | Reply::HandedOver => open == 0 || (unanswered == 1 && !self.granted),
             reply if reply.denies_ownership() => open == 0,
             _ => false,

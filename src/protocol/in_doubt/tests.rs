@@ -82,8 +82,8 @@ fn a_cleanup_tracks_replies_to_sets_and_to_releases() {
     assert!(heard.has_replied() && !cleanup(unanswered_set(), 1).has_replied());
 }
 
-/// A cleanup no longer waits for the queue entry to expire once a reply shows that the owner has left the queue. It
-/// lasts only for the TTL of a reservation, which an unanswered queue poll could still create.
+/// Once a reply shows that the owner has left the queue, the cleanup need not outlast the queue entry. It still lasts
+/// for a reservation's TTL, because an unanswered poll could create a reservation.
 #[test]
 fn leaving_the_queue_shortens_the_cleanup_deadline() {
     let mut queue = CleanupQueue::default();
@@ -132,8 +132,8 @@ fn a_release_that_found_a_waiter_stays_pending_until_the_hand_over() {
     assert_eq!(left.after(C1, &Reply::Absent, at(2)), None);
 }
 
-/// Rule 4: if a release deletes the key, the only unanswered set is settled, even if the release also finds a waiter.
-/// The hand-over that follows finds no key, and ends the cleanup.
+/// Rule 4: a release that deletes the key proves that the only unanswered set was executed. This also holds if the
+/// release finds a waiter. The hand-over that follows finds no key, and ends the cleanup.
 #[test]
 fn a_successful_delete_ends_the_cleanup_even_if_it_finds_a_waiter() {
     let client = ClientId::from_bytes([2; 16]);
@@ -221,8 +221,8 @@ fn the_next_reply_ends_a_cleanup_once_the_sets_connection_is_closed() {
     assert_eq!(queue.settled(), Settled { answered: 1, ..Settled::default() });
 }
 
-/// A release that was in flight when the set's connection was found closed may have been executed before the set. Its
-/// reply therefore does not settle the cleanup.
+/// The client learns that a set's connection is closed while a release is in flight. The server may have executed that
+/// release before the set, so the release's reply does not end the cleanup.
 #[test]
 fn a_release_sent_before_the_old_connection_closed_does_not_end_the_cleanup() {
     let mut queue = CleanupQueue::default();
@@ -237,8 +237,8 @@ fn a_release_sent_before_the_old_connection_closed_does_not_end_the_cleanup() {
     assert_eq!(queue.open(), 0);
 }
 
-/// Knowing that a connection is closed also settles cleanups that are added later. It does not settle sets on newer
-/// connections, or sets from another process.
+/// A closed connection also counts for cleanups that are added later. It says nothing about sets on newer connections,
+/// or sets from another process.
 #[test]
 fn closing_a_connection_does_not_end_cleanups_of_newer_connections() {
     let mut later = unanswered_set();
@@ -280,7 +280,8 @@ fn a_cleanup_on_a_silent_node_ends_when_the_key_must_have_expired() {
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
     queue.push(cleanup(unanswered_set(), 2), at(61_000));
     assert_eq!(queue.balance().worth_waiting, at(61_000 + 10_000 + 102 + 1_000));
-    // A reconnection or a reply restarts the wait, because the node may still settle the remaining cleanups.
+    // A reconnection or a reply restarts the time for which `close` waits, because the node may now complete the
+    // remaining cleanups.
     queue.handle_usable(NodeId::new(0), at(70_000));
     assert_eq!(queue.balance().worth_waiting, at(70_000 + 10_000 + 102 + 1_000));
     let id = queue.poll_send(at(70_000)).unwrap().cleanup;
@@ -314,7 +315,7 @@ fn the_ttl_of_a_late_set_counts_from_its_reply() {
     assert_eq!(queue.ends(CleanupId(0)), Some(at(20_000 + 10_000 + 102 + 1_000)));
 }
 
-/// After an answered set, "not ours" settles the cleanup on any connection.
+/// Once the set has had its reply, a "not ours" reply to the release ends the cleanup, on any connection.
 #[test]
 fn a_release_on_any_connection_ends_the_cleanup_of_an_answered_set() {
     let mut doubt = unanswered_set();

@@ -54,7 +54,8 @@ impl Lease {
         self.heal(sent);
     }
 
-    /// Sets the key again on nodes that lost it, after a quorum has confirmed (rule 7).
+    /// Rewrites the key on the nodes that reported it missing. Call this only after a quorum has confirmed the
+    /// extension (rule 7).
     pub(super) fn heal(&mut self, ttl: Ttl) {
         let votes = self.round.votes().enumerate();
         let mut missing = NodeSet::EMPTY;

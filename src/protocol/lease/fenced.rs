@@ -19,8 +19,8 @@ impl Lease {
         self.fencing.as_ref().map(|fencing| fencing.carry())
     }
 
-    /// Takes the counter in a reply into account for the token, whether or not the grant counts as a vote. Counters
-    /// that arrive after the verdict are ignored, because only Q nodes need to have the token.
+    /// Updates the highest fencing counter from a reply, even if the node is not eligible to vote. Replies that arrive
+    /// after the round was decided are ignored, because only a quorum needs to have the token.
     pub(super) fn see_number(&mut self, call: CallId, reply: &Reply) {
         if let (true, Reply::Fenced(number)) = (self.collects_counters(call), reply)
             && let Some(fencing) = &mut self.fencing
@@ -58,7 +58,8 @@ impl Lease {
         believed
     }
 
-    /// Rejects a grant with an implausible counter, once no other node is left to corroborate it.
+    /// Rejects the grant that was held back for an implausibly high fencing counter, once no other node can still
+    /// corroborate that counter.
     pub(super) fn give_up_doubted(&mut self, now: Instant) {
         let waits = self.fencing.as_ref().is_some_and(|fencing| fencing.has_doubted());
         if waits && self.round.verdict() == Verdict::Pending && self.round.pending().len() == 1 {
@@ -66,7 +67,7 @@ impl Lease {
         }
     }
 
-    /// Records a grant that still awaits corroboration as [`Uncounted::Implausible`].
+    /// Records the grant that was held back for an implausibly high fencing counter as [`Uncounted::Implausible`].
     pub(super) fn refuse_doubted(&mut self, now: Instant) {
         if let Some(node) = self.fencing.as_mut().and_then(|fencing| fencing.take_doubted())
             && matches!(self.request, Purpose::Acquire(_))

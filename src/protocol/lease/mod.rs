@@ -47,7 +47,7 @@ pub struct Params {
     pub drift: Drift,
     /// An acquire that leaves less validity than this fails.
     pub min_validity: Duration,
-    /// How long one round waits for replies.
+    /// The reply timeouts of each round.
     pub timeouts: Timeouts,
 }
 
@@ -79,7 +79,7 @@ pub struct ToSend {
     /// Identifies the round within the lease. The reply must carry it back.
     pub call: CallId,
     pub operation: Operation,
-    /// For a release: the cleanup to queue if the reply does not prove that the key is gone. The cleanup is attached to
+    /// For a release: the cleanup to queue for retry if the reply does not prove that the key is gone. It travels with
     /// the command because the lease may be dropped before the reply arrives.
     pub cleanup: Option<Cleanup>,
 }
@@ -94,8 +94,9 @@ pub struct Options {
     /// Whether the key has or recently had waiters. The release then sends a hand-over directly, instead of checking
     /// for waiters first.
     pub contended: bool,
-    /// The queue node's reservation, if a waiter from the queue makes this acquire. If the acquire fails, the undo
-    /// skips the queue node so that the waiter can keep the reservation: see [`Lease::surrender`].
+    /// Present if a queued waiter makes this acquire: the short-lived key that the queue node has reserved for it. A
+    /// failed acquire is not undone on that node, so that the waiter can keep the reservation. See
+    /// [`Lease::surrender`].
     pub reservation: Option<Reservation>,
     /// Makes the lease fenced, with a new token ([`Fence::Advance`]) or a resumed one ([`Fence::Carry`]). If the
     /// granting nodes' counters disagree, the acquire takes a second round. The validity still counts from the start of
@@ -104,7 +105,8 @@ pub struct Options {
     /// Whether the first fenced attempt may use plain commands instead of a script. See
     /// [`is_near`](crate::protocol::fencing::is_near).
     pub near: bool,
-    /// The highest plausible counter. See [`max_plausible`](crate::protocol::fencing::max_plausible).
+    /// The highest fencing counter that a node can plausibly report. See
+    /// [`max_plausible`](crate::protocol::fencing::max_plausible).
     pub expected: Option<u64>,
 }
 
@@ -113,28 +115,28 @@ pub struct Options {
 pub struct Resumed {
     /// The longest TTL ever requested for the key.
     pub longest_ttl: Ttl,
-    /// The original deadline, before which the resume must succeed.
+    /// The lock's original deadline, before which the resume must succeed.
     ///
-    /// [`Instant::FAR_FUTURE`] is allowed only if no write of the owner is in flight. In that case a node that still
-    /// has the owner has had it since the acquire, with no other holder in between.
+    /// [`Instant::FAR_FUTURE`] means that the deadline is unknown. That is allowed only if no write of the owner is in
+    /// flight: a node that still has the owner has then had it since the acquire, with no other holder in between.
     pub before: Instant,
     /// Whether a write from the other process may still be in flight. This process will never see its reply.
     pub owed: bool,
-    /// Whether the owner came from a wait queue. If so, a key on a node may be the queue's reservation, and deleting
-    /// that key does not prove that a write in flight was executed.
+    /// Whether the lock was acquired through a wait queue. A node's key may then have been written by the queue as a
+    /// reservation, so deleting the key does not prove that a set in flight was executed.
     pub was_queued: bool,
 }
 
-/// The call ID of an undo. An undo has no round of its own, so that the report keeps the votes of the failed round.
-/// Cleanups track the undo's outcome instead.
+/// The call ID of an *undo*, the release that follows a failed acquire. Its replies are not counted in a round, so that
+/// the report still shows the failed round's votes.
 pub const UNDO: CallId = CallId(u64::MAX);
 
 /// The result of an acquire, extension or release.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Event {
     Held(Validity),
-    /// The acquire or resume failed. After an acquire, the lease is over and its writes are being undone. After a
-    /// resume, the caller decides whether to release.
+    /// The acquire or resume failed. A failed acquire ends the lease and releases whatever it wrote. A failed resume
+    /// releases nothing; that is up to the caller.
     Failed(Failure),
     Extended(Validity),
     NotExtended(NotExtended),
@@ -148,7 +150,7 @@ pub enum Failure {
     Contended,
     /// Too few nodes replied.
     Unavailable,
-    /// A quorum granted, or still may, but too many of those nodes are in their restart delay.
+    /// The round would have a quorum, or still could, if nodes in their restart delay were allowed to vote.
     TooYoung {
         /// When enough of the delayed nodes will vote again; [`Instant::FAR_FUTURE`] if unknown.
         until: Instant,
@@ -184,7 +186,8 @@ pub enum Released {
     Confirmed,
     /// The key had already expired or been lost.
     Gone,
-    /// The lock was lost, and most of the nodes that no longer have this owner have another owner.
+    /// The lock was lost before the release, probably to another client: most of the nodes without this owner report a
+    /// different one.
     TakenOver,
     /// Too few nodes replied. Cleanups keep retrying.
     Unconfirmed,
@@ -201,7 +204,7 @@ pub enum End {
     Expired,
     /// Too few nodes still have this owner.
     Lost,
-    /// Too few nodes still have this owner, and most of the nodes that reported the loss have another owner.
+    /// The lock was lost, probably to another client: most of the nodes without this owner report a different one.
     TakenOver,
     /// The lease reached `max_hold`.
     MaxHoldReached,
@@ -213,7 +216,7 @@ pub enum End {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Purpose {
     Acquire(Asking),
-    /// Second fenced round: raises the granting nodes' counters to the token.
+    /// The second round of a fenced acquire, which raises the nodes' fencing counters to the token.
     Raise(Carry),
     /// Confirms a transferred lease. The round must succeed before the deadline `before`.
     Resume {
@@ -252,7 +255,8 @@ pub struct Lease {
     /// The longest TTL ever sent, which bounds how long a cleanup must be retried.
     longest_ttl: Ttl,
     doubts: PerNode<Doubt>,
-    /// The nodes whose grant counted as a vote, and which have had the key ever since, as far as the client knows.
+    /// The nodes that voted for this lock and are not known to have lost its key since. They may confirm extensions
+    /// even during their restart delay.
     voters: NodeSet,
     event: Option<Event>,
     /// The deadline set by `max_hold`.
@@ -263,22 +267,23 @@ pub struct Lease {
     contended: bool,
     /// The slowest round trip among the granting nodes. It determines the TTL of the next waiter's reservation.
     round_trip: Duration,
-    /// The queue node that reserved the key for this claim.
+    /// The queue node that reserved the key for this lease, if the lease was started by a queued waiter.
     reserved_by: Option<NodeId>,
     /// Whether the queue node has confirmed that the owner has no queue entry.
     has_left_queue: bool,
-    /// The waiter's queue polls that were unanswered when this lease began: their connection, and how many there were.
-    /// The lease never sees their replies. But a reply to its own claim on that connection proves that the node has
-    /// executed the polls.
+    /// The connection and the number of the waiter's queue polls that were unanswered when this lease began. Their
+    /// replies go to the waiter. A reply to the lease's claim on the same connection proves that the node has executed
+    /// them.
     unanswered_polls: (ConnectionId, u8),
-    /// Whether the claim failed and the waiter has not yet taken back its reservation with [`Lease::surrender`].
+    /// Whether a waiter's claim has failed and [`Lease::surrender`] has not been called yet. The queue node's
+    /// reservation then still belongs to this lease.
     can_surrender: bool,
     /// The nodes that were sent a release and have not replied to it.
     releasing: NodeSet,
     retry_budget: Option<Box<RetryBudget>>,
     fencing: Option<Box<Fencing>>,
     reader: Option<Box<reader::Reader>>,
-    /// The end of the minimum hold.
+    /// The end of the minimum hold (`hold_at_least`), before which the key is not released.
     hold_until: Instant,
 }
 
@@ -316,8 +321,8 @@ impl Lease {
             voters: NodeSet::EMPTY,
             event: None,
             limit: options.max_hold.map_or(Instant::FAR_FUTURE, |max_hold| now.after(max_hold)),
-            // Other waiters may be queued behind this one on the reserving node, even if that node no longer ranks
-            // first. So the release must check there too.
+            // The release must also check for waiters on the node that made the reservation. Others may be queued
+            // there, even if that node is no longer the key's preferred queue node.
             queues: options.queues.map(|queues| reserved_by.map_or(queues, |node| queues.and(node))),
             contended: options.contended || options.reservation.is_some(),
             round_trip: Duration::ZERO,
@@ -404,9 +409,9 @@ impl Lease {
         !self.unsent.is_empty()
     }
 
-    /// Whether to try a plain `SET NX` on this node instead of the claim script. This applies to a woken waiter's first
-    /// request to each node. The previous holder has just released the key, so the cheaper command is likely to
-    /// succeed. If the node refuses, the retry uses the script.
+    /// Whether the key is probably free on this node, so that a plain `SET NX` is tried instead of the more expensive
+    /// claim script. That is the case for the first request of a waiter that a release has just woken. If the node
+    /// refuses, the retry uses the script.
     fn is_expected_free(&self, node: NodeId) -> bool {
         self.retry_budget.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
     }
@@ -444,11 +449,12 @@ impl Lease {
         }
     }
 
-    /// Returns the reply, changed to an uncounted grant if the node is not eligible to vote in the current round.
+    /// Returns the node's reply as it counts in the current round: a grant from an ineligible node becomes
+    /// [`Reply::Uncounted`].
     ///
-    /// A node in its restart delay cannot grant a lock. It can confirm an extension, but only if it has had the key
-    /// ever since a grant that counted as a vote. A key that this client restored does not qualify, because the node
-    /// may also have lost a grant on which another client still relies.
+    /// A node in its restart delay cannot grant a lock. It can confirm an extension if it voted for this lock and has
+    /// had the key ever since. It cannot if this client had to restore the key there, because the node may also have
+    /// lost a grant on which another client still relies.
     pub fn weighed(&self, answer: &Answer) -> Reply {
         let reply = answer.reply.clone();
         let eligibility = answer.eligibility;
@@ -456,9 +462,9 @@ impl Lease {
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
-            // This resume does not know the lock's original deadline, so the lock may have expired in between. A
-            // group's new primary can still have a replicated copy of the key. So count its reply only if a new grant
-            // would count (rule G5).
+            // The lock's original deadline is unknown, so the lock may have expired before this resume. A group's new
+            // primary can still have a replicated copy of the expired key. So apply the stricter eligibility of a new
+            // grant (rule G5).
             Purpose::Resume { before: Instant::FAR_FUTURE }
                 if matches!(eligibility, Eligibility::Confirmed { .. }) =>
             {
@@ -474,8 +480,8 @@ impl Lease {
     /// Processes a reply to a call of this or an earlier round.
     pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
         let reply = self.weighed(&answer);
-        // A grant that could not decide the round may have waited in the mailbox without waking the driver. Record the
-        // time at which it was read from the socket, so that the report shows the node's real latency.
+        // The mailbox may have buffered this grant without waking the driver, because it could not decide the round.
+        // Use the time at which it was read from the socket, so that the report shows the node's real latency.
         let may_have_waited =
             answer.reply.is_granted() && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
         let Answer { node, call, connection, creates, .. } = answer;
@@ -509,7 +515,7 @@ impl Lease {
 
     /// Call this once [`Lease::poll_timeout`] has passed.
     pub fn handle_timeout(&mut self, now: Instant) {
-        // Check the reply deadline first, because counting a refusal below can move that deadline.
+        // Test for the timeout first, because recording a held-back refusal below can postpone the round's deadline.
         let was_due = self.reply_deadline().is_some_and(|deadline| deadline <= now);
         if self.round.verdict() == Verdict::Pending {
             while let Some(node) =
@@ -546,8 +552,8 @@ impl Lease {
         let started = self.round.started();
         let timeouts = self.params.timeouts;
         Some(match self.phase {
-            // An extension can succeed until the validity ends, so wait that long. But once a node has failed in this
-            // round, a new round could do better, so keep half of the remaining validity for a retry.
+            // An extension can succeed until the validity ends, so wait that long. If a node has already failed in this
+            // round, wait only half as long, which leaves time for a retry that may reach that node.
             Phase::Held(validity) if timeouts.limit.is_some() => match self.round.is_unanimous() {
                 true => validity.until(),
                 false => started.after((validity.remaining(started) / 2).max(timeouts.reply)),
@@ -556,9 +562,8 @@ impl Lease {
         })
     }
 
-    /// The grants for which the driver need not be woken, because they cannot cause a send, an event or a new timeout.
-    /// These are the next `count` grants of the current round, and all grants of earlier rounds. `None` if the driver
-    /// must see every reply at once.
+    /// Tells the mailbox which grants it may buffer without waking the driver, because they cannot cause a send, an
+    /// event or a new timeout. Returns `None` if the driver must see every reply at once.
     pub fn deferrable_grants(&self) -> Option<DeferrableGrants> {
         let is_plain = matches!(self.request, Purpose::Acquire(_) | Purpose::Release)
             && self.retry_budget.is_none()
@@ -628,7 +633,8 @@ impl Lease {
         if call != self.call {
             return;
         }
-        // Both replies mean that the node removed this owner, so they count as grants of the release.
+        // `Awaited` and `HandedOver` both mean that the node deleted this owner's key, so they count as a successful
+        // release.
         let taken = matches!(reply, Reply::Awaited | Reply::HandedOver);
         let reply = if taken { Reply::Granted } else { reply };
         let reply = self.weigh_raise(node, reply);

@@ -10,15 +10,15 @@ use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{self, QueueNodes};
 
 impl Lease {
-    /// After a failed claim, returns the record of this owner's writes to the queue node (its [`Doubt`]), so that the
-    /// waiter can keep its reservation there. Without this call, [`Lease::abandon`] releases the reservation.
+    /// Returns the queue node's reservation to the waiter after a failed claim. The result is the record of this
+    /// owner's writes to that node. Without this call, [`Lease::abandon`] releases the reservation.
     pub fn surrender(&mut self) -> Option<Doubt> {
         let node = self.reserved_by.filter(|_| std::mem::take(&mut self.can_surrender))?;
         self.doubts.get(node.index()).copied()
     }
 
-    /// Adds the current queue nodes before a release. The queue nodes known at the acquire are kept: a marker change
-    /// since then alters the ranking of the nodes, so waiters may be on old or new queue nodes.
+    /// Adds the key's current queue nodes to those known at the acquire. Call it before a release. The ranking of the
+    /// nodes may have changed in between, so waiters can be queued on either set.
     pub fn note_queues(&mut self, queues: QueueNodes) {
         self.queues = self.queues.map(|earlier| queues.and_earlier(earlier));
     }
@@ -48,15 +48,15 @@ impl Lease {
         self.reader.iter().fold(release, |release, reader| self.for_reader(reader, release))
     }
 
-    /// Whether the release has a reply from each node that may have set the key, judging by that node's earlier reply.
-    /// Nodes that never replied to the acquire are left out, so a hung node causes no delay.
+    /// Whether every node whose reply to the acquire shows that it may have set the key has also replied to the
+    /// release. Nodes that never replied to the acquire are ignored, so that a hung node causes no delay.
     pub fn is_undone(&self) -> bool {
         let may_have_set = self.round.may_have_set() | self.voters;
         !{ self.releasing }.any(|node| may_have_set.contains(node) || self.doubts[node.index()].is_granted())
     }
 
-    /// Whether a release may still be in the client's send queue: it is unanswered, and its node has not replied in the
-    /// current round either.
+    /// Whether a release may not have left this process yet. That is assumed of any node that has replied neither to
+    /// the release nor to the round before it.
     pub fn has_unwritten_undo(&self) -> bool {
         !(self.releasing & (self.round.pending() | self.round.timed_out())).is_empty()
     }
@@ -135,9 +135,9 @@ impl Lease {
         self.contended || self.end() != Some(End::Released)
     }
 
-    /// Whether the release checks this node for waiters. Waiters queue on the best-ranked node of their list while that
-    /// node is healthy, so the other nodes are checked only if a best-ranked node did not grant. A waiter that the
-    /// check misses polls within a second anyway.
+    /// Whether the release should ask this node if the key has waiters. Waiters normally queue on the top-ranked node
+    /// of their node list, which is always asked. The other possible queue nodes are asked only if a top-ranked node
+    /// did not grant the lock. A waiter that is missed polls within a second anyway.
     pub(super) fn asks(&self, node: NodeId, queues: QueueNodes) -> bool {
         let has_granted = |best: NodeId| self.doubts.get(best.index()).is_some_and(Doubt::is_granted);
         queues.asked.contains(node) || !{ queues.asked }.all(has_granted)
@@ -163,15 +163,16 @@ impl Lease {
         !self.params.quorum.is_reached_without(self.round.denied())
     }
 
-    /// Whether this owner has lost its majority in every list. A resume uses this stricter test: a lock that was taken
-    /// on one list never existed on the other, and a client with the right list can still resume it.
+    /// Whether this owner has lost its majority in every node list. A resume reports a loss only in this case. Losing
+    /// one list is not enough, because the lock may have been acquired on the other list alone, and a client with that
+    /// list can still resume it.
     pub(super) fn is_denied_by_each_list(&self) -> bool {
         let denied = self.round.denied();
         self.params.quorum.lists().all(|list| (list - denied).len() < majority(list))
     }
 
-    /// Whether most of the nodes that do not have this owner report another holder. Requiring a quorum of such reports
-    /// would not work, because the round is decided before all nodes have replied.
+    /// Whether another client seems to have taken the lock: most of the nodes without this owner report a different
+    /// one. A quorum of such reports cannot be required, because the round ends before all nodes have replied.
     pub(super) fn looks_taken_over(&self) -> bool {
         2 * self.round.held().len() > self.round.denied().len()
     }

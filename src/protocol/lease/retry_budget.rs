@@ -27,7 +27,7 @@ const BUDGET_ROUND_TRIPS: u32 = 3;
 /// as the previous one.
 const MIN_BUDGET: Duration = Duration::from_millis(2);
 
-/// The refusals of one round that are not final yet.
+/// Holds back the refusals in a waiter's claim round, and schedules retries to those nodes until a deadline.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct RetryBudget {
     quorum: Quorum,
@@ -93,8 +93,8 @@ impl RetryBudget {
         Some(NodeId::new(index))
     }
 
-    /// Takes the next held-back refusal, once the budget has ended. Nodes with a retry in flight are skipped, because
-    /// the reply to that retry will be their vote.
+    /// Returns the next held-back refusal as a final vote, once the time for retries is over. Nodes with a retry in
+    /// flight are skipped, because the reply to that retry will be their vote.
     pub(super) fn poll_final(&mut self, now: Instant) -> Option<(NodeId, Reply)> {
         if now < self.until {
             return None;
@@ -154,7 +154,6 @@ mod tests {
         assert_eq!(retry_budget.take(NodeId::new(1), held(), at(3_100)), Some(held()));
     }
 
-    /// A grant on a retry counts like any other.
     #[test]
     fn a_grant_on_a_retry_counts_towards_the_quorum() {
         let mut retry_budget = RetryBudget::new(Quorum::of(1).unwrap(), at(0), at(50_000));

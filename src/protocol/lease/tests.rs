@@ -121,7 +121,8 @@ fn a_quorum_that_leaves_too_little_validity_fails_and_is_undone() {
     assert_eq!(names(&drain(&mut lease, at(9_000))), [(0, "release"), (1, "release"), (2, "release")]);
 }
 
-/// A `max_hold` just above the minimum validity does not make a timely grant look too slow.
+/// A `max_hold` that is barely above the minimum validity must not make the acquire fail for having too little validity
+/// left.
 #[test]
 fn a_short_max_hold_does_not_fail_the_minimum_validity_check() {
     let max_hold = params(3).min_validity + Duration::from_millis(5);
@@ -291,7 +292,7 @@ fn expired_lease_is_not_revived() {
     assert!(lease.poll_send().is_none());
 }
 
-/// Denial by a majority is reported as a loss immediately.
+/// If a majority of nodes no longer has this owner's key, the loss is reported immediately.
 #[test]
 fn the_lock_is_lost_if_a_majority_lacks_its_owner() {
     let (mut lease, sends) = extending(3, at(100));
@@ -458,8 +459,8 @@ fn a_late_rejected_or_unconfirmed_resume_fails() {
     assert!(lease.poll_send().is_none(), "transferred, it is nobody's to release here");
 }
 
-/// A client with two node lists cannot resume a lock that was taken on only one of them. It must not end the lock
-/// either, because a client with the right list can still resume it.
+/// A client with two node lists cannot resume a lock that was acquired on only one of them. It must not report the lock
+/// as lost either, because a client with that one list can still resume it.
 #[test]
 fn resuming_with_an_extra_node_list_does_not_report_the_lock_as_lost() {
     let lists = Quorum::joint(NodeSet::first(3), NodeSet::first(6) - NodeSet::first(3)).unwrap();
@@ -538,8 +539,8 @@ fn extensions_count_each_server_once() {
     }
 }
 
-/// A node that lost this lock may also have lost a grant to another client whose round is still open. So after the key
-/// is restored there, the node confirms extensions only once its restart delay has passed.
+/// A node that lost this lock's key may also have lost a grant that another client is still counting. So even after the
+/// key is restored, the node confirms extensions only once its restart delay has passed.
 #[test]
 fn a_restored_key_confirms_extensions_only_after_the_restart_delay() {
     let young = Eligibility::CountsFrom(at(5_000));
@@ -556,7 +557,8 @@ fn a_restored_key_confirms_extensions_only_after_the_restart_delay() {
         let sends = drain(&mut lease, at(now));
         answer(&mut lease, &sends[0], Reply::Granted, at(now));
         answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(now));
-        // Once the node's vote has counted, it confirms extensions even if its next probe is overdue.
+        // After 5 s the node's probe is overdue. It still confirms extensions, because its vote has already counted
+        // once.
         let eligibility = if now > 5_000 { Eligibility::UNSEEN } else { young };
         weighed_answer(&mut lease, &sends[2], Reply::Granted, eligibility, at(now));
         let extended = matches!(lease.poll_event(), Some(Event::Extended(_)));
@@ -599,9 +601,11 @@ fn a_lock_is_lost_once_no_quorum_can_have_its_key() {
     assert!(lease.is_denied_by_each_list());
 }
 
-/// The first of these rules that applies classifies a failure. It is `TooYoung` if the nodes in their restart delay
-/// would complete a quorum. It is `Contended` if the nodes with another holder would complete one. It is `TooYoung` if
-/// a node is delayed and other replies are pending. Otherwise it is `Unavailable`.
+/// A failure is classified by the first rule that applies:
+///
+/// `TooYoung` if the nodes in their restart delay would complete a quorum. Then `Contended` if the nodes with another
+/// holder would complete one. Then `TooYoung` if some node is in its restart delay while other replies are pending.
+/// Otherwise `Unavailable`.
 #[test]
 fn failures_are_classified_by_cause() {
     let granted = Reply::Granted;
@@ -622,7 +626,8 @@ fn failures_are_classified_by_cause() {
         assert_eq!(lease.poll_event(), Some(Event::Failed(expected)), "{replies:?}");
     }
 
-    // After the timeout no reply is pending, so the one delayed node can no longer be part of a quorum.
+    // After the timeout no reply is pending. The one node in its restart delay could not complete a quorum, so the
+    // failure is an outage.
     let mut lease = lease(5);
     let sends = drain(&mut lease, at(0));
     answer(&mut lease, &sends[0], young(70), at(1));
@@ -667,8 +672,8 @@ fn a_release_completes_at_once_if_no_set_was_sent() {
     }
 }
 
-/// After a confirmed extension, a late reply causes a write only if it reports a missing key. After an unconfirmed
-/// extension, one late "absent" does not prove a loss. Expiry by TTL is not reported as `max_hold`.
+/// After a confirmed extension, a late reply triggers a write only if it reports the key missing. After an unconfirmed
+/// extension, one late "absent" reply does not prove that the lock is lost.
 #[test]
 fn one_late_absent_reply_restores_the_key_but_proves_no_loss() {
     let (mut lease, sends) = extending(5, at(2));

@@ -29,9 +29,9 @@ impl Lease {
         self.has_left_queue = true;
     }
 
-    /// Whether this owner's key can never be written again once it has expired: no write is in flight, and the owner
-    /// has no queue entry that could get a hand-over. Only then may a process resume the lease without knowing its
-    /// original deadline.
+    /// Whether the lease can be resumed without knowing its original deadline, for example on another machine. This
+    /// requires that the key cannot be written again after it has expired: no write is in flight, and the owner has no
+    /// queue entry that could get a hand-over.
     pub fn is_portable(&self) -> bool {
         self.is_answered() && self.queue_entry().is_none()
     }

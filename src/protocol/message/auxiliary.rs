@@ -37,8 +37,9 @@ pub enum Auxiliary {
     ReadLongRecord,
     /// Read a record's remaining TTL.
     ReadTtl,
-    /// Wait briefly until the replicas have the key's value. The reply is a grant if a failover would keep the value,
-    /// [`Data::PartlyReplicated`] if that is not known yet, and absent if the key does not have this value.
+    /// Wait briefly until the node's replicas have this value under the key. The reply is a grant if the value would
+    /// survive a failover, and [`Data::PartlyReplicated`] if that is not known yet. It is `Absent` if the primary
+    /// itself does not have the value.
     AwaitReplicas { value: Arc<[u8]> },
     /// Count the readers of the key.
     CountReaders,
@@ -75,8 +76,8 @@ pub enum Data {
     Record(Arc<[u8]>),
     /// The remaining TTL of a record.
     Ttl(Duration),
-    /// A majority of the group has the value, but a replica is missing. The value is safe from a failover if the
-    /// majority still follows the primary after this duration.
+    /// A majority of the replicated group has the value, but one replica is missing and may have been promoted. The
+    /// value survives a failover if that majority still follows the primary after this duration.
     PartlyReplicated(Duration),
     Readers(u32),
     /// The key is revoked, and expires after this time.
@@ -89,7 +90,7 @@ pub enum Data {
         cursor: u64,
         locks: Arc<[Scanned]>,
     },
-    /// The step of a scan found more than fits into one reply.
+    /// The results of this scan step are too large for one reply.
     PageTooLarge,
 }
 
@@ -117,7 +118,8 @@ pub fn auxiliary_key(key: &Key, prefix: &[u8], suffix: &[u8]) -> Key {
 pub fn write_auxiliary_key(key: &[u8], prefix: &[u8], suffix: &[u8], mut write: impl FnMut(&[u8])) {
     if has_tag(key) {
         write(key);
-        // A key `k` is written as `{k}` below, so add a colon to keep a key that really is `{k}` distinct.
+        // The auxiliary keys of a lock `k` contain `{k}`. Add a colon for a lock whose own name is `{k}`, so that the
+        // two locks do not share auxiliary keys.
         if key.iter().rfind(|byte| **byte != b':') == Some(&b'}') {
             write(b":");
         }

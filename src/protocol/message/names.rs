@@ -27,13 +27,13 @@ helper_keys! {
     READERS_SUFFIX = ":redquorum:readers";
     /// The lock that orders the readers and writers of a key.
     GATE_SUFFIX = ":redquorum:gate";
-    /// The key under which a semaphore's waiters queue. It is never set.
+    /// The key name from which a semaphore's queue keys are derived. This key itself is never written.
     PERMITS_SUFFIX = ":redquorum:permits";
     /// The record that describes a key's holder.
     HOLDER_SUFFIX = ":redquorum:holder";
-    /// The record of a finished period of `once`.
+    /// The record that a scheduled job has succeeded in one period.
     DONE_SUFFIX = ":redquorum:done";
-    /// The number of attempts in a period.
+    /// The number of attempts of a scheduled job in one period.
     ATTEMPTS_SUFFIX = ":redquorum:attempts";
     /// The record of a job's latest periods.
     HISTORY_SUFFIX = ":redquorum:history";

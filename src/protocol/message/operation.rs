@@ -29,9 +29,9 @@ pub enum ReaderAction {
 pub enum Operation {
     /// Set the key to this owner if it is absent.
     Set { key: Key, owner: Owner, ttl: Ttl },
-    /// `SET NX`, and raise the fencing counter to the candidate. These are separate plain commands, so the counter
-    /// rises even if the set is refused. If the set succeeds but the counter did not rise, the node layer follows up
-    /// with a claim. A grant is a [`Reply::Fenced`](super::Reply::Fenced).
+    /// Acquire a fenced lock without a script: `SET NX`, plus a command that raises the fencing counter to `candidate`.
+    /// The two are not atomic, so the counter rises even if the set is refused. If the set succeeds but the counter did
+    /// not rise, the node layer follows up with a claim. A grant is a [`Reply::Fenced`](super::Reply::Fenced).
     SetFenced {
         key: Key,
         owner: Owner,
@@ -69,8 +69,9 @@ pub enum Operation {
         /// [`Reply::Awaited`](super::Reply::Awaited), and an [`Operation::HandOver`] must follow.
         asks: bool,
     },
-    /// Release on a queue node. Remove the owner's queue entry. Then, if the key is this owner's or absent, reserve the
-    /// key for the first live waiter, or delete the key if there is no waiter.
+    /// Release the key on a queue node, and pass it to the next waiter. The owner's own queue entry is removed first.
+    /// If the key is this owner's or absent, it is then reserved for the first live waiter, or deleted if there is
+    /// none.
     HandOver {
         key: Key,
         owner: Owner,
@@ -85,9 +86,10 @@ pub enum Operation {
         client: ClientId,
         /// Whether the client cannot receive wake-ups and relies on polling.
         polls: bool,
-        /// An earlier owner of this waiter, whose entry and reservation move to `owner` (rule 2).
+        /// The waiter's previous owner value, if it has changed after a failed claim (rule 2). That owner's queue entry
+        /// and reservation move to `owner`.
         rename_from: Option<Owner>,
-        /// The waiter's earlier position, to restore if the node has no entry for it.
+        /// The waiter's earlier position in the queue (its arrival time), to restore if the node has no entry for it.
         score: Option<u64>,
         /// The TTL of the reservation.
         hand_over: Ttl,

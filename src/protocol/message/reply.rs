@@ -32,14 +32,14 @@ pub enum Reply {
     NotOurs,
     /// A release deleted the key and found that a client may be waiting, so a hand-over must follow.
     Awaited,
-    /// A hand-over gave the key to the first waiter. For the releasing owner this equals a deletion.
+    /// The release passed the key to the first waiter. For the releasing owner this has the same effect as a deletion.
     HandedOver,
     /// The queue node reserved the key for this waiter. This is not a grant: the waiter must still claim it (rule 1).
     Reserved,
     /// It is this waiter's turn to try the semaphore slot with this number. The node has not reserved the slot's key.
     Offered(u8),
-    /// The semaphore's queue accepts no waiters now, because other clients are waiting in the queues of individual
-    /// slots.
+    /// The semaphore's shared queue is not accepting waiters, because other clients are waiting in the queues of
+    /// individual slots. The waiter must join one of those instead.
     SlotQueuesInUse,
     /// The waiter is in the queue.
     Queued(Place),
@@ -124,7 +124,7 @@ pub enum Uncounted {
     SeveralServers,
     /// The node is a replicated group whose primary is not confirmed by a majority.
     Unconfirmed,
-    /// The node's fencing counter for the key is ahead of every clock, and of the other nodes' counters.
+    /// The node's fencing counter is implausibly high: far ahead of every known clock and of the other nodes' counters.
     Implausible,
 }
 
@@ -158,7 +158,8 @@ pub struct Place {
     pub time: u64,
     /// The key's holder. `None` if the key is free but a live waiter is ahead.
     pub holder: Option<Holder>,
-    /// The key is free, but the poll hit its limit for skipping dead entries. The next poll continues.
+    /// Whether the poll stopped early because it had skipped its limit of dead entries. The key is free, and the next
+    /// poll skips further entries.
     pub unfinished: bool,
 }
 
@@ -175,7 +176,7 @@ pub struct Found {
 /// key and the owner, which servers quote in some errors.
 pub type ServerMessage = Arc<str>;
 
-/// Who holds a key on one node, as far as the reply told.
+/// The holder of a key on one node, with as much detail as the reply gave.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Holder {
     pub value: HolderValue,
@@ -253,7 +254,7 @@ pub enum NotSent {
     /// The node's admission limit is reached.
     Backlog,
     Closed,
-    /// There was nothing to release: the node never got a set of this lease.
+    /// The release was skipped, because this lease never sent a set to the node.
     NeverWritten,
 }
 

@@ -14,7 +14,7 @@ fn a_key_compares_with_bytes_and_texts() {
     assert_eq!((key.as_ref(), &*key), (&b"k:1"[..], &b"k:1"[..]));
 }
 
-/// Section 3: the owner on the wire is 32 upper-case hex digits, and only that form is read back as an owner.
+/// Design section 3: the owner on the wire is 32 upper-case hex digits, and only that form is parsed as an owner.
 #[test]
 fn an_owner_round_trips_as_upper_case_hex() {
     let owner = Owner::from_bytes([0x00, 0xff, 0x1a, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 0xf0]);
@@ -43,14 +43,12 @@ fn ttl() -> Ttl {
     Ttl::unchecked(Duration::from_secs(10))
 }
 
-/// Identifiers round-trip unchanged.
 #[test]
 fn keys_and_client_ids_keep_their_bytes() {
     assert_eq!(Key::new(*b"a\xffb").as_bytes(), b"a\xffb");
     assert_eq!(&ClientId::from_bytes([0xab; 16]).to_hex(), b"ABABABABABABABABABABABABABABABAB");
 }
 
-/// Each operation reports its key, and whether it creates or releases it.
 #[test]
 fn operations_report_their_name_key_owner_and_effect() {
     let key = Key::new(*b"k");
@@ -92,7 +90,6 @@ fn operations_report_their_name_key_owner_and_effect() {
     }
 }
 
-/// Each reply is classified correctly by the `Reply` predicates.
 #[test]
 fn reply_predicates_classify_each_reply() {
     let place =

@@ -35,8 +35,9 @@ impl Occupancy {
     }
 }
 
-/// Whether a writer waits for a read-write lock: it holds the gate, and nobody holds the lock exclusively. `lock` and
-/// `gate` are the replies to the inspections of the two keys.
+/// Whether a writer is waiting for a read-write lock. That is so if someone holds the gate, the auxiliary lock that
+/// writers take first, while nobody holds the lock itself exclusively. `lock` and `gate` are the replies to inspections
+/// of the two keys.
 pub fn is_writer_waiting(quorum: Quorum, lock: &[Reply], gate: &[Reply]) -> bool {
     let is_exclusive = matches!(Occupancy::of(quorum, lock), Occupancy::Held(value) if !value.is_shared());
     let gate = Occupancy::of(quorum, gate);
@@ -58,8 +59,8 @@ pub struct HolderRecord {
     pub acquired: u64,
     /// The text that the holder attached to the lock.
     pub metadata: String,
-    /// Whether the holder has this key but still waits for another key of the same request. The stored record then
-    /// starts with the word `waiting` instead of the version number `1`, so that older client versions ignore it.
+    /// Whether the holder is a multi-key request that has this key but still waits for another. The stored record then
+    /// starts with `waiting` instead of the version number, so that older client versions ignore it.
     pub is_waiting: bool,
 }
 

@@ -1,7 +1,7 @@
-//! Retries for callers that give up only if someone else has the lock.
+//! Retries for requests that must give up only if another client really holds the lock, not after a split vote.
 //!
-//! The hosts of a scheduled job start together and do not wait for each other. If they split the votes and all left,
-//! nobody would run the job.
+//! The hosts of a scheduled job start at the same moment, and often do not wait for the lock. If they split the votes
+//! and all gave up, nobody would run the job.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::protocol::backoff::{Backoff, RetryReason};
 use crate::protocol::time::Instant;
 use crate::protocol::wait_strategy::Wait;
 
-/// A request is retried after this many split votes even if its deadline has passed.
+/// How many split votes are retried even after the request's deadline has passed.
 const SPLIT_RETRIES: u32 = 8;
 
 /// Why an acquire failed.

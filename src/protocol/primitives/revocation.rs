@@ -28,8 +28,9 @@ pub enum Obstacle {
     NoQuorum,
 }
 
-/// The stored value to revoke, given each node's reply to an inspection. `shown` is the expected holder, as formatted
-/// by [`HolderValue::whole`]. A value and its tombstone count as the same, so a revocation can be repeated.
+/// Returns the stored value that a revocation must replace, given each node's reply to an inspection. `shown` is the
+/// expected holder, as formatted by [`HolderValue::whole`]. An already revoked value matches too, so that a revocation
+/// can be repeated.
 pub fn target(quorum: Quorum, replies: &[Reply], shown: &str) -> Result<Arc<[u8]>, Obstacle> {
     let named = replies.iter().filter_map(value_in).find(|value| value.whole() == shown).map(original);
     let originals: Vec<_> = replies.iter().cloned().map(without_tombstone).collect();
@@ -65,10 +66,10 @@ pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
     };
     let revoked = nodes_where(replies, |reply| remaining(reply).is_some());
     let denied = nodes_where(replies, Reply::denies_ownership);
-    // During a change of nodes, the holder may know only one of the two node lists. Skip a list in which too many nodes
-    // deny having the holder's key: the holder cannot extend through that list.
+    // During a reconfiguration, the holder may use only one of the two node lists. Ignore a list in which the holder
+    // has no majority anyway, since it cannot extend the lock there.
     let used: Vec<_> = quorum.lists().filter(|list| (*list - denied).len() >= majority(*list)).collect();
-    // The holder can restore a missing key, so only a tombstone stops it from extending on a node.
+    // Only a tombstone stops the holder on a node. A missing key does not, because the holder can restore it.
     let is_stopped = |list: &NodeSet| (*list - revoked).len() < majority(*list);
     replies.iter().filter_map(remaining).max().filter(|_| match used[..] {
         [] => quorum.lists().any(|list| is_stopped(&list)),

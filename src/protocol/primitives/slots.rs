@@ -27,7 +27,7 @@ impl Semaphore {
         Some(Self { queue: Self::queue_key(name), last_slot: permits.checked_sub(1)?.try_into().ok()? })
     }
 
-    /// The key under which the waiters of the semaphore `name` queue. It is never set.
+    /// The key name that identifies the wait queue of the semaphore `name`. This key itself is never written.
     pub fn queue_key(name: &[u8]) -> Key {
         Key::new([name, PERMITS_SUFFIX].concat())
     }
@@ -77,8 +77,8 @@ impl Semaphore {
         OwnerKind::QueuedForPermit { last_slot: self.last_slot }
     }
 
-    /// The slots that may be free, according to the nodes' replies to a probe of all slots. The most promising slot is
-    /// last. A node that refuses the probe is assumed to have all slots free.
+    /// Returns the slots that may be free, given each node's reply to a query of which slot keys exist. The slot most
+    /// likely to be free comes last. A node that refuses the query is assumed to have all slots free.
     pub fn candidates(&self, quorum: Quorum, replies: &[Reply], random: u32) -> Vec<u8> {
         let ranked = self.slots().filter_map(|slot| {
             let taken = nodes_where(replies, |reply| {

@@ -1,5 +1,5 @@
-//! Acquires one lease of a request: carries out the steps of its [`Acquisition`], by direct attempts or through the
-//! queue.
+//! Acquires one of a request's keys. The key's [`Acquisition`] decides whether to attempt, queue or back off, and this
+//! module carries that out.
 
 use super::queued::Queued;
 use super::spec::{Role, Spec};
@@ -24,14 +24,14 @@ pub(super) struct Contender {
     retries: Retries,
     /// Boxed, because most requests never queue.
     queued: Option<Box<Queued>>,
-    /// The slots that a probe found free and that are still to be tried, the most promising last. `None` before the
-    /// probe.
+    /// The semaphore slots that the nodes reported as free and that have not been tried yet, the best candidate last.
+    /// `None` until the nodes have been asked.
     candidates: Option<Vec<u8>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Activity {
-    /// Nothing is in progress here; the acquisition's current step says what comes next.
+    /// No attempt or query is in progress. [`Acquisition::step`] determines what happens next.
     Idle,
     Attempting,
     /// The attempt failed, but could have reached a quorum with nodes that have stopped replying. Those nodes may
@@ -40,11 +40,11 @@ enum Activity {
         failed: Box<Failed>,
         check_at: Instant,
     },
-    /// The attempt found its semaphore slot taken, and a probe for free slots is in flight.
+    /// The attempt found its semaphore slot taken, and the nodes are being asked which slots are free.
     Probing(Box<Failed>),
     Claiming,
     Held,
-    /// The host could not supply a new owner, and will report why.
+    /// The [`Host`] failed to generate an owner value. It reports that error to the caller itself.
     Stopped,
 }
 
@@ -65,8 +65,8 @@ impl Contender {
         let contended = match role {
             // Concurrent readers do not contend with each other; they queue only behind a writer.
             Role::Reader { .. } => false,
-            // Allow at least one direct attempt per slot: every slot may be free, and entering a large semaphore's
-            // queue costs far more than an attempt.
+            // Allow at least as many concurrent attempts as the semaphore has slots. They may all be free, and queueing
+            // costs far more than a direct attempt.
             Role::Permit(semaphore) => is_busy(MAX_DIRECT_ATTEMPTS.max(semaphore.slots().len() as u32)),
             Role::Lock(_) | Role::Gate(_) => is_busy(MAX_DIRECT_ATTEMPTS),
         };
@@ -179,8 +179,8 @@ impl Contender {
         }
     }
 
-    /// Processes the waiter's replies and signals. Those that arrive during a claim are dropped, because the claim's
-    /// result supersedes them.
+    /// Passes queue replies and signals to the waiter. Any that arrive while the waiter is claiming the key are
+    /// dropped, because the claim's result makes them obsolete.
     pub(super) fn handle_queue(
         &mut self,
         replies: impl IntoIterator<Item = Answer>,
@@ -223,8 +223,8 @@ impl Contender {
     fn advance(&mut self, spec: &Spec, host: &mut impl Host) {
         while matches!(self.activity, Activity::Idle) {
             let step = self.acquisition.step();
-            // A reservation blocks the key on the queue node. So a failing request keeps its waiter until the node has
-            // replied to the reservation's release, just as it waits for the undo of an attempt.
+            // The waiter's reservation would block the key on the queue node. So a request that fails waits for the
+            // node to confirm the reservation's release, just as it does for the release of a failed attempt.
             let is_releasing =
                 step == Step::Fail && self.queued.as_mut().is_some_and(|queued| queued.give_up(host));
             if !is_releasing && !matches!(step, Step::Queue { .. }) {
@@ -247,13 +247,13 @@ impl Contender {
                     host.observe(Observation::Availability(availability));
                     self.acquisition.handle_availability(availability, host.random(), now);
                 }
-                // Keep the failed lease, so that the request can wait for the lease's undo.
+                // Keep the failed lease, so that the request can wait until its keys have been released.
                 Step::Fail => return,
             }
         }
     }
 
-    /// Starts one round under a new owner (rule 2).
+    /// Starts one attempt to acquire the key, with a new owner value (rule 2).
     fn attempt(&mut self, asking: Asking, spec: &Spec, host: &mut impl Host) {
         let role = spec.target.role(self.index);
         let (key, kind) = match role {
@@ -282,8 +282,8 @@ impl Contender {
         host.start_lease(self.index, lease, Some(role.queue()));
     }
 
-    /// Repeats the attempt if it failed on broken connections, or if another slot may be free. Otherwise reports the
-    /// failure to the acquisition.
+    /// Handles a failed attempt. It is repeated at once if it failed only on broken connections, or if another
+    /// semaphore slot may be free. Otherwise the [`Acquisition`] decides how to wait.
     fn handle_failed_attempt(&mut self, failed: Failed, spec: &Spec, host: &mut impl Host) {
         let now = host.now();
         match self.retries.after(&failed.round, spec.params.quorum, spec.params.timeouts, host, now) {
@@ -310,9 +310,9 @@ impl Contender {
         self.acquisition.handle_failure(failed, host.random(), now);
     }
 
-    /// Whether to ask the nodes for a free slot after a failed attempt. A request that will queue need not ask. After
-    /// the deadline, the request asks only if this was its first attempt, so that a very short wait limit never does
-    /// worse than no waiting.
+    /// Whether to ask the nodes which semaphore slots are free after a failed attempt. That is unnecessary if the
+    /// request is going to queue. After the deadline it is done only for the first attempt, so that a very short wait
+    /// is never less successful than no wait.
     fn probes(&self, semaphore: &Semaphore, now: Instant) -> bool {
         let acquisition = &self.acquisition;
         semaphore.slots().len() > 1

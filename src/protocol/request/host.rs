@@ -49,13 +49,13 @@ pub trait Host: NodeStates {
     /// The round-trip estimate of the slowest usable node.
     fn slowest(&self) -> RoundTrip;
 
-    /// The nodes that may keep the key's queue; `None` if the client uses no queues.
+    /// The nodes that may host the key's wait queue, in order of preference. `None` if the client does not use queues.
     fn ranks(&self, key: &Key) -> Option<Ranks>;
 
     /// Whether the client has recently seen waiters for the key.
     fn is_contended(&self, key: &Key) -> bool;
 
-    /// The number of the client's undecided attempts for which [`Host::start_lease`] was given this `queue` key.
+    /// How many of the client's direct attempts are in flight for this `queue` key, as passed to [`Host::start_lease`].
     fn attempts_in_flight(&self, queue: &Key) -> u32;
 
     /// The fencing options for a lease that starts now.
@@ -63,9 +63,9 @@ pub trait Host: NodeStates {
 
     /// Starts a lease, replacing any earlier one at `index`.
     ///
-    /// `queue` is the key under which [`Host::attempts_in_flight`] counts a direct attempt, and `None` for a claim from
-    /// a queue. If the lease's owner is the one that was passed to [`Host::listen`], that owner stays registered for
-    /// wake-ups until the lease's release is sent.
+    /// For a direct attempt, `queue` is the key under which [`Host::attempts_in_flight`] counts it. For a queued
+    /// waiter's claim it is `None`. If the lease uses the owner that was passed to [`Host::listen`], that owner keeps
+    /// receiving wake-ups until the lease is released.
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>);
 
     /// The lease at `index`, if it was started and has not been dropped.
@@ -77,8 +77,8 @@ pub trait Host: NodeStates {
     /// Abandons and forgets a lease, if there is one. None of its events is reported any more.
     fn drop_lease(&mut self, index: usize);
 
-    /// Routes the replies and signals for `owner`, which waits for `key` at `node`, to the request. From now on,
-    /// replies and signals for the request's earlier waiting owners are discarded.
+    /// Registers `owner` as waiting for `key` on `node`, so that its replies and signals are delivered to the request.
+    /// Those for the request's previous owners are discarded from now on.
     fn listen(&mut self, owner: Owner, key: &Key, node: NodeId);
 
     /// Ends [`Host::listen`], so that a later wake-up is passed on to the next waiter.
@@ -97,7 +97,7 @@ pub trait Host: NodeStates {
     fn observe(&mut self, observation: Observation<'_>);
 }
 
-/// An event of a request that needs no reaction.
+/// An event that a request reports to its host for logs, metrics and contention hints. The host need not react to it.
 #[derive(Clone, Copy, Debug)]
 pub enum Observation<'a> {
     /// A waiter is about to enter a queue.

@@ -31,13 +31,13 @@ use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::Waiter;
 use crate::protocol::wait_strategy::{End, Failed, Wait};
 
-/// Before a request for several keys succeeds, it extends each key whose validity ends more than TTL /
-/// `MAX_LAG_DIVISOR` earlier than the last key's. The caller thus gets nearly a whole TTL on every key.
+/// A multi-key request may acquire its first keys long before its last. Before it succeeds, it extends every key whose
+/// validity is shorter than the last key's by more than the TTL divided by this number. The caller thus gets nearly a
+/// whole TTL on every key.
 const MAX_LAG_DIVISOR: u32 = 10;
 
-/// Sizes the budget for trying keys in parallel. A request starts with this many attempts per key, and gains this many
-/// more for each key that it acquires. The budget keeps the work linear in the number of keys, in whatever order they
-/// become free.
+/// Limits the parallel attempts of a multi-key request. The request starts with a budget of this many attempts per key,
+/// and gains as many again for each key that it acquires. This keeps the total work linear in the number of keys.
 const ATTEMPTS_PER_KEY: usize = 2;
 
 /// One request.
@@ -52,7 +52,7 @@ pub struct Request {
     started: Instant,
     /// The state of each key that has been asked for so far, in key order.
     parts: Vec<Part>,
-    /// How many parts, counted from the first, are held without a gap.
+    /// The number of leading keys that are held: `parts[..held]` have all been acquired.
     held: usize,
     /// The remaining budget of parallel attempts. See [`ATTEMPTS_PER_KEY`].
     budget: usize,
@@ -61,9 +61,9 @@ pub struct Request {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Outcome {
-    /// The host's leases are all held.
+    /// All of the request's keys are held. The host has their leases.
     Acquired,
-    /// The request failed. The nodes that were known to have one of its keys have deleted it, or did not reply in time.
+    /// The request failed. Its keys have been released on all nodes that replied in time.
     Failed {
         /// The lease that could not be acquired.
         index: usize,
@@ -73,9 +73,10 @@ pub enum Outcome {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Part {
-    /// One attempt, made at the same time as those for other keys.
+    /// A single attempt for this key is running, in parallel with attempts for other keys.
     Trying(Contender),
-    /// The first key that is not held. Only this part may queue or back off, within the request's wait limit.
+    /// This is the first key that the request does not hold. It is the only one for which the request may queue or back
+    /// off.
     Waiting(Contender),
     Held {
         renewal: Renewal,
@@ -88,8 +89,8 @@ enum Phase {
     Acquiring,
     /// All keys are held, and those that were acquired much earlier than the last are being extended.
     Refreshing,
-    /// The request has failed. It reports the error only once its keys are deleted or `until` has passed, because the
-    /// caller may exit the process on an error.
+    /// The request has failed, and is releasing its keys. It reports the error once they are deleted or `until` has
+    /// passed, because the caller may exit the process on an error.
     Undoing {
         until: Instant,
         outcome: Box<Outcome>,
@@ -140,7 +141,8 @@ impl Request {
         matches!(self.phase, Phase::Acquiring) && self.head().is_some_and(|head| !head.is_attempting())
     }
 
-    /// Whether the request waits for a key while it already holds other keys, not counting a writer's gate.
+    /// Whether the request already holds some of its keys while it waits for another. The gate that a writer holds
+    /// while it waits for readers does not count.
     pub fn holds_early_keys(&self) -> bool {
         self.held > self.spec.target.first_guarded() && self.is_waiting()
     }
@@ -220,8 +222,8 @@ impl Request {
             Part::Held { extending: true, .. } => None,
             Part::Held { renewal, .. } => match renewal.due(host.lease(index)?) {
                 Due::Extension(at) | Due::Verdict(at) => Some(at),
-                // A late reply has shown that the key is lost. Return a time in the past, so that an extension starts
-                // at once and reports the loss as an event.
+                // A late reply has shown that the key is lost, but the lease emits no event for that. Return a time in
+                // the past, so that an extension starts at once and fails with an event.
                 Due::Nothing => Some(self.started),
             },
         }
@@ -247,8 +249,8 @@ impl Request {
                     self.phase = Phase::Acquired;
                     return;
                 }
-                // If a restart delay has postponed the wait deadline for this key, the following keys get the later
-                // deadline too.
+                // If a restart delay has postponed this key's wait deadline, use the later deadline for the remaining
+                // keys too.
                 if contender.deadline() > self.spec.wait.deadline(self.started).max(host.now()) {
                     self.spec.wait = Wait::AtMost(contender.deadline().since(self.started));
                 }
@@ -293,7 +295,8 @@ impl Request {
         }
     }
 
-    /// Takes the next step towards the first key that is not held. Returns whether another step may follow at once.
+    /// Advances the acquisition of the first key that is not held yet. Returns whether the state changed, so that the
+    /// caller should call this again.
     fn acquire(&mut self, host: &mut impl Host) -> bool {
         let index = self.held;
         let keys = self.spec.target.leases();
@@ -318,7 +321,8 @@ impl Request {
                     .iter()
                     .any(|part| matches!(part, Part::Trying(other) if other.is_attempting()))
                 {
-                    // Wait for the other attempts first: their replies show which nodes the undo has to wait for.
+                    // Wait for the other keys' attempts to end first. Their replies show on which nodes a release must
+                    // be confirmed.
                     return false;
                 } else {
                     self.fail(index, end, host);
@@ -388,14 +392,15 @@ impl Request {
         }
     }
 
-    /// Succeeds once no extension is pending, if every key has enough validity left. Returns whether the phase changed.
+    /// Completes a multi-key request once its final extensions have ended, if every key has enough validity left.
+    /// Returns whether the phase changed.
     fn finish(&mut self, host: &mut impl Host) -> bool {
-        // A writer's gate only decides the order, so its renewal is not awaited.
+        // Do not wait for the renewal of a writer's gate. The gate only orders waiters, and provides no exclusion.
         if self.parts[self.guarded()].iter().any(|part| matches!(part, Part::Held { extending: true, .. })) {
             return false;
         }
-        // Every key needs the minimum validity, or as much as the last key has left if that is less. The last key's
-        // lease has already checked the minimum when it was granted.
+        // Each key must have the minimum validity left. If the last key has less by now, that amount is enough, because
+        // its lease already checked the minimum when it was granted.
         let now = host.now();
         let needed = now.after(self.spec.params.min_validity).min(valid_until(self.held - 1, host));
         match self

@@ -1,4 +1,5 @@
-//! A request's time in a wait queue: connects its [`Waiter`] with the client's other waiters, owner values and nodes.
+//! The part of a request that waits in a queue. It drives the request's [`Waiter`]: it supplies owner values, sends the
+//! waiter's commands, and coordinates it with the client's other waiters.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::protocol::wait_queue::rank::{self, Ranks};
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::{Event, Reservation, Waiter, WaiterSettings};
 
-/// How long a waiter for a permit stays in one slot's own queue before it returns to the semaphore's queue.
+/// A semaphore's waiter sometimes has to wait in the queue of a single slot. It returns to the semaphore's shared queue
+/// after this long.
 const SLOT_QUEUE_STAY: Duration = Duration::from_secs(2);
 
 /// A request's waiter in one queue.
@@ -53,7 +55,8 @@ impl Queued {
         Some(Self { waiter, slot_queue_until: Some(host.now().after(SLOT_QUEUE_STAY)), is_releasing: false })
     }
 
-    /// Whether the waiter is in a single slot's queue, and is due to return to the semaphore's queue.
+    /// Whether the waiter has spent its time in a single slot's queue, and should return to the semaphore's shared
+    /// queue.
     pub(super) fn is_over(&self, now: Instant) -> bool {
         self.slot_queue_until.is_some_and(|until| until <= now)
     }
@@ -84,8 +87,8 @@ impl Queued {
         true
     }
 
-    /// Sends the waiter's pending commands. Returns whether they included a release of its current owner that the node
-    /// admitted.
+    /// Sends the waiter's pending commands. Returns true if one of them releases the waiter's current owner and the
+    /// node accepted it for sending.
     fn send(&mut self, host: &mut impl Host) -> bool {
         let mut has_left = false;
         while let Some(send) = self.waiter.poll_send() {
@@ -145,8 +148,8 @@ impl Queued {
         self.waiter.handle_timeout(host.now());
     }
 
-    /// Reports a poll's result to the client's `Cohorts`. That groups the waiter with the client's other waiters for
-    /// the key, and decides which of them polls for the group.
+    /// Reports a poll's result to the client's `Cohorts`, which groups the client's waiters for one key and chooses one
+    /// of them to poll for all.
     pub(super) fn join_cohort(&mut self, place: &Place, dropped: bool, host: &mut impl Host) {
         host.observe(Observation::Queued { waiter: &self.waiter, place, dropped });
         let usable = self.waiter.better().filter(|node| host.is_usable(*node)).collect();
@@ -155,7 +158,7 @@ impl Queued {
         host.cohorts(|cohorts| cohorts.handle_poll(&mut self.waiter, result, now));
     }
 
-    /// The lease with which the waiter claims its key.
+    /// Creates the lease with which the waiter acquires the key now that its turn has come.
     pub(super) fn claim(
         &mut self,
         reservation: Reservation,
@@ -173,12 +176,13 @@ impl Queued {
             let key = self.waiter.key().clone();
             return Some(Lease::acquire(params, key, owner, Asking::Claim, options, host.now()));
         }
-        // Readers and permit waiters have no reservation on the key that they lock, so they claim it with a new owner.
+        // A reader or a semaphore's waiter queues under a different key than it locks. It has no reservation on the key
+        // that it locks, so it uses a new owner value.
         let owner = host.new_owner(OwnerKind::Plain)?;
         let key = if let Role::Reader { key, .. } = role { key.clone() } else { self.waiter.offered_key() };
         let mut lease = Lease::acquire(params, key, owner, Asking::Claim, options, host.now());
         if let Role::Reader { .. } = role {
-            // The queue has given this reader its turn, so it skips the check for a waiting writer.
+            // This reader has waited its turn in the queue, so it need not yield to waiting writers.
             lease.share(None);
         }
         if reservation.retries_refusals {

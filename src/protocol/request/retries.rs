@@ -33,9 +33,9 @@ pub enum Retry {
 pub struct Retries(u8);
 
 impl Retries {
-    /// Decides whether to repeat a failed round. If a quorum needs nodes that have stopped replying, the decision is
-    /// postponed for up to `timeouts.limit` from the round's start. Fixed timeouts have no such limit, and never wait
-    /// for those nodes.
+    /// Decides whether to repeat a failed round. If a quorum depends on nodes that have stopped replying, the decision
+    /// is postponed in case they recover, for up to `timeouts.limit` from the round's start. With a fixed reply timeout
+    /// it is never postponed.
     pub fn after(
         &mut self,
         round: &Round,

@@ -16,8 +16,8 @@ use crate::protocol::wait_strategy::Wait;
 /// The most keys of one request. The commands for that many keys fill an eighth of a node's backlog limit.
 pub const MAX_KEYS: usize = 256;
 
-/// A waiting writer's gate lock has a shortened TTL of at least this many round-trip timeouts, which leaves time to
-/// renew it on slow links.
+/// The gate that a waiting writer holds has a short TTL. That TTL is at least this many round-trip timeouts, so that
+/// there is time to renew it on slow links.
 const GATE_ROUND_TRIPS: u32 = 6;
 
 /// A validated request.
@@ -40,7 +40,7 @@ pub struct Spec {
     pub contended: bool,
 }
 
-/// The primitive of a request.
+/// The kind of lock that a request asks for, with its keys.
 ///
 /// A queue alone cannot make readers wait for a writer: it lives on one node, and readers could still win a quorum on
 /// the other nodes. So a read-write lock has a second ordinary lock, the *gate*. A writer acquires the gate before it
@@ -48,19 +48,19 @@ pub struct Spec {
 /// readers, who then wait in the gate's queue. The gate affects order, never exclusion.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Target {
-    /// One key.
+    /// An exclusive lock on one key.
     Lock(Key),
     /// All of these keys, which are sorted and distinct. There is at least one.
     All(Arc<[Key]>),
-    /// Any one slot.
+    /// A permit of a semaphore, which is a lock on any one of its slots.
     Permit(Semaphore),
-    /// The key, shared with other readers.
+    /// A read lock: the key, shared with other readers.
     Read { key: Key, gate: Key },
-    /// The gate, which holds back new readers, and then the key itself, exclusively.
+    /// A write lock: first the gate, which keeps new readers out, and then the key itself.
     Write { key: Key, gate: Key },
 }
 
-/// How one lease of a request is acquired.
+/// The purpose of one of a request's leases, which determines how it is acquired and where it queues.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Role<'a> {
     Lock(&'a Key),
@@ -114,8 +114,9 @@ impl<'a> Role<'a> {
         }
     }
 
-    /// The nodes that may host the request's queue, in order of preference. A semaphore ranks them by its first slot's
-    /// key, so that its queue is on the same node as the waiters of older client versions, which queue per slot.
+    /// The nodes that may host the request's queue, in order of preference. For a semaphore they are ranked by its
+    /// first slot's key. Older client versions queue per slot, and this puts the semaphore's queue on a node where it
+    /// can see them.
     pub(super) fn ranks(self, host: &impl Host) -> Option<Ranks> {
         match self {
             Self::Permit(semaphore) => host.ranks(&semaphore.slot(0)),
@@ -145,8 +146,8 @@ impl Spec {
         let mut params = self.params;
         let slowest = host.slowest();
         if let Role::Gate(_) = role {
-            // Shorten the gate's TTL. A writer that dies while waiting then blocks others only as long as any waiter
-            // that has stopped polling.
+            // Give the gate a short TTL, so that a writer that dies while waiting blocks others no longer than any
+            // other dead waiter does.
             let ttl = SILENT_AFTER.max(slowest.timeout().saturating_mul(GATE_ROUND_TRIPS));
             if ttl < params.ttl.duration() {
                 params.ttl = Ttl::unchecked(ttl);
@@ -164,14 +165,14 @@ impl Spec {
         };
         let queues = queues.map(|ranks| ranks.queues(host.client(), self.params.quorum));
         let (queues, contended) = match role {
-            // Always release with the hand-over script, and on all nodes. Only that script checks both the semaphore's
-            // queue and the slot's own queue, which may be on any node.
+            // Release a permit with the hand-over script on every node. Only that script checks both the semaphore's
+            // shared queue and the slot's own queue, and the latter may be on any node.
             Role::Permit(_) => {
                 (queues.map(|queues| QueueNodes { nodes: self.params.quorum.all(), ..queues }), true)
             }
             Role::Reader { key, .. } => (queues, host.is_contended(key)),
-            // Always release with a hand-over, because readers may have queued without the writer knowing. Checking for
-            // waiters first would delay those readers by a round trip.
+            // Always release the gate with the hand-over script, because readers may have queued for it unnoticed.
+            // Asking for waiters first would delay them by a round trip.
             Role::Gate(_) => (queues, true),
             Role::Lock(_) => (queues, self.is_contended(role, host)),
         };

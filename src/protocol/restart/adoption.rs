@@ -6,8 +6,8 @@ use super::MarkerSeen;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 
-/// Once the first node has been treated as new (*adopted*), other nodes can be adopted only for this long. A node that
-/// connects later may have been used and restarted in the meantime.
+/// Nodes without a marker can be treated as never used (*adopted*) only within this time after the first one was. A
+/// node that connects later may have been used and restarted in the meantime.
 const ADOPTION_WINDOW: Duration = Duration::from_secs(1);
 
 /// Which creation time to store in the new marker of a node that has none.
@@ -22,8 +22,7 @@ pub enum Adoption {
 }
 
 impl Adoption {
-    /// How far in the past the new marker's timestamp lies, for a server with this uptime. `None` if no marker may be
-    /// set yet.
+    /// How far to backdate the new marker on a server with this uptime. `None` if the marker must not be written yet.
     pub fn age(self, uptime: Duration) -> Option<Duration> {
         match self {
             Self::Adopt => Some(uptime),
@@ -65,11 +64,11 @@ impl FirstUse {
             (has_canary || matches!(marker, MarkerSeen::Found(_))) && !self.adopted.contains(node);
     }
 
-    /// Decides which timestamp a node's new marker gets.
+    /// Decides whether a node without a marker is new, which determines the timestamp of its new marker.
     ///
-    /// A node is treated as new at most once, and only after all nodes were probed: a marker on any node would show
-    /// that the others have lost theirs. If `can_wait` is false, probing a quorum is enough for a decision, but the
-    /// marker then gets the current time.
+    /// A node counts as new only once, and only after all nodes were probed, since a marker on any of them would show
+    /// that the nodes have been used. If `can_wait` is false, the decision is made as soon as a quorum was probed, and
+    /// the node is then not treated as new.
     pub fn decide(&mut self, node: NodeId, can_wait: bool, now: Instant) -> Adoption {
         let is_late = self.first_adopted_at.is_some_and(|first| now.since(first) >= ADOPTION_WINDOW);
         if self.was_used || self.adopted.contains(node) || is_late {

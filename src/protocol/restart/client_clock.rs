@@ -72,13 +72,14 @@ impl Paused {
         self.jump.is_same(jump)
     }
 
-    /// Whether several nodes confirm the pause. With a single node, the fault may be in its clock or in the client's.
+    /// Whether several nodes showed the same jump, so that the client's clock certainly paused. With a single node,
+    /// that node's clock may have been stepped instead.
     pub fn is_certain(self) -> bool {
         self.is_certain
     }
 
-    /// Whether the pause fully explains a node's jump. If the node jumped further than the other nodes, its own clock
-    /// was stepped as well. A clock rate that differs more than assumed looks like such a step, but only causes an
+    /// Whether this pause of the client fully explains a node's clock jump. A node that jumped further than the others
+    /// had its own clock stepped as well. Unusually large drift is mistaken for such a step, which only costs an
     /// unnecessary restart delay.
     pub fn clears(self, jump: Jump) -> bool {
         let limit = self
@@ -128,8 +129,8 @@ impl ClientClock {
         self.last_pause
     }
 
-    /// Records a pause for which the client's clock is already corrected, because another node list of this client
-    /// detected the pause.
+    /// Records a pause that was detected elsewhere, on another of this client's node lists during a reconfiguration.
+    /// The client's clock has already been corrected for it.
     pub fn handle_pause(&mut self, pause: Paused) {
         self.last_pause = Some(pause);
     }
@@ -197,8 +198,8 @@ mod tests {
         assert_eq!(handle(&mut alone, 0, jump(60_000, 10, 15)), None, "one node counts once");
     }
 
-    /// With one node, a jump is blamed on both clocks: the client's leases shorten, and the node's restart delay
-    /// starts.
+    /// With only one node, it is unknown whose clock caused a jump. So the client assumes both: it shortens its leases,
+    /// and starts the node's restart delay.
     #[test]
     fn with_one_node_a_clock_jump_counts_as_both_node_step_and_client_pause() {
         let mut clock = clock(1);

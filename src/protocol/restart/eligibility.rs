@@ -58,8 +58,9 @@ impl Eligibility {
             .map(|from| from.since(now))
     }
 
-    /// The eligibility at `now`, given that the last probe was sent at `probed` and is valid for `lasts`. Once that
-    /// probe has expired, grants do not count: the node may have lost data while the client was paused.
+    /// Downgrades the eligibility to [`Eligibility::UNSEEN`] if the node's last probe is too old. That probe was sent
+    /// at `probed` and is valid for `lasts`. After that, the node may have lost data unnoticed, for example while the
+    /// client was paused.
     pub fn as_seen(self, probed: Instant, lasts: Duration, now: Instant) -> Self {
         match self {
             Self::CountsFrom(_) if now.since(probed) > lasts => Self::UNSEEN,
@@ -81,7 +82,8 @@ impl Eligibility {
         }
     }
 
-    /// Turns a grant that does not count in an acquire round that began at `started` into [`Reply::Uncounted`].
+    /// Returns the reply as it counts in an acquire round that began at `started`: a grant from an ineligible node
+    /// becomes [`Reply::Uncounted`].
     pub fn weigh(self, reply: Reply, started: Instant) -> Reply {
         match (reply, self.objection(started)) {
             (Reply::Granted | Reply::Fenced(_), Some(why)) => Reply::Uncounted(why),

@@ -17,8 +17,8 @@ pub struct Episode {
 }
 
 impl Episode {
-    /// Applies the result of a probe: `cause` is why the node's vote was postponed, if it was, and `eligibility` is the
-    /// result. Returns whether the probe shows a new data loss that should be reported.
+    /// Applies the result of a probe, and returns whether it shows a new data loss that should be reported. `cause` is
+    /// the evidence of data loss that the probe found, if any. `eligibility` is the node's eligibility after the probe.
     pub fn handle(&mut self, cause: Option<Evidence>, eligibility: Eligibility, now: Instant) -> bool {
         let is_delayed = now < self.until;
         self.until = eligibility.counts_from().unwrap_or_default();

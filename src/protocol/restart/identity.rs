@@ -15,7 +15,8 @@ pub struct Identity {
     pub replication: Option<Id>,
     /// The node's previous replication ID, which a promoted replica reports.
     pub former: Option<Id>,
-    /// The marker that the node had when it was last seen as a replica.
+    /// The node's marker at the time when it was last seen as a replica. If it still has that marker as a primary, the
+    /// marker is a copy.
     pub marker_as_replica: Option<Id>,
 }
 

@@ -8,20 +8,21 @@ use std::time::Duration;
 use super::Eligibility;
 use crate::protocol::time::Instant;
 
-/// Each confirmation of a group's primary estimates when that primary may vote, and reply latency makes the estimates
-/// differ. Differences up to this size do not indicate a new primary. Mistaking a slow reply for a new primary only
-/// costs a check of the held leases.
+/// The end of a replicated group's restart delay is estimated anew at each confirmation of its primary, and varies with
+/// latency. Only a change larger than this is taken for a new primary. A false alarm merely costs one extra check of
+/// the held leases.
 const CONFIRMATION_JITTER: Duration = Duration::from_millis(250);
 
-/// Watches one node's [`Eligibility`]. Every kind of data loss, and every new primary of a group, shows as a new
-/// restart delay.
+/// Watches one node's [`Eligibility`] for signs that it may have lost the keys of held locks. Both data loss and a
+/// failover show as a new restart delay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LossWatch {
-    /// The end of the restart delay that last caused a check of the held leases.
+    /// The end time of the last restart delay for which the held leases were checked. The same delay causes no second
+    /// check.
     checked: Instant,
     /// Whether the node's eligibility has ever been known.
     was_known: bool,
-    /// Whether the node is back from an interruption, and its eligibility has not been evaluated since.
+    /// Whether the node has just become reachable again, and its eligibility has not been evaluated yet.
     has_returned: bool,
     was_connected: bool,
 }
@@ -33,21 +34,23 @@ impl LossWatch {
         self.has_returned = self.was_known;
     }
 
-    /// Records that the node accepts calls. Returns whether to check all held leases now, which writes their keys to a
-    /// node that missed the acquires.
+    /// Records that the node accepts calls, and returns whether to extend all held leases now, so that the node gets
+    /// the keys that it missed.
     ///
-    /// A new client starts locking as soon as a quorum is connected, and such a lock would not survive the restart of
-    /// one node. Only a node's first connection causes a check, since a flapping node could cause ten checks a second.
+    /// A new client starts locking as soon as a quorum is connected, and a lock on a bare quorum would not survive the
+    /// restart of one node. Only a node's first connection triggers this, since a flapping node could otherwise do so
+    /// ten times a second.
     pub fn handle_connected(&mut self, has_missed_lock: bool) -> bool {
         !std::mem::replace(&mut self.was_connected, true) && has_missed_lock
     }
 
-    /// Takes the eligibility of a node that accepts calls. Returns whether to check all held leases now.
+    /// Processes the current eligibility of a connected node. Returns whether the node may have lost keys, so that all
+    /// held leases must be checked now.
     pub fn handle_eligibility(&mut self, eligibility: Eligibility, now: Instant) -> bool {
         let has_returned = std::mem::take(&mut self.has_returned);
         if eligibility == Eligibility::UNSEEN {
-            // A restarted node's eligibility stays unknown until another probe confirms its new marker. Check the
-            // leases without waiting for that probe.
+            // The node has just reconnected and may have restarted, but its eligibility stays unknown until the next
+            // probe. Check the leases now instead of waiting for that probe.
             return has_returned;
         }
         self.was_known = true;

@@ -9,8 +9,8 @@ use super::{MarkerSeen, Reading};
 /// How far a marker's timestamp may be ahead of the node's time. This tolerates small backward clock corrections.
 const MAX_FUTURE_MICROS: u64 = 60_000_000;
 
-/// A replacement marker's timestamp is this far in the future. Other clients that notice the same data loss then find
-/// the marker newer than their previous probe, so they do not replace it again.
+/// A marker that is replaced after a data loss is dated this many microseconds into the future. Other clients that
+/// notice the same loss then see that the marker is newer than their previous probe, and do not replace it again.
 const REPLACEMENT_LEAD_MICROS: u64 = 200_000;
 
 /// The timestamp of a new marker, for a node that has lost no data for `age`. `now` is the node's time, in
@@ -22,14 +22,14 @@ pub fn marker_date(now: u64, age: Duration, replaces: bool) -> u64 {
 
 /// Decides when to write one node's marker.
 ///
-/// The methods take `shares_server`, which is true if another node in the list is the same server or has the same
-/// marker. In that case an outdated marker is not replaced, because the apparent data loss is not real.
+/// `shares_server` in the methods is true if another configured node is the same server or has the same marker. What
+/// looks like data loss is then an effect of that duplication, so the marker is not replaced.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MarkerPolicy {
     /// Whether the marker exists; `None` if it cannot be read.
     is_present: Option<bool>,
-    /// Whether the marker's timestamp is missing or in the future, so that every new client would wait for a full
-    /// restart delay.
+    /// Whether the marker's timestamp is missing or in the future. Until it is replaced, every new client would wait
+    /// for a full restart delay.
     is_undated: bool,
     /// The server has refused to set a marker on this connection.
     is_forbidden: bool,
@@ -56,9 +56,9 @@ impl MarkerPolicy {
             || (is_unusable && !self.is_forbidden && memory.eligibility() != Eligibility::Replica)
     }
 
-    /// Whether the canary may be loaded: a no-op script that tells new clients that the server has already been used as
-    /// a primary. On a replica, the canary would hide a later promotion. On a node with an outdated marker, it would
-    /// make new clients trust that marker.
+    /// Whether to load the canary, a no-op script that tells new clients that this server has already been used as a
+    /// primary. A replica must not get it, or its later promotion would go unnoticed. Nor must a node with an outdated
+    /// marker, or new clients would trust that marker.
     pub fn may_leave_canary(&self, memory: &Memory, shares_server: bool) -> bool {
         self.is_present == Some(true)
             && memory.eligibility() != Eligibility::Replica

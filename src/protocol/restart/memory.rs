@@ -13,11 +13,12 @@ use crate::protocol::validity::Drift;
 /// A node's clock counts as stepped if it gains or loses more than this between two probes, in addition to drift.
 const CLOCK_STEP_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// After a node's clock jumps, the other nodes get this long to show that it was really the client's clock that paused.
+/// A jump of one node's clock may really be a pause of the client's clock. The client waits this long for the other
+/// nodes to show the same jump before it blames the node.
 pub const CLOCK_SETTLES: Duration = Duration::from_secs(1);
 
-/// A restart of a server that fsyncs every write is trusted only if it happened this soon after the last probe. The
-/// probe counter cannot reveal the loss of writes made after that probe.
+/// A server that fsyncs every write may vote right after a restart, but only if it restarted within this time after the
+/// last probe. The probe counter proves only that the writes up to that probe survived.
 const MAX_RESTART_GAP: Duration = Duration::from_secs(60);
 
 /// How many earlier run IDs are kept to recognise servers that alternate behind one address.
@@ -44,7 +45,7 @@ pub struct Memory {
     clock_delay_until: Instant,
     lacks_marker: bool,
     run: Option<Run>,
-    /// When the probe that read `run` was sent and answered.
+    /// The send time and the reply time of the probe that read `run`.
     run_probed: (Instant, Instant),
     /// A ring buffer of earlier run IDs, indexed by `run_changes`.
     earlier_runs: [Option<Id>; RUN_HISTORY_LEN],
@@ -61,18 +62,18 @@ pub struct Memory {
     time: Option<(u64, Instant, Instant)>,
     /// The forward jump that the last probe showed, if any.
     jump: Option<Jump>,
-    /// The most recent forward jump that no pause of the client has explained.
+    /// The most recent forward jump of the node's clock that is not known to be a pause of the client's clock.
     unexplained_jump: Option<Jump>,
-    /// The values of `clock_delay_until` and `pending_step` before `unexplained_jump`. They are restored if a pause of
-    /// the client explains the jump.
+    /// The values that `clock_delay_until` and `pending_step` had before `unexplained_jump`. They are restored if that
+    /// jump turns out to be a pause of the client's clock.
     before_jump: (Instant, Option<(Id, Instant)>),
-    /// The last pause of the client's clock for which the times stored in this struct have been corrected.
+    /// The last pause of the client's clock that has been applied to the times in this struct.
     applied_pause: Option<Paused>,
-    /// The ID of a marker that predates a data loss which new clients cannot detect. Replacing the marker tells them
-    /// about the loss.
+    /// The ID of a marker that must be replaced, because the node has lost data since it was written. New clients could
+    /// not detect that loss in any other way.
     outdated_marker: Option<Id>,
-    /// The node's marker when its clock jumped forward, and when the jump was seen. The marker becomes outdated after
-    /// [`CLOCK_SETTLES`], unless a pause of the client explains the jump.
+    /// The ID of the node's marker when its clock jumped forward, and when the jump was seen. Unless the jump turns out
+    /// to be a pause of the client within [`CLOCK_SETTLES`], that marker must be replaced.
     pending_step: Option<(Id, Instant)>,
 }
 
@@ -82,8 +83,8 @@ impl Memory {
         Self { delay, ..Self::default() }
     }
 
-    /// Declares the node a replicated group. If an earlier run ID then reappears, it indicates a failback and not a
-    /// load balancer.
+    /// Declares the node a replicated group. A run ID that reappears then means a failback to the old primary, not a
+    /// load balancer in front of several servers.
     pub fn expect_failovers(&mut self) {
         self.expects_failovers = true;
     }
@@ -120,8 +121,8 @@ impl Memory {
         self.postpone_vote(&bound, now)
     }
 
-    /// Handles a refused increment of the probe counter. The remembered value no longer tracks the node's writes, so it
-    /// is discarded.
+    /// Handles a server's refusal to increment the probe counter. An unchanged counter no longer proves that recent
+    /// writes survived, so the remembered value is discarded.
     pub fn handle_refused_count(&mut self) {
         self.probe_counter = ProbeCounter::default();
     }
@@ -129,8 +130,8 @@ impl Memory {
     fn postpone_vote(&mut self, bound: &AgeBound, now: Instant) -> Option<Evidence> {
         let delay = self.delay?;
         let age = bound.age?;
-        // If the restart delay has already ended, `from` lies in the past. That lets the node vote in a round that
-        // began before this probe, while the client was still connecting.
+        // `from` may lie in the past, if the restart delay has already ended. The node's grant then also counts in a
+        // round that began before this probe, while the client was still connecting.
         let excess = age.saturating_sub(delay.min_age);
         let from = now
             .after(delay.min_age.saturating_sub(age))
@@ -140,13 +141,14 @@ impl Memory {
         later.then_some(bound.cause)
     }
 
-    /// Whether the marker predates a loss, so that a new client would let the node vote too early.
+    /// Whether the node has lost data since its marker was written. A new client would trust that marker, and let the
+    /// node vote too early.
     pub fn is_marker_outdated(&self) -> bool {
         self.marker.is_some_and(|marker| self.outdated_marker == Some(marker.id))
     }
 
-    /// Whether it is still undecided which clock caused a jump, the node's or the client's. The next probe should then
-    /// come early.
+    /// Whether a clock jump has been seen, but it is not known yet whether the node's or the client's clock caused it.
+    /// The next probe should then be sent early.
     pub fn awaits_clock(&self) -> bool {
         self.pending_step.is_some()
     }
@@ -165,8 +167,8 @@ impl Memory {
     /// pause fully explains a jump that was attributed to this node.
     pub fn handle_pause(&mut self, pause: Paused) -> bool {
         if self.applied_pause.replace(pause) != Some(pause) {
-            // The client's clock may have been advanced too far, by up to `pause.within()`. That error must not shorten
-            // a running restart delay.
+            // The length of the pause is an estimate, so the client's clock may have been advanced by up to
+            // `pause.within()` too much. Add that amount, so that a running restart delay does not end early.
             self.votes_from = self.votes_from.after(pause.within());
             self.clock_delay_until = self.clock_delay_until.after(pause.within());
             self.before_jump.0 = self.before_jump.0.after(pause.within());
@@ -199,7 +201,8 @@ impl Memory {
         cleared
     }
 
-    /// Returns whether the marker is unchanged, or is seen for the first time without ever having been missing.
+    /// Compares the probe's marker with the remembered one, and limits `bound` accordingly. Returns true if the marker
+    /// is unchanged, or is seen for the first time and was never missing.
     fn check_marker(&mut self, reading: &Reading, bound: &mut AgeBound) -> bool {
         match (self.marker, reading.marker) {
             (_, MarkerSeen::Unread) => {
@@ -210,8 +213,8 @@ impl Memory {
                 if known.is_some() {
                     bound.add(Duration::ZERO, Evidence::MarkerLost);
                 }
-                // Forget the old marker, so that the next one is judged by its own timestamp. The restart delay for the
-                // lost marker applies as well.
+                // Forget the old marker. The next one is then treated as new, and its timestamp gives a restart delay
+                // in addition to the one for this loss.
                 self.marker = None;
                 self.lacks_marker = true;
                 false
@@ -365,8 +368,9 @@ impl Memory {
         ahead
     }
 
-    /// Flags the marker as outdated after a loss that a new client could not detect, such as a rollback, a role change
-    /// or a forward clock step. New clients detect a restart or a missing marker by themselves.
+    /// Flags the marker for replacement after a data loss that new clients cannot detect, such as a rollback, a role
+    /// change or a forward clock step. A restart or a missing marker needs no such flag, since new clients see those
+    /// themselves.
     ///
     /// `before` holds the marker and the node's time from the previous probe. `ahead` is true if the node's clock has
     /// jumped forward since then.
@@ -377,11 +381,11 @@ impl Memory {
         bound: &AgeBound,
         reading: &Reading,
     ) {
-        // If servers alternate behind the address, the fault is in this client's route to them. Replacing their markers
-        // would stall the clients that reach them directly.
+        // If several servers alternate behind this address, only this client's route is at fault. Replacing their
+        // markers would start a restart delay for the clients that reach them directly.
         let Some(marker) = self.marker.filter(|_| !self.is_alternating) else { return };
         let (known, time) = before;
-        // A marker that was created after the previous probe already accounts for this loss.
+        // If the marker was written after the previous probe, another client has already replaced it for this loss.
         let renewed = known.is_none_or(|known| known.id != marker.id) && time <= Some(marker.since);
         if bound.is_hidden && !renewed {
             self.outdated_marker = Some(marker.id);
@@ -423,8 +427,8 @@ fn looks_promoted(reading: &Reading) -> bool {
         && matches!(reading.marker, MarkerSeen::Found(_))
 }
 
-/// How long the node has kept its data, according to one probe. `age` is the minimum over all kinds of evidence, and
-/// `cause` is the evidence that gave the minimum.
+/// An upper bound on how long the node has kept its data, collected during one probe. Each kind of evidence gives a
+/// bound; `age` is the smallest, and `cause` is the evidence that gave it.
 struct AgeBound {
     age: Option<Duration>,
     cause: Evidence,

@@ -126,10 +126,11 @@ pub struct Reading {
     pub run: Option<Run>,
     /// The node's previous replication ID (`master_replid2`), which a promoted replica reports.
     pub former: Option<Id>,
-    /// The counter that probes increment to detect rollbacks. The node has one per run ID, and this is the one for the
-    /// run ID that the client saw last. See [`Memory::handle_count`].
+    /// The stored value of the probe counter, which detects rollbacks. The node keeps one counter per run ID; this is
+    /// the one for the run ID that the client saw last. See [`Memory::handle_count`].
     pub probe_count: Option<u64>,
-    /// Whether the canary script is loaded, which shows that clients have used this process as a primary.
+    /// Whether the canary, a no-op script, is loaded. If so, clients have already used this server process as a
+    /// primary.
     pub has_served: Option<bool>,
 }
 

@@ -18,7 +18,7 @@ pub(super) struct ProbeCounter {
 /// What the counter shows about a node's data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum State {
-    /// The data includes the last probe's write.
+    /// The node still has the increment from the last probe, so its data was not rolled back.
     Intact,
     RolledBack,
     Unknown,

@@ -95,16 +95,16 @@ fn uptime_counts_towards_the_restart_delay() {
     assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(7_102)));
 }
 
-/// A node votes in a round that began before a reconnection, but only if its restart delay had ended by the round's
-/// start.
+/// After a reconnect, a node's grant counts even in a round that began earlier, provided that the node's restart delay
+/// had ended by then.
 #[test]
 fn reconnecting_to_a_long_running_node_starts_no_restart_delay() {
     let mut memory = known(false);
     assert_eq!(memory.handle_reading(&connect(20_000, b"run", DAY + Duration::from_secs(20), false)), None);
     assert_eq!(memory.eligibility().objection(at(19_000)), None);
 
-    // An uptime of 13 s, less 1 s for rounding, exceeds the restart delay by 1,898 ms. Of that excess, 1 % may be
-    // drift.
+    // An uptime of 13 s, less 1 s for rounding, exceeds the restart delay by 1,898 ms. So the delay ended that long
+    // ago, less 1 % for drift.
     let mut memory = Memory::new(Some(delay()));
     assert_eq!(memory.handle_reading(&connect(5_000, b"run", Duration::from_secs(13), false)), None);
     assert_eq!(memory.eligibility().objection(at(5_000 - 1_879)), None);
@@ -375,7 +375,7 @@ fn a_client_pause_starts_no_restart_delay() {
         let lost = if node == 0 { Some(()) } else { None };
         let objection = memory.eligibility().objection(at(6_000));
         assert_eq!(objection.map(|_| ()), lost, "{objection:?}");
-        // The correction of the client's clock does not shorten the rest of an earlier restart delay.
+        // Advancing the client's clock after the pause must not shorten a restart delay that was already running.
         assert_eq!(memory.eligibility().objection(at(11_000 + 60_000)).map(|_| ()), lost);
         // The next probe is timed on the corrected clock.
         let next = Reading { time: ahead(10_000).time, ..probe(10_000 + pause.by().as_millis() as u64) };
@@ -383,8 +383,8 @@ fn a_client_pause_starts_no_restart_delay() {
     }
 }
 
-/// An earlier step of a node's clock causes a restart delay and a new marker. A later pause of the client cancels
-/// neither.
+/// A step of a node's clock starts a restart delay and flags the marker for replacement. A later pause of the client's
+/// clock must cancel neither.
 #[test]
 fn a_client_pause_does_not_cancel_the_delay_for_an_earlier_clock_step() {
     let ahead = |millis: u64, by: u64| {
@@ -446,7 +446,8 @@ fn without_a_restart_delay_primaries_vote_at_once() {
     assert_eq!(memory.eligibility().objection(at(1)), Some(Uncounted::Replica));
 }
 
-/// A node's ineligibility affects only its grants. A reply that names another holder is passed on unchanged.
+/// Vote eligibility applies only to grants. A reply that names another holder is passed on unchanged, even from an
+/// ineligible node.
 #[test]
 fn vote_eligibility_affects_only_grants() {
     let eligibility = Eligibility::CountsFrom(at(1));
@@ -561,8 +562,8 @@ fn each_data_loss_requires_one_new_marker() {
     }
 }
 
-/// A forward step of the node's clock makes the marker look older than it is. The marker is replaced once a pause of
-/// the client is ruled out.
+/// A forward step of the node's clock makes the marker look older than it is, which would shorten new clients' restart
+/// delay. So the marker is replaced, once a pause of the client has been ruled out.
 #[test]
 fn a_confirmed_clock_step_requires_a_new_marker() {
     let ahead = |millis| Reading { time: probe(millis + 20_000).time, ..probe(millis) };

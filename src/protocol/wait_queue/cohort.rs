@@ -27,34 +27,36 @@ use crate::protocol::wait_queue::rank::QUEUE_TTL;
 use crate::protocol::wait_queue::signal::Signal;
 use crate::protocol::wait_queue::waiter::{POLL_INTERVAL, Waiter};
 
-/// When a wake-up arrives for a waiter that has left, the client hands the key to the next waiter. This is the TTL of
-/// that waiter's reservation.
+/// If a node reserves the key for a waiter that has already left, the client passes the key on to the next waiter. This
+/// is the TTL of the next waiter's reservation.
 const PASSED_ON_RESERVATION: Duration = Duration::from_millis(500);
 
 /// Repeated wake-ups for one owner are ignored for this long, since each causes work for the client and a node.
 const WAKE_UP_REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The most former owners that are remembered. The oldest are forgotten first.
+/// How many owners that have left a queue are remembered, to handle their late wake-ups. The oldest are forgotten
+/// first.
 const MAX_RETIRED_OWNERS: usize = 16_384;
 
 /// The rate limit for wake-ups from one node. Wake-ups that the client expects are exempt.
 const MAX_WAKE_UPS_PER_SECOND: u32 = 4_096;
 
-/// The least time between the two readings of a node's clock that show whether the clock has stopped. It is just under
-/// the poll interval.
+/// A queue node's clock is checked for having stopped by comparing two readings at least this far apart. The value is
+/// just under the poll interval.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(900);
 
-/// The waiter that polls for a cohort is replaced if its poll, or its claim after a wake-up, is this late.
+/// One waiter, the leader, polls for all of a client's waiters on a key. It is replaced if its poll, or its claim after
+/// a wake-up, is this late.
 const LEADER_GRACE: Duration = Duration::from_millis(400);
 
-/// A client's release can wake that client's next waiter directly. This is the most consecutive times that it may do so
-/// without any wake-up from the queue node. Without a limit, the client would never notice that the node has reserved
-/// the key for a waiter that re-entered further ahead.
+/// When a client releases a key, it can wake its own next waiter without waiting for the queue node's wake-up. It does
+/// so at most this many times in a row without hearing from the node. Otherwise it would never notice if the node had
+/// reserved the key for another client's waiter that re-entered further ahead.
 const MAX_UNCONFIRMED_HAND_OVERS: u8 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PollResult {
-    /// The waiter's position, as its arrival time.
+    /// The waiter's sort key in the queue, which is its arrival time.
     pub score: u64,
     /// Whether the node had dropped the entry, and this poll restored it.
     pub dropped: bool,
@@ -90,15 +92,17 @@ pub struct Cohorts {
     owners: HashMap<Owner, OwnerState>,
     /// The non-empty cohorts, ordered so that the same events produce the same signals.
     cohorts: BTreeMap<CohortName, Cohort>,
-    /// The rate limiter for entering queues, for each node on which this client has had a waiter.
+    /// For each node on which this client has had a waiter: the rate limiter for entering that node's queues.
     pacers: BTreeMap<NodeId, EnqueuePacer>,
     burst: u32,
     clocks: BTreeMap<NodeId, NodeClock>,
-    /// The earliest time at which a cohort's leader (the waiter that polls) can be overdue for replacement.
+    /// No cohort's leader can be overdue before this time. It is a lower bound, so that the timer need not be
+    /// recomputed on every poll.
     overdue_from: Instant,
     signals: VecDeque<(Owner, Signal)>,
     retired: Retired,
-    /// For each node: the start of the rate limit's window, and the wake-ups accepted in it.
+    /// For each node: the start of the current one-second window of the wake-up rate limit, and the number of wake-ups
+    /// accepted in that window.
     wake_up_windows: BTreeMap<NodeId, (Instant, u32)>,
     dropped: u64,
     slowest_poll: Duration,
@@ -112,17 +116,19 @@ struct OwnerState {
     listens: Option<Key>,
     /// When the last wake-up for this owner was accepted.
     woken: Option<Instant>,
-    /// The owner's cohort and queue position. A replaced leader keeps both, although it is no longer a member.
+    /// The cohort that the owner belongs to, and its position in the queue. This stays set for a leader that was
+    /// removed from the cohort for being overdue.
     cohort: Option<(CohortName, u64)>,
     /// Whether the node may have dropped the owner's queue entry, so that the waiter has to poll.
     unconfirmed: bool,
     /// See [`PollResult::predecessor`].
     predecessor: Option<Owner>,
-    /// Whether the client woke this owner directly on releasing the previous lock, ahead of the node's wake-up.
+    /// Whether this owner was woken directly by a release of the same client, before the queue node's wake-up arrived.
     woken_early: bool,
 }
 
-/// Owners that have recently left a queue, and for which a node may still reserve the key.
+/// Owners that have recently left a queue. A node may still reserve the key for one of them, and the client must then
+/// pass the key on.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct Retired {
     owners: HashMap<Owner, Former>,
@@ -133,11 +139,12 @@ struct Retired {
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Former {
     key: Key,
-    /// For each node: when its reservation for this owner was last passed on to the next waiter.
+    /// For each node: when the client last passed on a reservation that the node had made for this owner.
     passed_on: BTreeMap<NodeId, Instant>,
     /// See [`OwnerState::woken_early`].
     woken_early: bool,
-    /// Whether the owner's lease ended without a release, so that its key must not be deleted.
+    /// Whether the owner's lease ended without a release, as in a transfer. Its key is then still in use and must not
+    /// be passed on.
     keeps_key: bool,
 }
 
@@ -162,8 +169,8 @@ impl Retired {
         }
     }
 
-    /// Whether to hand the key to the next waiter, now that `node` has reserved it for a former owner. Repeated
-    /// wake-ups are rate-limited.
+    /// Whether the client should pass the key to the next waiter, now that `node` has reserved it for an owner that has
+    /// left the queue. Repeated wake-ups for one owner are rate-limited.
     fn passes_on(&mut self, node: NodeId, owner: Owner, key: &Key, now: Instant) -> bool {
         self.forget_before(now);
         let Some(former) =
@@ -196,15 +203,15 @@ struct Cohort {
     poll: Instant,
     /// When a member last sent a poll, which tells the node that this client is alive.
     heartbeat: Option<Instant>,
-    /// When the cohort's first waiter (its leader) was told that the key is ready for it. `None` without such a
-    /// wake-up, and again once that waiter has polled or started to acquire the key.
+    /// When the leader was woken to claim the key. It is `None` if there was no wake-up, or the leader has polled or
+    /// claimed since.
     woken: Option<Instant>,
-    /// The nodes that rank above the cohort's node as hosts of this key's queue.
+    /// The nodes that are preferred over the cohort's current node as the host of this key's queue.
     better: NodeSet,
-    /// The node to which the members are moving.
+    /// The node to whose queue the members are moving, if they are.
     follows: Option<NodeId>,
-    /// How often a release by this client has woken the leader directly since the queue node last sent a wake-up. See
-    /// [`MAX_UNCONFIRMED_HAND_OVERS`].
+    /// How many times in a row this client's own releases have woken the leader, without a wake-up from the queue node.
+    /// See [`MAX_UNCONFIRMED_HAND_OVERS`].
     unconfirmed_hand_overs: u8,
 }
 
@@ -213,7 +220,8 @@ impl Cohort {
         self.members.first().map(|(_, owner)| *owner)
     }
 
-    /// When the leader is replaced unless it polls or claims first. `None` if the cohort has no other member.
+    /// The time by which the leader must poll or claim, or else be replaced. `None` if there is no other member to
+    /// replace it.
     fn overdue(&self) -> Option<Instant> {
         let acts = self.woken.map_or(self.poll, |woken| woken.min(self.poll));
         (self.members.len() > 1).then(|| acts.after(LEADER_GRACE))
@@ -326,8 +334,8 @@ impl Cohorts {
         Some(cleanup.in_queue(self.client, Ttl::unchecked(PASSED_ON_RESERVATION)))
     }
 
-    /// Whether this is the first wake-up for an owner whose turn may have come. Such wake-ups are exempt from the rate
-    /// limit.
+    /// Whether a wake-up for this owner is expected: it is the owner's first, and the owner may be at the front of its
+    /// queue. Expected wake-ups are exempt from the rate limit.
     fn expects_wake_up(&mut self, owner: Owner) -> bool {
         let Some(state) = self.owners.get(&owner) else {
             return self
@@ -344,8 +352,8 @@ impl Cohorts {
             && (is_one_of_many || state.woken_early || state.cohort.as_ref().is_some_and(leads))
     }
 
-    /// Signals a waiter. If the waiter leads its cohort, it is replaced as leader unless it claims within
-    /// [`LEADER_GRACE`].
+    /// Sends a wake-up signal to a waiter. If that waiter polls for its cohort, it must claim the key within
+    /// [`LEADER_GRACE`], or another member takes over.
     fn wake(&mut self, owner: Owner, signal: Signal, now: Instant) {
         if let Some((name, _)) = self.owners.get(&owner).and_then(|state| state.cohort.clone())
             && let Some(cohort) = self.cohorts.get_mut(&name)
@@ -357,9 +365,9 @@ impl Cohorts {
         self.signals.push_back((owner, signal));
     }
 
-    /// Wakes the next waiter directly if it belongs to this client. Call this once the releases of the owner `released`
-    /// have been handed to the nodes. The waiter need not await the node's wake-up, because its claims follow the
-    /// releases on the same connections.
+    /// Wakes the waiter directly behind the owner `released`, if that waiter belongs to this client. Call this once the
+    /// releases have been handed to the nodes. The waiter need not wait for the queue node's wake-up, because its
+    /// claims follow the releases on the same connections.
     pub fn handle_release(&mut self, released: Owner, key: &Key, now: Instant) {
         let next = self.pacers.keys().find_map(|node| {
             let cohort = self.cohorts.get_mut(&(*node, key.clone()))?;
@@ -421,7 +429,8 @@ impl Cohorts {
         }
     }
 
-    /// Sets whether the members behind `member` have to poll, because the node may have dropped their entries.
+    /// Sets or clears the `unconfirmed` flag of the cohort's members behind `member`. A flagged member has to poll,
+    /// because the node may have dropped its queue entry.
     fn set_unconfirmed(&mut self, name: &CohortName, member: (u64, Owner), unconfirmed: bool) {
         let behind =
             self.cohorts.get(name).into_iter().flat_map(|cohort| cohort.members.range(member..).skip(1));
@@ -434,7 +443,8 @@ impl Cohorts {
     /// never expire on such a node, so a hung client would block the queue.
     fn is_clock_stopped(&mut self, node: NodeId, time: u64, asked: Instant, now: Instant) -> bool {
         let clock = self.clocks.entry(node).or_insert(NodeClock { time, read: now, is_stopped: false });
-        // Measure up to when the poll was sent. A reply that was read late would make the node's clock seem slow.
+        // Measure only up to the time at which the poll was sent. Measuring to the reply would make the node's clock
+        // seem slow whenever the client reads a reply late.
         let passed = asked.since(clock.read);
         if passed >= CLOCK_CHECK_INTERVAL {
             let gained = Duration::from_millis(time.saturating_sub(clock.time));
@@ -443,8 +453,8 @@ impl Cohorts {
         clock.is_stopped
     }
 
-    /// Call this when one of this client's waiters is queued on `node`. The client's other waiters for `key` then
-    /// gather on that node: those already there stop moving away, and those on lower-ranked nodes are told to move.
+    /// Collects this client's waiters for `key` on `node`, after one of them has got a queue entry there. Waiters that
+    /// were leaving that node stay, and those on lower-ranked nodes are told to move to it.
     fn gather_cohorts(&mut self, (node, key): &CohortName, now: Instant) {
         if let Some(cohort) = self.cohorts.get_mut(&(*node, key.clone())) {
             cohort.follows = None;
@@ -491,8 +501,8 @@ impl Cohorts {
         at_once
     }
 
-    /// Call this for each queue command that a waiter sends. The poll of a waiter that gets wake-ups counts as a
-    /// heartbeat for its whole cohort.
+    /// Records that a waiter has sent a queue command. If the client receives wake-ups, one waiter's poll shows the
+    /// node that all waiters of its cohort are alive.
     pub fn handle_send(&mut self, operation: &Operation, now: Instant) {
         if let Operation::Queue { owner, polls: false, .. } = operation
             && let Some((name, _)) = self.owners.get(owner).and_then(|state| state.cohort.as_ref())
@@ -502,8 +512,8 @@ impl Cohorts {
         }
     }
 
-    /// A decaying maximum of the polls' round trips, from which the TTL of reservations is derived. An outlier fades
-    /// after about twenty polls.
+    /// The slowest recent round trip of a queue poll, from which the TTL of reservations is derived. It decays, so that
+    /// an outlier is forgotten after about twenty polls.
     pub fn slowest_poll(&self) -> Duration {
         self.slowest_poll
     }
@@ -573,11 +583,11 @@ impl Cohorts {
         leads
     }
 
-    /// Records that the waiter of `owner` continues with a new owner on the node `to`. If the waiter led its cohort and
-    /// `to` ranks lower than its current node, the other members follow.
+    /// Records that the waiter that used `owner` is re-entering the queue on the node `to`, with a new owner. If it was
+    /// its cohort's leader and is failing over to a lower-ranked node, the other members follow it.
     pub fn move_on(&mut self, owner: Owner, to: NodeId, now: Instant) {
-        // The cohort also follows a leader that was already replaced. A leader that waits for a silent node is always
-        // replaced before it moves to the next node.
+        // This also applies to a former leader. A leader that waits for an unresponsive node becomes overdue, and is
+        // replaced, before it fails over to the next node.
         if let Some((name, score)) = self.owners.get(&owner).and_then(|state| state.cohort.clone())
             && name.0 != to
             && let Some(cohort) = self.cohorts.get(&name)
@@ -600,8 +610,8 @@ impl Cohorts {
             && !state.woken_early
             && let Some(cohort) = self.cohorts.get_mut(&name)
         {
-            // The owner leaves without having been woken, so the node may have dropped this client's entries. Forget
-            // the last heartbeat, so that the next leader does not postpone its poll.
+            // The owner got the key or gave up without a wake-up, so the node may have dropped this client's queue
+            // entries. Forget the last poll, so that the next leader checks at once.
             cohort.heartbeat = None;
         }
         self.remove(&name, (score, owner), now);
@@ -611,7 +621,8 @@ impl Cohorts {
         let Some(cohort) = self.cohorts.get_mut(name) else { return };
         let led = cohort.members.first() == Some(&member);
         cohort.members.remove(&member);
-        // If the due poll has already been sent, the next leader waits a full interval instead of repeating it.
+        // If the leaving leader has already sent the poll that was due, its successor waits a full interval instead of
+        // repeating that poll.
         let poll = cohort
             .heartbeat
             .filter(|sent| *sent >= cohort.poll)
@@ -628,8 +639,8 @@ impl Cohorts {
         self.update_overdue(name);
     }
 
-    /// Replaces overdue leaders, and signals the waiters whose rate-limited requests are due. A replaced leader is out
-    /// of its cohort until it polls again. The new leader polls at once.
+    /// Replaces cohort leaders that are overdue, and signals the waiters whose rate-limited requests are due. A new
+    /// leader polls at once. The replaced one rejoins its cohort when it next polls.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.overdue_from <= now {
             self.replace_leaders(now);
@@ -665,8 +676,8 @@ impl Cohorts {
         self.overdue_from = overdue.map_or(self.overdue_from, |overdue| overdue.min(self.overdue_from));
     }
 
-    /// Handles a node that is usable again. The leaders on that node poll, since they may have missed wake-ups. The
-    /// leaders on lower-ranked nodes move to it.
+    /// Handles a node that has reconnected. The polling waiters (cohort leaders) that are queued there poll at once,
+    /// since they may have missed wake-ups. Those on lower-ranked nodes move to it.
     pub fn handle_usable(&mut self, node: NodeId) {
         for ((at, _), cohort) in &self.cohorts {
             if *at == node || cohort.better.contains(node) {
@@ -681,8 +692,8 @@ impl Cohorts {
     }
 }
 
-/// Converts a wake-up for `key` into a signal for a waiter in the queue of `awaited`. Returns `None` unless `key` is
-/// `awaited` itself or, if `awaited` is a semaphore's queue key, one of that semaphore's slots.
+/// Converts a wake-up for `key` into the signal for a waiter that is queued for `awaited`. The two keys must be equal,
+/// or `key` must be a slot of the semaphore whose queue is `awaited`. Otherwise the result is `None`.
 fn wake_up_signal(awaited: &Key, key: &Key) -> Option<Signal> {
     if !awaited.ends_with(message::PERMITS_SUFFIX) {
         return (awaited == key).then_some(Signal::Woken);

@@ -17,11 +17,11 @@ const MAX_KEYS: usize = 4_096;
 /// a burst of requests would exceed the nodes' admission limit, and retry instead of waiting.
 pub const MAX_DIRECT_ATTEMPTS: u32 = 16;
 
-/// Converts a release's reply from a queue node into the reply to pass to [`ContendedKeys::released`].
+/// Interprets a queue node's reply to a release as a hint for [`ContendedKeys::released`].
 ///
-/// If the release finds another owner on the queue node, the releasing client has probably overtaken a waiter that has
-/// a reservation there. The client could keep overtaking unless it queues next time, so the reply counts as "has
-/// waiters". This does not apply to the undo of a failed attempt, which is expected to find another owner.
+/// If the key had another owner on the queue node, this client has probably overtaken a waiter with a reservation
+/// there. The reply then counts as "has waiters", so that the client queues next time. The release of a failed attempt
+/// is exempt, since it is expected to find another owner.
 pub fn as_hint(call: CallId, reply: &Reply) -> &Reply {
     match reply {
         Reply::Held(_) | Reply::NotOurs if call != UNDO => &Reply::Awaited,
@@ -53,7 +53,8 @@ impl ContendedKeys {
         self.0.contains_key(key)
     }
 
-    /// Updates the hint from a node's reply to a release. "No waiters" counts only from the node that keeps the queue.
+    /// Updates whether the key counts as contended, from a node's reply to a release. Only the node that hosts the
+    /// key's queue can report that there are no waiters.
     pub fn released(&mut self, key: &Key, node: NodeId, reply: &Reply) {
         if !matches!(reply, Reply::Awaited | Reply::HandedOver | Reply::Granted) {
             return;

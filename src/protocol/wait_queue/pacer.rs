@@ -32,7 +32,7 @@ const MAX_INTERVAL: Duration = Duration::from_millis(10);
 pub enum QueueRequest {
     /// The waiter enters the queue for the first time.
     Enter,
-    /// The waiter follows the client's other waiters for the key, which move here from another node.
+    /// The waiter is moving to this node, because the client's first waiter for the key has moved here.
     Follow,
     /// The waiter polls, because the node may have dropped its entry.
     Poll,
@@ -76,7 +76,8 @@ impl EnqueuePacer {
         requests.push_back((owner, request));
     }
 
-    /// The next request, if one may go now. Call [`EnqueuePacer::gone`] if it is sent.
+    /// Takes the next queued request, if the rate limit allows one now. Call [`EnqueuePacer::gone`] if it is actually
+    /// sent.
     pub fn pop(&mut self, now: Instant) -> Option<(Owner, QueueRequest)> {
         if self.next > now {
             return None;
@@ -92,7 +93,7 @@ impl EnqueuePacer {
         request
     }
 
-    /// Counts a request as sent, and schedules the next.
+    /// Counts a request as sent, which postpones the time at which the next one is allowed.
     pub fn gone(&mut self, now: Instant) {
         self.unanswered = self.unanswered.saturating_add(1);
         if self.unanswered >= MAX_UNANSWERED {
@@ -101,7 +102,7 @@ impl EnqueuePacer {
         self.next = self.next.max(now.before(self.interval * self.burst)).after(self.interval);
     }
 
-    /// When the next queued request may go.
+    /// When the rate limit allows the next queued request; `None` if none is queued.
     pub fn due(&self) -> Option<Instant> {
         (!self.keys.is_empty()).then_some(self.next)
     }
@@ -143,7 +144,7 @@ mod tests {
         each.sum()
     }
 
-    /// A burst goes immediately, and the rest at the pace of the node's replies.
+    /// An initial burst of requests is allowed immediately. The rest are spaced according to the node's round trip.
     #[test]
     fn the_request_rate_follows_the_nodes_reply_time() {
         for (took, least, most) in [(800, 19_000, 20_100), (8_000, 1_900, 2_100), (900_000, 100, 140)] {
@@ -158,8 +159,8 @@ mod tests {
         assert!(pacer.enter_at_once(at(60)) && !pacer.enter_at_once(at(60)));
     }
 
-    /// On a slow client, waiters arrive below the rate limit, but no reply is read until all have arrived. The missing
-    /// replies lower the rate.
+    /// On a slow client, new waiters can arrive below the rate limit while no reply is read at all. The unanswered
+    /// requests must then lower the rate.
     #[test]
     fn the_request_rate_drops_without_replies() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);

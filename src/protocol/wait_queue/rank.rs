@@ -16,8 +16,8 @@ pub const SILENT_AFTER: Duration = Duration::from_secs(3);
 /// The most waiters in the queue of one key. At 150 bytes each, a queue costs its node 15 MB at most.
 pub const MAX_QUEUED_WAITERS: u64 = 100_000;
 
-/// The most dead entries that one poll or release skips, because each skip blocks the server for 10 to 25 µs. The next
-/// poll skips further ones.
+/// The most dead queue entries that one poll or release skips, because each takes the server 10 to 25 µs. The next poll
+/// continues.
 pub const MAX_SKIPPED_ENTRIES: u64 = 50;
 
 /// A hash of a node's marker. It identifies the node to all clients, however they spell its address.
@@ -96,7 +96,7 @@ pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
 pub struct Ranks {
     nodes: [NodeId; MAX_NODES],
     count: u8,
-    /// The best node of each list.
+    /// The top-ranked node of each node list.
     best: NodeSet,
 }
 
@@ -151,7 +151,7 @@ impl Ranks {
     }
 }
 
-/// The queue nodes of a lease's key, which its release must notify.
+/// The nodes that may host the wait queue of a lease's key. The lease's release checks them for waiters.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct QueueNodes {
     pub client: ClientId,
@@ -159,11 +159,11 @@ pub struct QueueNodes {
     pub nodes: NodeSet,
     /// The best-ranked of `nodes`.
     pub best: NodeId,
-    /// The nodes on which a release always checks for waiters. They include the best node of each node list, where
-    /// waiters queue while that node is healthy.
+    /// The nodes that a release always checks for waiters. They include the top-ranked node of each node list, which
+    /// hosts the queue while it is healthy.
     pub asked: NodeSet,
-    /// The nodes that form a quorum together with `best`. They get the release before `best` does, so that the woken
-    /// waiter finds the key free on them.
+    /// The nodes to which a release is sent before `best`. Together with `best` they form a quorum, so the waiter that
+    /// `best` wakes finds the key free on enough nodes.
     pub early: NodeSet,
 }
 
@@ -182,9 +182,9 @@ impl QueueNodes {
         self
     }
 
-    /// The next node to send a release or claim to: those in `early`, then `best`, then the rest. Releasing on `best`
-    /// last would delay the wake-up. Releasing there first would let the woken waiter's claims overtake the releases to
-    /// the other nodes.
+    /// The next node to send a release or claim to. The order is `early`, then `best`, then the rest. If `best` came
+    /// last, the waiter would be woken later than necessary. If it came first, the woken waiter's claims could overtake
+    /// the releases to the other nodes.
     pub(crate) fn next(&self, unsent: NodeSet) -> Option<NodeId> {
         let early = unsent.filter(|node| self.early.contains(*node)).min();
         early.or_else(|| unsent.contains(self.best).then_some(self.best)).or_else(|| { unsent }.pop())
@@ -248,7 +248,8 @@ mod tests {
         assert!(kept.iter().all(|count| (800..1_200).contains(count)), "{kept:?}");
     }
 
-    /// A node whose name is unknown may rank best, so a release hands over there too.
+    /// A node whose marker is unknown could be the top-ranked one for other clients, so a release checks it for waiters
+    /// too.
     #[test]
     fn unidentified_nodes_are_appended_to_the_ranking() {
         let mut names = names(5);
@@ -258,7 +259,7 @@ mod tests {
         assert_eq!((ranks.len(), ranks[3]), (4, best));
     }
 
-    /// For any number of nodes, a release goes first to a quorum, and the best-ranked node is the last of that quorum.
+    /// For any number of nodes, a release is sent first to a quorum whose last member is the top-ranked queue node.
     #[test]
     fn a_release_goes_first_to_a_quorum_that_ends_with_the_queue_node() {
         for nodes in 1..=7 {
@@ -310,7 +311,6 @@ mod tests {
         assert_eq!((over(1, 300), over(1, 1)), (150, 1));
     }
 
-    /// A node's name round-trips as a number, and is never zero.
     #[test]
     fn a_node_name_round_trips_as_a_non_zero_number() {
         let name = NodeName::of(b"marker-1");
@@ -318,7 +318,6 @@ mod tests {
         assert_eq!((name.to_bits(), NodeName::from_bits(0).to_bits()), (mix(fnv(b"marker-1")), 1));
     }
 
-    /// Only the top-ranked nodes may keep a key's queue.
     #[test]
     fn only_the_top_ranked_nodes_may_host_a_queue() {
         let quorum = Quorum::of(5).unwrap();

@@ -36,24 +36,24 @@ use crate::protocol::wait_queue::rank::{QUEUE_TTL, Ranks};
 /// also tell the node that the client is alive.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(1_050);
 
-/// The poll interval of the first waiter if it gets no wake-ups. The n-th waiter uses n times this interval, with n
-/// capped at 20.
+/// The poll interval of the first waiter in a queue if its client cannot receive wake-ups. The n-th waiter uses n times
+/// this interval, up to 20 times.
 const UNWOKEN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The pause after a poll that hit the limit for skipping dead entries, so that the server can run other commands. Up
 /// to 1 ms of jitter is added.
 const UNFINISHED_POLL_PAUSE: Duration = Duration::from_millis(1);
 
-/// The poll interval of the first waiter while another library holds the key, whose release wakes nobody.
+/// The poll interval of the first waiter while a different Redlock library holds the key. Such a library's release
+/// sends no wake-up.
 const FOREIGN_HOLDER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a waiter stays with a node that is unreachable or refuses temporarily. It covers a reconnection, which
 /// takes about 300 ms.
 const FAILOVER_GRACE: Duration = Duration::from_millis(400);
 
-/// After this long on a lower-ranked node, a waiter retries a higher-ranked node that is usable. This needs a timer:
-/// the waiter may have left that node because a few replies were lost, and no event reports that the node replies
-/// again.
+/// After this long on a lower-ranked node, a waiter tries a usable higher-ranked node again. A timer is needed because
+/// the waiter may have left that node over a few lost replies, in which case no reconnect signals its recovery.
 const RETURN_AFTER: Duration = Duration::from_secs(2);
 
 /// While the holder's key has no TTL, the first waiter tries to acquire the lock at this interval. Such a key may exist
@@ -80,8 +80,8 @@ pub struct ToSend {
     pub operation: Operation,
     /// For a release: the cleanup to queue if its reply does not settle it.
     pub cleanup: Option<Cleanup>,
-    /// Whether the operation releases the waiter's current owner. The client must then stop listening for that owner,
-    /// so that a later wake-up is passed on to the next waiter.
+    /// Whether the operation releases the waiter's current owner. The client must then unregister that owner, so that a
+    /// reservation that arrives for it later is passed on to the next waiter.
     pub leaves: bool,
 }
 
@@ -91,7 +91,7 @@ pub struct ToSend {
 pub struct Reservation {
     /// The queue node that reserved the key.
     pub node: NodeId,
-    /// What the claiming owner may have written to that node.
+    /// The record of the owner's writes to the queue node. The claiming lease takes it over.
     pub doubt: Doubt,
     /// Whether the claim asks refusing nodes again within its round, since the previous holder's release may not have
     /// reached them yet.
@@ -115,8 +115,8 @@ pub enum Event {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum State {
-    /// The client's rate limit has not yet allowed the waiter to enter the queue. This state has no timeout, because
-    /// all delayed waiters would then enter at once.
+    /// The waiter is waiting for the client's rate limiter to let it enter the queue. This state has no timeout, since
+    /// all delayed waiters would then enter at the same time.
     Entering,
     /// A poll is in flight.
     Polling {
@@ -138,20 +138,20 @@ enum State {
     BackingOff {
         until: Instant,
     },
-    /// A new owner is needed.
+    /// The waiter needs a new owner value, for the given purpose.
     Wanting(Want),
     Out,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Want {
-    /// The new owner enters the queue on the node of this rank.
+    /// The new owner will enter the queue on the node at this index of the ranking.
     Enter(usize),
     /// The new owner takes over the current owner's queue entry and reservation.
     Rename,
 }
 
-/// An owner, and what it may have written to the queue node.
+/// An owner value that the waiter uses, with the record of its writes to the queue node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Entry {
     owner: Owner,
@@ -180,10 +180,10 @@ pub struct Waiter {
     score: Option<u64>,
     /// Whether the waiter has had a queue entry on its current node.
     had_entry: bool,
-    /// Whether the client's rate limit has already allowed the waiter to enter the queue on the node that it is moving
-    /// to.
+    /// Whether the rate limiter has already admitted the waiter to the node that it is moving to.
     passed_pacer: bool,
-    /// A node that did not reply in time, and how long the waiter waited; kept for [`Waiter::poll_missed`].
+    /// The node whose poll last timed out, and how long the waiter waited for it. [`Waiter::poll_missed`] takes this
+    /// value.
     missed: Option<(NodeId, Duration)>,
     /// Set while the holder's key has no TTL: when the waiter first saw that, or last tried to claim the key.
     no_ttl_since: Option<Instant>,
@@ -197,19 +197,21 @@ pub struct Waiter {
     /// When the waiter last polled.
     asked: Instant,
     call: CallId,
-    /// The ID of the current owner's first call. Lower IDs belong to earlier owners.
+    /// The ID of the first call made with the current owner. Replies with lower IDs belong to previous owners, and are
+    /// ignored.
     first_call: CallId,
     misses: u32,
     failed_claims: u32,
-    /// The number of consecutive failed claims in which no other client seemed to have a majority.
+    /// The number of consecutive claims that failed although no other client seemed to hold the lock, as in a split
+    /// vote.
     claims_without_holder: u32,
     jitter: u64,
-    /// Whether the waiter gave up its reservation but may still have a queue entry, which it must remove before it
-    /// re-enters.
+    /// Whether the waiter has given up its reservation but may still have a queue entry. It must remove that entry
+    /// before it enters a queue again.
     must_leave: bool,
     /// See [`Waiter::wait_for_turns`].
     waits_for_turns: bool,
-    /// The slot that a semaphore's queue offered last.
+    /// The semaphore slot that the queue most recently offered to this waiter.
     slot: u8,
     sends: VecDeque<ToSend>,
     event: Option<Event>,
@@ -261,9 +263,9 @@ impl Waiter {
         self.score
     }
 
-    /// Marks a waiter that queues under one key but locks another: a waiter for a semaphore's permit, or a reader in
-    /// the queue of a read-write lock's gate. Such a waiter claims with a separate owner, so it has to leave the queue
-    /// explicitly even after a successful claim.
+    /// Declares that this waiter queues under a different key than it locks. That applies to a semaphore's waiter, and
+    /// to a reader that queues at a read-write lock's gate. Such a waiter acquires its lock with a separate owner, so
+    /// it must leave the queue explicitly even after it succeeds.
     pub fn wait_for_turns(&mut self) {
         self.waits_for_turns = true;
     }
@@ -273,7 +275,8 @@ impl Waiter {
         self.waits_for_turns
     }
 
-    /// The key that the queue offers: the slot of a semaphore, and otherwise the queue's own key.
+    /// The key that the waiter may claim when its turn comes: the offered slot for a semaphore, and otherwise the key
+    /// that it queues for.
     pub fn offered_key(&self) -> Key {
         self.semaphore().map_or_else(|| self.key.clone(), |semaphore| semaphore.slot(self.slot))
     }
@@ -314,7 +317,7 @@ impl Waiter {
         self.ranks.as_slice().get(rank).copied().unwrap_or(NodeId::new(0))
     }
 
-    /// The nodes that rank above the waiter's current node.
+    /// The nodes that are preferred over the waiter's current node as the host of the queue.
     pub fn better(&self) -> NodeSet {
         self.ranks.as_slice().iter().take(self.rank).copied().collect()
     }
@@ -328,7 +331,7 @@ impl Waiter {
         let node = self.current_node();
         let ranks = ranks.and(node);
         let rank = ranks.as_slice().iter().position(|ranked| *ranked == node);
-        // `Want::Enter` refers to its node by rank, so the ranking must not change under it.
+        // The state `Want::Enter` holds an index into the ranking, so the ranking must not be replaced in that state.
         if let (false, Some(rank)) = (self.wants_owner(), rank) {
             self.ranks = ranks;
             self.rank = rank;
@@ -364,7 +367,7 @@ impl Waiter {
         self.own.owner
     }
 
-    /// What the current owner may have written to the queue node.
+    /// The record of the current owner's writes to the queue node.
     pub fn doubt(&self) -> Doubt {
         self.own.doubt
     }
@@ -402,14 +405,14 @@ impl Waiter {
         }
     }
 
-    /// If a poll has timed out since the last call, returns the node and how long the waiter waited. The client's rate
-    /// limiter counts that time as a round trip.
+    /// Returns the node and the time waited if a poll has timed out since the last call. The caller passes that time to
+    /// the client's rate limiter as a round-trip sample.
     pub fn poll_missed(&mut self) -> Option<(NodeId, Duration)> {
         self.missed.take()
     }
 
-    /// Sets whether this waiter leads its cohort. A leader sends its next poll no later than `poll`; the other members
-    /// have no poll timer.
+    /// Sets whether this waiter polls for all of its client's waiters on the key. If so, it sends its next poll no
+    /// later than `poll`. If not, it has no poll timer.
     pub fn set_leads(&mut self, leads: bool, poll: Instant) {
         self.leads = leads;
         if let State::Queued { poll: own } = &mut self.state {
@@ -506,8 +509,8 @@ impl Waiter {
             return;
         }
         match self.state.clone() {
-            // This timeout is being handled late, so the client may have been too busy to read the reply. Wait once
-            // more rather than blame the node. If the node really is silent, its connection will be closed.
+            // This timer fired late, so the client may have been too busy to read the node's reply. Wait one more
+            // timeout before failing over. If the node really is unresponsive, its connection will be closed anyway.
             State::Polling { renaming, since, until }
                 if now.since(until) >= self.settings.reply_timeout / 4 =>
             {
@@ -543,8 +546,8 @@ impl Waiter {
 
     pub fn poll_event(&mut self) -> Option<Event> {
         match self.event.take() {
-            // A reply to an earlier poll may have arrived since the event was created, so use the latest record of the
-            // owner's writes.
+            // A reply to an earlier poll may have arrived since this event was queued. So give the claim the current
+            // record of the owner's writes.
             Some(Event::Claim(reservation)) => {
                 Some(Event::Claim(Reservation { doubt: self.own.doubt, ..reservation }))
             }
@@ -583,8 +586,8 @@ impl Waiter {
         self.score = Some(place.score);
         self.had_entry = true;
         if self.semaphore().is_some() {
-            // Reset the backoff. The semaphore's queue itself waits before it offers a failed slot again, and its next
-            // offer may be another slot.
+            // A semaphore's waiter needs no backoff of its own. The queue waits before it offers a failed slot again,
+            // and may offer a different one.
             self.failed_claims = 0;
         }
         let mut pause = if self.polls {
@@ -619,14 +622,14 @@ impl Waiter {
         if place.unfinished {
             pause = UNFINISHED_POLL_PAUSE + Duration::from_micros(self.draw(1_000));
         }
-        // Set the timer as if this waiter led its cohort. `Cohorts` removes the timer if another waiter leads.
+        // Always set the poll timer here. `Cohorts` clears it if another waiter of this client polls for the key.
         self.state = State::Queued { poll: now.after(pause) };
         self.event = Some(Event::Queued { place, dropped });
     }
 
-    /// Handles a poll that timed out, could not be sent or was refused temporarily. A waiter that had an entry on the
-    /// node retries there once. Otherwise it moves to the next node in the ranking, or gives up queueing if there is
-    /// none.
+    /// Handles a poll that timed out, could not be sent or was refused temporarily. If the waiter already had an entry
+    /// on the node, it retries there once. Otherwise it fails over to the next node in the ranking, or stops queueing
+    /// if none is left.
     fn missed(&mut self, renaming: Option<Entry>, reply: Reply, now: Instant) {
         self.misses += 1;
         if let Reply::Unknown(Unknown::Timeout(waited)) = reply {
@@ -636,8 +639,8 @@ impl Waiter {
         self.release_renamed(renaming);
         if self.misses == 1 && self.had_entry {
             if loses_reservation {
-                // The poll that should move the queue entry to a new owner failed. Releasing both the old and the new
-                // owner loses the reservation, but the score restores the waiter's position when it re-enters.
+                // This poll was to move the queue entry to a new owner, and its outcome is unknown, so release both
+                // owners. That loses the reservation, but the waiter keeps its position when it re-enters.
                 self.leave();
                 self.state = State::BackingOff { until: now.after(FAILOVER_GRACE) };
             } else {

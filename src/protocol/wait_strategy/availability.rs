@@ -7,12 +7,12 @@ use crate::protocol::time::Instant;
 /// When a quorum of nodes can vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Availability {
-    /// A quorum can vote now, or too few nodes are connected to tell. If too few are connected, the next attempt
-    /// reports the outage.
+    /// There is no restart delay to wait for: a quorum can vote now, or too few nodes are connected to tell. In the
+    /// second case, the next attempt reports the outage.
     Open,
     /// A quorum can vote from this time on. All nodes are connected, so no other node can complete a quorum sooner.
     Surely(Instant),
-    /// A quorum can vote later, at a time that depends on disconnected or unconfirmed nodes.
+    /// A quorum cannot vote yet, and when it can depends on nodes that are disconnected or unconfirmed.
     Perhaps,
 }
 

@@ -37,8 +37,8 @@ pub enum Wait {
     No,
     /// Wait at most this long.
     AtMost(Duration),
-    /// Wait at most `limit`. If the acquisition meets a restart delay, `limit` counts from the end of that delay.
-    /// Restart delays add at most `for_delays` in all, so that nodes that keep restarting eventually cause an error.
+    /// Wait at most `limit`, not counting restart delays: after one, `limit` starts again. `for_delays` caps the total
+    /// time added that way, so that nodes that keep restarting eventually cause an error.
     AfterDelay {
         limit: Duration,
         for_delays: Duration,
@@ -123,8 +123,8 @@ enum State {
     Pausing {
         until: Instant,
     },
-    /// The restart delay caused the last failure. `again` is set if this is a repeated check, and `queued` if the
-    /// failure was a claim from the queue.
+    /// The last failure was caused by a restart delay, and the acquisition is checking when a quorum can vote. `again`
+    /// is set if it has checked before. `queued` is set if the failure was a claim from the queue.
     CheckingAvailability {
         again: bool,
         queued: bool,
@@ -213,7 +213,7 @@ impl Acquisition {
         }
     }
 
-    /// Whether an attempt that finds the lock held at `now` is followed by waiting in the queue.
+    /// Whether the acquisition would enter the queue if an attempt found the lock held at `now`.
     pub fn would_queue(&self, now: Instant) -> bool {
         self.queues(now) && now < self.deadline
     }
@@ -280,8 +280,9 @@ impl Acquisition {
         }
     }
 
-    /// Falls back to retries because no queue is usable. `reply` is the last queue node's refusal. If the refusal is
-    /// temporary, the queue is tried again as soon as an attempt finds the key held; otherwise not for 10 s.
+    /// Falls back to retries with backoff, because no queue node is usable. `reply` is the last one's refusal. After a
+    /// temporary refusal, the queue is tried again as soon as an attempt finds the lock held. After a permanent one, it
+    /// is not tried for 10 s.
     pub fn handle_unable(&mut self, reply: &Reply, random: u64, now: Instant) {
         if self.state != State::Queueing {
             return;
@@ -371,7 +372,8 @@ impl Acquisition {
         }
     }
 
-    /// Waits outside the queue: for the restart delay, or with backoff.
+    /// Waits without being queued: until the restart delay ends if that caused the last failure, and otherwise for a
+    /// backoff pause.
     fn step_back(&mut self, random: u64, now: Instant) {
         match self.last.as_ref().map(|last| last.failure) {
             Some(Failure::TooYoung { .. }) => {

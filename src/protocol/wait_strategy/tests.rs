@@ -267,7 +267,6 @@ fn a_refused_queue_is_tried_again_later() {
     }
 }
 
-/// A request without a queue never enters one.
 #[test]
 fn a_disabled_queue_is_never_entered() {
     let mut acquisition = begun(Rules { wait: Wait::Unlimited, ..alone() });
@@ -293,7 +292,7 @@ fn missing_permissions_on_a_majority_are_not_retried() {
     assert_eq!(acquisition.into_end().waited, None);
 }
 
-/// If the queue fails before any attempt, the backoff assumes an unknown holder.
+/// If queueing fails before any attempt was made, the backoff is that for a held lock with an unknown TTL.
 #[test]
 fn backoff_assumes_a_held_lock_if_the_queue_fails_before_any_attempt() {
     let mut acquisition = begun(Rules { contended: true, ..rules() });
@@ -439,7 +438,7 @@ fn a_claim_blocked_by_the_restart_delay_requeues_when_the_delay_ends() {
     assert_eq!(acquisition.step(), Step::Fail, "the wait is over");
 }
 
-/// If a quorum already votes at the first check, or too few nodes are connected, the next attempt follows a pause.
+/// If the availability check finds no restart delay to wait for, the next attempt follows a normal backoff pause.
 #[test]
 fn an_attempt_is_retried_after_a_pause_if_no_restart_delay_applies() {
     let mut acquisition = looking();
@@ -447,7 +446,7 @@ fn an_attempt_is_retried_after_a_pause_if_no_restart_delay_applies() {
     assert_eq!(slept(&acquisition, at(1_002)), ms(10));
 }
 
-/// Events that do not belong to the step change nothing.
+/// An event that does not belong to the acquisition's current step is ignored.
 #[test]
 fn events_that_do_not_match_the_current_step_are_ignored() {
     let mut acquisition = begun(rules());
@@ -461,7 +460,6 @@ fn events_that_do_not_match_the_current_step_are_ignored() {
     assert_eq!(acquisition.step(), QUEUE);
 }
 
-/// A quorum of three nodes is available from the time at which the second node can vote.
 #[test]
 fn availability_is_the_time_at_which_a_quorum_can_vote() {
     let from = |millis: u64| Eligibility::CountsFrom(at(millis));

@@ -23,16 +23,16 @@ const MAX_RATES: usize = 20;
 const DURATIONS: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(86_400);
 
-/// Bounds memory use: every request keeps a sample of about 500 bytes.
+/// The most requests in one run. This bounds memory use, since each request keeps a sample of about 500 bytes.
 const MAX_REQUESTS: u64 = 2_000_000;
 
 /// How often progress is printed if standard error is no terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long the last releases may take.
+/// How long to wait at the end of a run for pending releases.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-// Not a doc comment, which clap would take for the description of the command.
+// The flags of `bench --rate`. This is not a doc comment, because clap would use that as the command's description.
 #[derive(clap::Args, Clone, Debug)]
 #[command(next_help_heading = "Open-loop load")]
 pub struct LoadArgs {
@@ -64,7 +64,7 @@ fn parse_length(text: &str) -> Result<Duration, String> {
 }
 
 impl LoadArgs {
-    /// One schedule for each rate, the lowest first; none without `--rate`.
+    /// Returns one schedule for each value of `--rate`, in ascending order. Empty if the flag was not given.
     pub fn schedules(&self) -> Result<Vec<Schedule>, Failure> {
         let mut rates = self.rate.clone();
         rates.sort_unstable();
@@ -140,8 +140,8 @@ impl Load {
         self.steps.iter().rfind(|step| step.is_sustained())
     }
 
-    /// The what-if analysis to show, with its rate: that of the highest sustained rate, or else of the lowest
-    /// rate.
+    /// Returns the what-if analysis to show, and its rate. It is taken from the highest sustained rate, or from the
+    /// lowest rate if none was sustained.
     pub fn what_if(&self) -> Option<(u32, &WhatIf)> {
         self.highest()
             .into_iter()

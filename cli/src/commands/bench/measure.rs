@@ -11,10 +11,11 @@ use super::series::Series;
 use crate::client::nodes::try_all_nodes;
 use crate::exit::Failure;
 
-/// How long to wait for the replies that the quorum did not need, in addition to any injected delay.
+/// After a lock is acquired, how long to wait for the slower nodes' replies so that they are measured too. Any injected
+/// delay is added to this.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The most locks that are held at once while waiting for such replies.
+/// The most locks that are kept held at once while waiting for the slower nodes' replies.
 const MAX_OPEN_LOCKS: usize = 64;
 
 /// How long a contender holds the lock.

@@ -50,15 +50,15 @@ use what_if::{ONE_NODE, WhatIf};
     after_help = "Examples:\n  redquorum bench\n  redquorum bench --count 5000 --contenders 16 --html bench.html\n  redquorum bench --rate 200 --duration 1m --csv samples.csv\n  redquorum bench --rate 1000,2000,4000,8000 --html load.html\n  redquorum bench --json > bench.json"
 )]
 pub struct Args {
-    /// How many times a lock is acquired and released, for each part
+    /// How many times a lock is acquired and released in each phase
     #[arg(short, long, default_value_t = 1000, value_name = "N", value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
     pub count: u32,
 
-    /// How many contend for one lock
+    /// How many clients contend for one lock
     #[arg(long, default_value_t = 4, value_name = "N", value_parser = clap::value_parser!(u32).range(2..=256))]
     pub contenders: u32,
 
-    /// How much later a slowed node answers
+    /// The delay that is added to the slowed node's replies
     #[arg(long, default_value = "50ms", value_name = "TIME", value_parser = parse_duration)]
     pub slow: Duration,
 
@@ -74,11 +74,11 @@ pub struct Args {
     pub load: LoadArgs,
 }
 
-/// The slow-node phase ends after this time, or after twice the duration of the first phase if that is
-/// longer. Otherwise it would take minutes when every quorum needs that node.
+/// The phase with a slowed node ends after this time, or after twice the duration of the first phase if that is longer.
+/// Without a limit it would take minutes if every quorum needs that node.
 const SLOW_PHASE_LIMIT: Duration = Duration::from_secs(5);
 
-/// The most that is added to the connect timeout for the slowed node.
+/// The connect timeout is raised for the slowed node, by at most this much.
 const MAX_EXTRA_CONNECT_TIME: Duration = Duration::from_secs(5);
 
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {

@@ -15,7 +15,7 @@ use crate::config::duration::Wait;
 /// How long after the end of the schedule a late request may still start.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
-/// How long a lock is held to wait for the replies that its quorum did not need.
+/// How long each lock is held at most to measure the replies that arrive after its quorum.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The interval at which waits check for an interruption.
@@ -58,7 +58,7 @@ pub struct Run {
     pub interrupted: Option<Duration>,
 }
 
-/// What the pacer and the requests share.
+/// The state shared by the thread that starts requests and the request tasks.
 struct Shared {
     redlock: Redlock,
     key: String,
@@ -121,8 +121,8 @@ impl Shared {
     fn pace(self: &Arc<Self>, runtime: &Handle) -> (Series, u64) {
         let mut lag = Series::new("start lag");
         let mut held_back = 0;
-        // When the in-flight limit last stopped blocking. Requests that were due earlier are late because of
-        // it.
+        // The time at which the in-flight limit last let a blocked request start. A request that was due before then is
+        // late because of that limit, not because the client is slow.
         let mut unblocked = Duration::ZERO;
         for number in 0..self.schedule.requests() {
             let due = self.schedule.due(number);
@@ -144,7 +144,8 @@ impl Shared {
             }
             let now = self.began.elapsed();
             if self.is_stopped() {
-                // Also record the requests that were due but not yet started, so that their wait counts.
+                // After an interruption, also record the requests that were due but had not started, so that their
+                // waiting time is reported.
                 let rest = (number..self.schedule.requests()).map(|number| self.schedule.due(number));
                 for scheduled in rest.take_while(|due| *due < now) {
                     self.record(Sample { scheduled, ..Sample::new(now, now, INTERRUPTED) });

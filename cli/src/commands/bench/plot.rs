@@ -253,7 +253,7 @@ pub fn timeline(series: &[(&Series, &str)], size: Size) -> String {
     svg + "</svg>"
 }
 
-/// The percentiles of [`against_load`], with their names and classes.
+/// The percentiles that [`against_load`] plots, each with its label and CSS class.
 pub const CURVES: [(&str, f64, &str); 3] =
     [("p50", 50.0, "good"), ("p99", 99.0, "accent"), ("max", 100.0, "")];
 

@@ -30,7 +30,8 @@ impl Sample {
         Self { scheduled: started, started, ended, outcome, votes: Box::default() }
     }
 
-    /// From the scheduled start, so that a stall counts for every request that it delayed.
+    /// The time from the request's scheduled start to its end. Counting from the schedule makes a stall show in every
+    /// request that it delayed.
     pub fn latency(&self) -> Duration {
         self.ended.saturating_sub(self.scheduled)
     }
@@ -41,7 +42,7 @@ pub fn votes(report: &Report) -> Box<[Option<Duration>]> {
     report.nodes().iter().map(|node| (node.outcome == Outcome::Granted).then_some(node.elapsed)).collect()
 }
 
-/// Whether no reply is pending.
+/// Whether every node has replied or timed out.
 pub fn is_complete(report: &Report) -> bool {
     report.nodes().iter().all(|node| node.outcome != Outcome::Pending)
 }

@@ -1,4 +1,4 @@
-//! The figures of an open-loop run at one rate, and the verdict on it.
+//! The statistics of an open-loop run at one rate, and whether that rate was sustained.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use super::what_if::WhatIf;
 use crate::output::format::{millis, time};
 use crate::output::json;
 
-/// A rate is sustained if nothing failed and this share of it was achieved.
+/// A rate counts as sustained if no request failed and the achieved rate is at least this fraction of it.
 const MIN_ACHIEVED_SHARE: f64 = 0.95;
 
-/// The client is the bottleneck if over 1 % of the requests start this late, not counting waits for the
-/// in-flight limit.
+/// The client is reported as the bottleneck if more than 1 % of the requests start later than this. Waiting for the
+/// in-flight limit does not count.
 const MAX_LAG: Duration = Duration::from_millis(10);
 
 /// The most intervals of a timeline in JSON.
@@ -24,7 +24,7 @@ const MAX_INTERVALS: usize = 100;
 
 pub struct Step {
     pub run: Run,
-    /// The latency of granted requests, and the wait of interrupted ones up to the signal.
+    /// The latencies of granted requests. Interrupted requests are included with the time that they had waited.
     pub latency: Series,
     /// How long the failed requests took to fail.
     pub failed: Series,
@@ -47,8 +47,8 @@ impl Step {
                 *failures.entry(sample.outcome).or_default() += 1;
             }
         }
-        // A backlog extends the measured duration, but the minimum latency, which every request has, does
-        // not.
+        // Measure the duration up to the last grant, so that a backlog lowers the achieved rate. Subtract the minimum
+        // latency, which is not backlog.
         let last = latency.points.iter().map(|(at, took)| *at + *took).max().unwrap_or_default();
         let planned = run.interrupted.map_or(run.schedule.duration, |at| at.min(run.schedule.duration));
         // Count a full interval for every request, even if the run ends partway through the last one.
@@ -80,7 +80,7 @@ impl Step {
         [&["rate", "achieved"][..], &percentiles, &["max", "failed", "sustained"]].concat()
     }
 
-    /// The cells under [`Self::head`].
+    /// This rate's table row, with the columns of [`Self::head`].
     pub fn row(&self) -> Vec<String> {
         let latencies = PERCENTILES.iter().map(|(_, percentile)| *percentile).chain([100.0]);
         let failed = self.failed.len() as u64 - self.failures.get(INTERRUPTED).unwrap_or(&0);

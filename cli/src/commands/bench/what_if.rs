@@ -13,11 +13,11 @@ use crate::output::json;
 /// The most rounds replayed for each pair of nodes. Longer runs are sampled evenly.
 const MAX_PAIR_ROUNDS: usize = 5_000;
 
-/// Renewal starts after a third of the TTL. With a TTL of five rounds, the rest allows three attempts plus
-/// the drift allowance.
+/// The suggested TTL, as a multiple of the slowest round. Renewal starts after a third of the TTL, so five rounds leave
+/// time for three attempts plus the drift allowance.
 const ROUNDS_PER_TTL: u32 = 5;
 
-/// Below this, scheduling delays matter more than the nodes.
+/// The shortest TTL that is suggested. Below it, scheduling delays matter more than node latency.
 const MIN_TTL: Duration = Duration::from_millis(100);
 
 /// A request that took this much longer than its successful round counts as stalled.
@@ -30,11 +30,11 @@ pub const TTL_RULE: &str = "5 times the slowest acquire, measured or predicted w
 pub const ONE_NODE: &str = "No TTL is suggested for one node or group: a lock must outlast its restart or failover, \
     which was not measured. For a group, `redquorum doctor` says how long that TTL is.";
 
-/// The same rounds without some nodes.
+/// The measured rounds, replayed as if some nodes were missing.
 pub struct Scenario {
     /// The indices of the omitted nodes.
     pub without: Vec<usize>,
-    /// Its `missing` are the rounds that would have had no quorum.
+    /// The predicted quorum latencies. The series' `missing` field counts the rounds that would have had no quorum.
     pub quorum: Series,
 }
 
@@ -42,14 +42,15 @@ pub struct WhatIf {
     pub all: Scenario,
     pub without_each: Vec<Scenario>,
     pub worst_pair: Option<Scenario>,
-    /// For each node, the rounds in which its grant completed the quorum.
+    /// For each node, the number of rounds in which its grant completed the quorum.
     pub deciding: Vec<u64>,
-    /// `None` if an acquire failed, or was interrupted after a long wait: then the tail is unknown. See also
-    /// [`ONE_NODE`].
+    /// The suggested TTL. `None` if the slowest latency is unknown, because an acquire failed or was interrupted after
+    /// a long wait. See also [`ONE_NODE`].
     pub ttl: Option<Duration>,
     requests: usize,
     not_granted: usize,
-    /// Replayed requests that spent [`STALL`] or more outside their successful round.
+    /// The number of requests that took at least [`STALL`] longer than their successful round, which is all that is
+    /// replayed.
     stalled: usize,
 }
 
@@ -140,7 +141,7 @@ impl WhatIf {
         [&self.all].into_iter().chain(&self.without_each).chain(&self.worst_pair).map(row).collect()
     }
 
-    /// What the rows are based on, and what they leave out.
+    /// A sentence that says how many rounds the table is based on, and which requests it leaves out.
     pub fn coverage(&self) -> String {
         let Self { requests, not_granted, stalled, .. } = *self;
         let rounds = self.rounds();
@@ -159,7 +160,7 @@ impl WhatIf {
         }
     }
 
-    /// The suggested TTL with its rule, and what it leaves out.
+    /// The text that suggests a TTL and explains how it was derived.
     pub fn advice(&self) -> String {
         let Some(ttl) = self.ttl else {
             return "No TTL is suggested, because acquires failed or were interrupted after a long wait."
@@ -208,13 +209,14 @@ impl Scenario {
         Self { without, quorum }
     }
 
-    /// Orders scenarios: lost quorums first, then the median, then the tail.
+    /// A sort key for how bad this scenario is: the number of rounds without a quorum, then the median latency, then
+    /// the 99th percentile.
     fn harm(&self) -> (u64, Duration, Duration) {
         (self.quorum.missing, self.quorum.percentile(50.0), self.quorum.percentile(99.0))
     }
 }
 
-/// The grant that completes a majority of every list.
+/// Returns the time and the node of the grant that completes the round's quorum, ignoring the nodes in `without`.
 fn deciding_vote(lists: &[Vec<usize>], without: &[usize], round: &Round) -> Option<(Duration, usize)> {
     lists.iter().try_fold((Duration::ZERO, 0), |latest, list| {
         let mut grants = round.iter().filter(|(_, node)| list.contains(node) && !without.contains(node));
@@ -237,7 +239,7 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// Rounds with these times in milliseconds; 0 is no grant.
+    /// Analyses rounds with these per-node grant times in milliseconds. A time of 0 means that the node did not grant.
     fn what_if(lists: &[Vec<usize>], rounds: &[&[u64]]) -> WhatIf {
         let sample = |times: &&[u64]| Sample {
             votes: times.iter().map(|time| (*time > 0).then_some(ms(*time))).collect(),

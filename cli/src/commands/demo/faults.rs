@@ -1,4 +1,4 @@
-//! The steps in which nodes fail.
+//! The demo steps that inject node failures.
 
 use std::time::{Duration, Instant};
 
@@ -72,7 +72,7 @@ pub async fn no_quorum(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result {
     release(guard).await
 }
 
-/// The median time of an acquire, and whether one returned before the last node had replied or timed out.
+/// Returns the median acquire time, and whether any acquire returned before the last node had replied or timed out.
 async fn sample(client: &Redlock) -> Result<(Duration, bool)> {
     let mut times = [Duration::ZERO; SAMPLES];
     let mut skipped = false;

@@ -1,4 +1,4 @@
-//! The steps about a plain lock on healthy nodes.
+//! The demo steps that show a plain lock on healthy nodes.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,8 @@ pub async fn uncontended(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result
 pub async fn contended(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     console.step("Contention");
     let guard = a.acquire("report").await?;
-    // If worker-b overtook worker-a on the queue's node, it would get a reservation there instead of a queue entry.
+    // Let worker-a's lock reach all nodes first. If worker-b arrived at the queue node before it, worker-b would get a
+    // reservation there instead of being queued.
     demo.settle().await?;
     demo.check_refused(
         b.try_acquire("report").await,
@@ -62,7 +63,7 @@ pub async fn expiry(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
         "worker-b gets the lock only after worker-a's guard has expired",
     )?;
 
-    // After a pause, the error can be a timeout instead of the loss.
+    // If this process is paused, the release can fail with a timeout instead of reporting the lost lock.
     let late = stale.release().await.err();
     demo.check(late.is_some(), "worker-a's late release fails")?;
     late.iter().for_each(|error| console.quote(error));

@@ -18,11 +18,11 @@ use crate::proxy::{Mode, Proxy};
 /// The simulated latency of an in-memory node.
 const LATENCY: Duration = Duration::from_millis(1);
 
-/// The `redis` crate's default is too short for a busy machine.
+/// The timeout for direct queries to a server. The `redis` crate's default is too short for a busy machine.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A proxy does not respond while it checks its peer. With the default of 2 s, a client would reconnect and
-/// trigger another check.
+/// The clients' connect timeout. A proxy does not respond while it checks which user has connected, which can take
+/// seconds. With the default of 2 s, a client would reconnect and start another such check.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// All nodes of the demo.
@@ -42,7 +42,8 @@ pub enum Node {
 pub struct Server {
     info: ConnectionInfo,
     proxy: Proxy,
-    /// Kept between queries, because each closed connection stays in the socket table that the proxies read.
+    /// The connection for direct queries. It is reused because closed connections linger in the kernel's socket table,
+    /// which slows down the proxies' peer checks.
     direct: Cell<Option<MultiplexedConnection>>,
 }
 
@@ -93,7 +94,7 @@ impl Nodes {
         &self.nodes[self.len() - count..]
     }
 
-    /// Ends all faults.
+    /// Removes all injected faults.
     pub fn heal(&self) {
         self.nodes.iter().for_each(Node::heal);
     }
@@ -121,7 +122,7 @@ impl Nodes {
 }
 
 impl Node {
-    /// Keeps connections open and executes nothing, until it heals.
+    /// Makes the node keep its connections open but execute nothing, until [`Self::heal`].
     pub fn hang(&self) {
         match self {
             Self::Memory(node) => node.hang(),
@@ -129,7 +130,7 @@ impl Node {
         }
     }
 
-    /// Executes everything, but its replies are lost.
+    /// Makes the node execute commands but drop their replies.
     pub fn lose_replies(&self) {
         match self {
             Self::Memory(node) => node.lose_replies(),
@@ -137,7 +138,7 @@ impl Node {
         }
     }
 
-    /// Closes and refuses connections.
+    /// Makes the node close its connections and refuse new ones.
     pub fn go_down(&self) {
         match self {
             Self::Memory(node) => node.crash(),
@@ -157,7 +158,7 @@ impl Node {
 }
 
 impl Server {
-    /// The same address, through the proxy.
+    /// The server's connection details, with the address replaced by the proxy's.
     fn proxied(&self) -> ConnectionInfo {
         let localhost = SocketAddr::from(([127, 0, 0, 1], self.proxy.port()));
         let addr = ConnectionAddr::Tcp(localhost.ip().to_string(), localhost.port());
@@ -168,7 +169,7 @@ impl Server {
     async fn query(&self, command: &str, key: &[u8]) -> RedisResult<Value> {
         let mut command = redis::cmd(command);
         command.arg(key);
-        // The server may have closed an idle connection.
+        // Try the existing connection first, and reconnect if the server has closed it.
         if let Some(mut kept) = self.direct.take()
             && let Ok(value) = command.query_async(&mut kept).await
         {

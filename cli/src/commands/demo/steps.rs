@@ -8,7 +8,7 @@ use redquorum::{AcquireError, Guard, Redlock, ReleaseError, Scripts};
 use super::console::Console;
 use super::nodes::Nodes;
 
-/// The timeout of every wait. It is longer than a pending cleanup, which can take a whole TTL.
+/// The timeout of every wait in the demo. It must outlast a pending cleanup, which can take a whole TTL.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -22,7 +22,8 @@ pub struct Demo {
 }
 
 impl Demo {
-    /// Ends all faults, and waits until every node replies to both clients, and so has worked off its backlog.
+    /// Removes all injected faults, and waits until every node has replied to both clients. The nodes have then
+    /// executed all earlier commands.
     pub async fn settle(&self) -> Result {
         self.nodes.heal();
         for client in [&self.a, &self.b] {

@@ -34,8 +34,8 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
                 _ => false,
             };
         let is_reachable = survey.reachable().any(|(index, ..)| lacking.contains(&index));
-        // If only unreachable nodes lack the information, a full run already reports them as `unreachable` or
-        // `denied`.
+        // Report the check as incomplete, unless only unreachable nodes lack the information. Those are already
+        // reported by `unreachable` or `denied`, except under `--only`.
         if is_reachable || is_requested {
             let needs = if is_reachable { check.needs } else { Needs::Connection };
             gaps.entry((!is_required, explain(needs), lacking)).or_default().push(check.name);
@@ -58,7 +58,7 @@ fn nodes_lacking(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize
         Needs::Nothing => true,
         Needs::Connection => server.error.is_none(),
         Needs::Info(name) | Needs::Setting(name) => setting(server, name).is_some(),
-        // Demand precision only if the check was requested by name: over a slow link, a precise comparison
+        // Require precise clock readings only if this check was selected with `--only`. Over a slow link, getting them
         // takes minutes.
         Needs::ClockRate if is_requested => {
             server.clock.is_some_and(|clock| clock.rate_uncertainty <= MAX_DRIFT / 2.0)
@@ -74,15 +74,15 @@ fn nodes_lacking(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize
         |index| concerns_replicas && survey.replicas_of(index).any(|(_, replica)| !provides(replica));
     let lacking = servers.filter(|(index, server)| !provides(server) || has_lacking_replica(*index));
     let lacking: Vec<_> = lacking.map(|(index, _)| index).collect();
-    // A working client is connected to a majority of its nodes, so it is still seen if a minority hides
-    // `CLIENT LIST`.
+    // Every working client is connected to a majority of its nodes. So all clients are still seen if only a minority
+    // denies `CLIENT LIST`.
     let is_minority = lists(survey.probes.iter().enumerate(), |(_, node)| node.status.list)
         .iter()
         .all(|(_, list)| 2 * list.iter().filter(|(index, _)| lacking.contains(index)).count() < list.len());
     if needs == Needs::ClientList && is_minority { Vec::new() } else { lacking }
 }
 
-/// What is missing, and what to do instead.
+/// Returns a description of the information that a check could not get, and advice on what to do instead.
 fn explain(needs: Needs) -> (&'static str, &'static str) {
     const ASK_PROVIDER: &str = "check these in the server's configuration, or at your provider";
     match needs {

@@ -1,4 +1,4 @@
-//! The settings of a group's servers that decide how long a failover takes, or that stop locks.
+//! Checks of the settings that determine how long a replicated group's failover takes, or that prevent one.
 
 use std::time::Duration;
 
@@ -6,17 +6,20 @@ use super::group_checks::each_group;
 use super::model::{Finding, Fix, Survey};
 use super::node_checks::{setting, setting_number};
 
-/// How long the Sentinels or the cluster take to elect a successor.
+/// The estimated time that the Sentinels or the cluster need to elect a new primary.
 const ELECTION: Duration = Duration::from_secs(1);
 
-/// How long a confirmed primary waits before it extends locks.
+/// How long after a failover the new primary's extensions start to count, if the address has `confirm`.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(3);
 
-/// The shortest TTL in multiples of an outage. `run` stops its command 0.74 TTL after the last renewal. That renewal may be
-/// an interval old when the outage begins, and the first retry after it comes up to 0.05 TTL late.
+/// A lock survives an outage if its TTL is at least this multiple of the outage's length.
+///
+/// `run` stops its command 0.74 TTL after the last renewal. That renewal may be 0.1 TTL old when the outage begins, and
+/// the first retry after the outage may come 0.05 TTL late.
 const TTL_PER_OUTAGE: f64 = 1.8;
 
-/// The same without `confirm`, where the interval is a third of the TTL instead of a tenth.
+/// Like [`TTL_PER_OUTAGE`], for an address without `confirm`. Locks are then renewed after a third of the TTL instead
+/// of a tenth.
 const TTL_PER_OUTAGE_UNCONFIRMED: f64 = 2.9;
 
 /// Reports the TTL that a held lock needs to survive a failover. Applies to a single node only: with several,
@@ -66,7 +69,7 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// How long a crash of the primary goes unnoticed, and the setting that causes this.
+/// Returns how long it takes to detect a crash of the primary, and the name and value of the setting responsible.
 fn detection(survey: &Survey, index: usize) -> Option<(Duration, String)> {
     if let Some(time) = survey.members.get(index)?.seeds.iter().filter_map(|seed| seed.down_after).max() {
         return Some((time, format!("down-after-milliseconds {}", time.as_millis())));
@@ -74,7 +77,7 @@ fn detection(survey: &Survey, index: usize) -> Option<(Duration, String)> {
     let in_cluster =
         survey.servers_of(index).filter(|(_, server)| setting(server, "cluster-enabled") == Some("1"));
     let millis = in_cluster.filter_map(|(_, server)| setting_number(server, "cluster-node-timeout")).max()?;
-    // The nodes may take half as long again to exchange their failure reports.
+    // Add half the timeout, which the cluster's nodes may need to exchange their failure reports.
     Some((Duration::from_millis(millis.saturating_add(millis / 2)), format!("cluster-node-timeout {millis}")))
 }
 
@@ -85,7 +88,7 @@ fn sync_delay(survey: &Survey, index: usize) -> u64 {
     diskless.filter_map(|(_, server)| setting_number(server, "repl-diskless-sync-delay")).max().unwrap_or(0)
 }
 
-/// Settings with which a failed primary is never replaced.
+/// Reports settings that would prevent a failed primary from being replaced.
 pub fn no_failover(survey: &Survey) -> Vec<Finding> {
     each_group(survey, |index, _| {
         let seeds = &survey.members.get(index).filter(|members| !members.seeds.is_empty())?.seeds;

@@ -82,7 +82,8 @@ pub fn seeds_disagree(survey: &Survey) -> Vec<Finding> {
     found.collect()
 }
 
-/// If all seeds fail and the node is down, [`wrong_address`] lists them.
+/// Reports seeds that failed while the group is still reachable. If the whole node is down, [`wrong_address`] lists its
+/// seeds instead.
 pub fn seed_failed(survey: &Survey) -> Vec<Finding> {
     let nodes = survey.members.iter().enumerate();
     let working = nodes.filter(|(_, members)| members.seeds.iter().any(|seed| seed.primary.is_ok()));
@@ -98,8 +99,8 @@ pub fn seed_failed(survey: &Survey) -> Vec<Finding> {
     found.collect()
 }
 
-/// Reports replicas that could not be examined, either for nodes with seeds (`is_discovered`) or for those
-/// without.
+/// Reports replicas that could not be examined. `is_discovered` selects the nodes with a Sentinel or cluster address,
+/// as opposed to a plain one.
 fn unexamined_replicas(survey: &Survey, is_discovered: bool, advice: &str) -> Vec<Finding> {
     let nodes =
         survey.members.iter().enumerate().filter(|(_, members)| members.seeds.is_empty() != is_discovered);
@@ -132,7 +133,7 @@ pub fn hidden_replica(survey: &Survey) -> Vec<Finding> {
     unexamined_replicas(survey, false, advice)
 }
 
-/// The node's `confirm`, if it is at least 1.
+/// The `confirm` option of the node's address, if it is at least 1.
 fn required_acks(survey: &Survey, index: usize) -> Option<usize> {
     survey.confirm(index).filter(|confirm| *confirm > 0).map(usize::from)
 }
@@ -178,7 +179,8 @@ pub fn no_restart_delay(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Reports missing permissions that a group does not need, but that help it cope with changes.
+/// Reports missing ACL permissions that a replicated group can work without, but that help it through backups and
+/// topology changes.
 pub fn optional_permissions(survey: &Survey) -> Vec<Finding> {
     let links = each_group(survey, |index, _| {
         required_acks(survey, index)?;

@@ -33,12 +33,12 @@ use report::{list, show, value};
 
 /// Finds what is wrong with the nodes, why it matters, and how to fix it.
 ///
-/// It prints commands that fix the faults, for you to paste. It changes nothing except the key that names a node, which every
-/// client sets, and locks of its own, which it releases.
+/// It prints commands that fix the faults, for you to paste. It writes only each node's marker key, as every client
+/// does, and test locks that it releases again.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "Exit codes:\n  0 nothing found   1 warnings   2 locks are in danger")]
 pub struct Args {
-    /// The TTL of your locks: round trips and timeouts are judged by it [default: 10s]
+    /// The TTL of your locks, against which latency and timeouts are checked [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub ttl: Option<Duration>,
 
@@ -50,7 +50,7 @@ pub struct Args {
     #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = names(CHECKS.iter()), hide_possible_values = true)]
     pub only: Vec<String>,
 
-    /// Leaves out faults that were accepted; separate several by commas
+    /// Leaves out the findings of these checks, separated by commas
     #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = names(all_checks()), hide_possible_values = true)]
     pub ignore: Vec<String>,
 
@@ -115,8 +115,8 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         join_all(endpoints.iter().map(|endpoint| probe::probe_with_timeout(endpoint, config, args.clocks)))
             .await;
     for ((server, node), address) in servers.iter_mut().zip(&probes).zip(config.all_nodes()) {
-        // Without a primary, the probe has reached a seed or a Sentinel, whose settings say nothing about the
-        // node.
+        // If no primary was found, the probe has reached a seed or a Sentinel. Discard its results, since they do not
+        // describe the node.
         let is_sentinel = ["redis_mode", "server_mode"]
             .iter()
             .any(|field| server.info.get(*field).is_some_and(|mode| mode == "sentinel"));
@@ -129,7 +129,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         endpoints.iter().zip(&servers).map(|(endpoint, primary)| Members::examine(config, endpoint, primary));
     let members = join_all(members).await;
     let topology_error = topology_error(config, &probes).await;
-    // The adaptive reply timeout is capped, so that a lock can still be renewed in time.
+    // The library caps its adaptive reply timeout at a quarter of the TTL, so that a lock can still be renewed in time.
     let max_adaptive_timeout = ttl / 4;
     Ok(Survey {
         endpoints,

@@ -1,4 +1,4 @@
-//! What the checks examine, and what they report.
+//! The doctor's data types: the information collected from the nodes, the checks, and their findings.
 
 use std::time::Duration;
 
@@ -103,12 +103,13 @@ impl Survey {
         (group.primary.is_some() || group.confirm > Some(0)).then_some(group)
     }
 
-    /// The `confirm` of the node's address, if its server has replicas or should have.
+    /// The `confirm` option of the node's address. `None` if it has no such option, or is not a replicated group.
     pub fn confirm(&self, index: usize) -> Option<u8> {
         self.probes.get(index)?.status.group.as_ref()?.confirm
     }
 
-    /// Whether any node has a `confirm` of at least 1, whose guarantee depends on the restart delay.
+    /// Whether any node's address has `confirm` of at least 1. Such a node is safe across failovers only with the
+    /// restart delay.
     pub fn has_confirmed_group(&self) -> bool {
         (0..self.probes.len()).any(|index| self.confirm(index) > Some(0))
     }

@@ -90,7 +90,7 @@ fn each_error(
     found.collect()
 }
 
-/// The `redis-cli` invocation for a user that may change settings.
+/// The `redis-cli` command line that connects to the server as a user who may change its settings.
 fn admin(endpoint: &Endpoint, server: &ServerInfo) -> String {
     match server.administrator {
         Administrator::Client => endpoint.cli(),
@@ -203,7 +203,8 @@ pub fn denied(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn replica(survey: &Survey) -> Vec<Finding> {
-    // The listed nodes form one replicated group, so `REPLICAOF NO ONE` would be the wrong advice.
+    // If the configured nodes are members of one replicated group, `REPLICAOF NO ONE` would be the wrong advice.
+    // Another check suggests the group's address.
     if survey.topology_error.is_some() {
         return Vec::new();
     }
@@ -421,7 +422,8 @@ fn refusals(
             "take the rename-command lines for these out of the server's configuration, and restart it",
         )
     } else {
-        // If access to a key or channel is denied, the command itself may well be permitted.
+        // If the error is about a key or channel pattern, suggest allowing the pattern. The command itself may already
+        // be permitted.
         let (patterns, commands): (Vec<_>, Vec<_>) =
             refused.iter().copied().partition(|(_, why)| why.contains("access"));
 
@@ -456,7 +458,8 @@ fn refuses_locks(survey: &Survey, index: usize, server: &ServerInfo) -> bool {
 /// Reports all rejected commands in one finding, since a single missing permission may explain them.
 pub fn lock_command_refused(survey: &Survey) -> Vec<Finding> {
     let check = |index: usize, endpoint: &Endpoint, server: &ServerInfo| {
-        // A replica always rejects `WAIT`, but checks the permission first, so a denial is still meaningful.
+        // A replica always rejects `WAIT`, but checks the ACL permission first, so a permission error is meaningful
+        // there too.
         let wait = server.wait_error.clone().filter(|why| is_denial(why) && survey.confirm(index) > Some(0));
         let wait = wait.map(|why| ("WAIT", why));
         let mut all = if refuses_locks(survey, index, server) { refused(server) } else { Vec::new() };
@@ -497,7 +500,7 @@ pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
 
 pub fn reveals_password(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
-        // The default user already knows this password.
+        // It is harmless that the default user can read `requirepass`, since that is its own password.
         (server.reveals_password && endpoint.user() != "default").then(|| {
             let what = format!(
                 "tells \"{}\" the password of its default user: CONFIG GET requirepass",
@@ -546,7 +549,8 @@ pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Replicas that are themselves listed as nodes are left to [`replica`].
+/// Reports primaries that have replicas but no `confirm` option. Replicas that are themselves configured as nodes are
+/// reported by [`replica`] instead.
 pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
     let found = each(survey, |endpoint, server| {
         let replication_id = info(server, "master_replid");

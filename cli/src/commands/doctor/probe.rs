@@ -18,10 +18,11 @@ use crate::output::format::sanitize;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// TCP, TLS and the login take up to five round trips.
+/// The timeout for connecting. It is generous, because TCP, TLS and the login take up to five round trips.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Clock samples at the start and at the end of the comparison. The one with the shortest round trip is used.
+/// The number of clock samples taken at the start and again at the end of the clock comparison. Each time, the one with
+/// the shortest round trip is used.
 const CLOCK_READINGS: usize = 5;
 
 /// Round-trip samples, of which the median is used.
@@ -76,7 +77,7 @@ pub struct ServerInfo {
     pub refused: Vec<(&'static str, String)>,
     pub round_trip: Option<Duration>,
     pub speaks_resp3: bool,
-    /// Why client tracking, which reports a flush, is unavailable.
+    /// The error from `CLIENT TRACKING`, which clients use to detect a flush. `None` if it works.
     pub tracking_error: Option<String>,
     /// The distinct run IDs seen over all connections.
     pub run_ids: Vec<String>,
@@ -88,10 +89,10 @@ pub struct ServerInfo {
     pub counters: HashMap<Vec<u8>, Option<u64>>,
     /// Whether the scan for counters reached its end.
     pub has_all_counters: bool,
-    /// Whether it is one of several shards of a cluster.
+    /// Whether the server belongs to a cluster with several shards.
     pub is_shard: bool,
-    /// Like `is_shard`, but based only on the cluster's size, because a replica redirects even in a cluster
-    /// of one shard.
+    /// Whether the server's cluster reports more than one shard. Unlike `is_shard`, this ignores redirects, because a
+    /// replica redirects even in a cluster of one shard.
     pub has_other_shards: bool,
     /// The error that `WAIT` returned, if any.
     pub wait_error: Option<String>,
@@ -110,7 +111,7 @@ impl ServerInfo {
         replicas.collect()
     }
 
-    /// Whether `confirm` could work on this primary, given the right permissions.
+    /// Whether the `confirm` option could work on this primary, provided that the ACL permits its commands.
     pub fn supports_confirm(&self) -> bool {
         ["master_replid", "sync_full", "sync_partial_ok"].iter().all(|field| self.info.contains_key(*field))
             && self.wait_error.as_deref().is_none_or(is_denial)
@@ -130,7 +131,7 @@ pub enum Administrator {
     /// The user in the node's address.
     #[default]
     Client,
-    /// The `default` user, which is a guess for when the address's user lacks the permissions.
+    /// The `default` user. This is a guess, used if the user in the address lacks the permissions.
     Default { has_password: bool },
 }
 
@@ -139,7 +140,7 @@ pub enum Administrator {
 pub enum ProbeError {
     Unreachable(String),
     Denied(String),
-    /// The address names a group or a Sentinel, and the client found no primary that it can use.
+    /// The address names a replicated group or a Sentinel, and no usable primary was found.
     NoPrimary(String),
 }
 
@@ -218,7 +219,7 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     };
     server.administrator = administrator(&mut connection, endpoint, config).await;
     let list = query::<String>(&mut connection, &["CLIENT", "LIST"]).await;
-    // The list is of no use if it omits connections or their names, as it does behind some proxies.
+    // Discard the client list if it omits connections or their names, as it does behind some proxies.
     server.clients =
         list.ok().filter(|list| list.contains(&format!("name={CLIENT_NAME}"))).map(|list| clients(&list));
     (server.counters, server.has_all_counters) = counters(&mut connection, &config.prefix).await;
@@ -328,8 +329,8 @@ async fn counters(
     (found, false)
 }
 
-/// Reads a counter in the current format or that of the first release. Returns `None` if the key holds other
-/// data.
+/// Reads a fencing counter, stored either as a sorted set or, by the first release, as a string. Returns `None` if the
+/// key holds other data.
 async fn counter(connection: &mut impl ConnectionLike, name: &[u8]) -> Result<Option<u64>, RedisError> {
     if let Some(number) = score(connection, name).await? {
         return Ok(Some(number));
@@ -346,7 +347,8 @@ async fn counter(connection: &mut impl ConnectionLike, name: &[u8]) -> Result<Op
         .and_then(|(number, _)| number.parse().ok())
     {
         Some(number) => Ok(Some(number)),
-        // A client may have converted the counter meanwhile, or it has expired.
+        // A client may have converted the counter to a sorted set between the two reads, or it may have expired. Read
+        // it again.
         None => score(connection, name).await,
     }
 }

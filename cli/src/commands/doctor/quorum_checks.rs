@@ -16,11 +16,11 @@ const MAX_OFFSET_MICROS: f64 = 1e6;
 /// The tolerated difference in clock rate: half of the library's drift allowance.
 pub const MAX_DRIFT: f64 = 0.005;
 
-/// How far a valid fencing counter may be ahead of the most advanced clock, allowing for other clients' clock
-/// readings.
+/// A fencing counter is reported as invalid if it is further than this ahead of the most advanced clock. The margin
+/// allows for other clients' clocks.
 const MAX_COUNTER_LEAD_MICROS: f64 = 60e6;
 
-/// Clients beyond this number are counted but not named.
+/// The most clients that a finding names. Further ones are only counted.
 const MAX_CLIENTS_SHOWN: usize = 5;
 
 /// The most invalid counters that are reported per node.
@@ -48,7 +48,8 @@ pub fn same_server(survey: &Survey) -> Vec<Finding> {
     duplicates.collect()
 }
 
-/// Replicas share their primary's marker too, but are reported by the `replica` check.
+/// Reports primaries that have the same marker key, which indicates copied data. A replica also has its primary's
+/// marker, but is reported by the `replica` check.
 pub fn copied_data(survey: &Survey) -> Vec<Finding> {
     let marked: Vec<_> = survey
         .distinct()
@@ -119,8 +120,8 @@ pub fn clock_rate(survey: &Survey) -> Vec<Finding> {
     off.collect()
 }
 
-/// Reports a quorum of nodes whose clocks are behind, which lowers the fencing tokens of a client that has
-/// reached only them. If all nodes are behind, the local clock is probably ahead, which [`client_clock`]
+/// Reports a quorum of nodes whose clocks are behind. A client that reaches only those nodes would propose fencing
+/// tokens that are too low. If all nodes seem to be behind, the local clock is probably ahead, which [`client_clock`]
 /// reports.
 pub fn fencing_clocks(survey: &Survey) -> Vec<Finding> {
     let (read, _) = clocks(survey, |clock| clock.offset);
@@ -243,7 +244,8 @@ pub fn no_majority(survey: &Survey) -> Vec<Finding> {
 }
 
 fn no_majority_of(survey: &Survey, label: &str, probes: &[&NodeProbe]) -> Vec<Finding> {
-    // There are no probes if the library rejected the list because of a duplicate node.
+    // `probes` is empty if the library rejected the node list because of a duplicate. Count the distinct reachable
+    // servers in that case.
     let (nodes, voting) = match probes.is_empty() {
         true => {
             (survey.endpoints.len(), survey.distinct().filter(|(.., server)| !is_replica(server)).count())
@@ -298,8 +300,8 @@ pub fn parse_client_name(name: &str) -> Option<(&str, &str, &str)> {
     Some((name, lists, prefix))
 }
 
-/// Groups the clients whose node lists differ from ours. In order, they have: only the present list, only the
-/// next list, one of ours and another, or none of ours.
+/// Returns the clients whose node lists differ from this client's, in four groups. They have, respectively: only this
+/// client's present list, only its next list, one of its lists and another one, and none of its lists.
 fn other_steps(survey: &Survey) -> [Vec<String>; 4] {
     let mut steps = [const { Vec::new() }; 4];
     let (present, next) = &survey.lists;

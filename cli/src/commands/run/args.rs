@@ -59,7 +59,7 @@ pub struct Args {
     #[arg(long)]
     pub wait_for_all: bool,
 
-    /// Leaves REDQUORUM_NODES, which may hold passwords, in the command's environment: for a `redquorum` in it
+    /// Keeps REDQUORUM_NODES, which may hold passwords, in the command's environment, for nested `redquorum` calls
     #[arg(long)]
     pub pass_nodes: bool,
 
@@ -104,11 +104,11 @@ pub struct Args {
     #[arg(long, value_name = "CRON", value_parser = Crontab::parse, groups = ["kind", "period", "calendar"], help_heading = JOBS)]
     pub schedule: Option<Crontab>,
 
-    /// The same for the current hour, day, week or month
+    /// Like --schedule, with the current hour, day, week or month as the period
     #[arg(long, value_name = "UNIT", hide_possible_values = true, groups = ["kind", "period", "calendar"], help_heading = JOBS)]
     pub every: Option<Every>,
 
-    /// The same for a period that you name, such as a date. The command finds the period in REDQUORUM_PERIOD
+    /// Like --schedule, with a period that you name, such as a date. The command finds the period in REDQUORUM_PERIOD
     #[arg(long, value_name = "PERIOD-ID", value_parser = parse_id, groups = ["kind", "period"], help_heading = JOBS)]
     pub once: Option<String>,
 

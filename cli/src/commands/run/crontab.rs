@@ -11,21 +11,24 @@ use jiff::civil::{Date, Time, date};
 const MONTHS: &str = "january february march april may june july august september october november december";
 const WEEKDAYS: &str = "sunday monday tuesday wednesday thursday friday saturday";
 
-/// Dates fall on the same weekdays every 28 years, so two such cycles contain every gap between two matching dates.
+/// The range of dates that is searched for a schedule's gaps. Weekdays repeat every 28 years, so two such cycles
+/// contain every gap that can occur.
 const CALENDAR_CYCLES: [Date; 2] = [date(2000, 1, 1), date(2056, 1, 1)];
 
-/// A schedule that fires at least once.
+/// A parsed crontab schedule. Parsing ensures that it fires at least once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Crontab {
     minutes: Values,
     hours: Values,
     days: Values,
     months: Values,
-    /// Sunday is 0.
+    /// The days of the week, with Sunday as 0.
     weekdays: Values,
-    /// Neither day field starts with `*`, so a date needs to match only one of them.
+    /// Whether a date needs to match only one of the two day fields. In cron that is so if neither field starts with
+    /// `*`.
     is_either_day: bool,
-    /// The same in Kubernetes, where a star with a step is no star.
+    /// Like `is_either_day`, by the rule of Kubernetes. There a star with a step, such as `*/2`, does not count as a
+    /// star.
     is_either_day_in_kubernetes: bool,
 }
 
@@ -67,7 +70,7 @@ impl Crontab {
         fires.then_some(crontab).ok_or_else(|| "it never fires, because no such date exists".to_owned())
     }
 
-    /// The schedule as a CronJob reads it, if that fires on more days.
+    /// Returns the schedule as a Kubernetes CronJob interprets it, if that differs from cron by firing on more days.
     pub fn wider_in_kubernetes(&self) -> Option<Self> {
         (self.is_either_day_in_kubernetes && !self.is_either_day)
             .then_some(Self { is_either_day: true, ..*self })
@@ -84,14 +87,15 @@ impl Crontab {
         self.hours.iter().count() == 24
     }
 
-    /// Whether it fires in every hour of every day, at minutes that `shift` maps onto each other.
+    /// Whether moving the schedule by `shift` gives the same instants, so that two time zones this far apart agree on
+    /// its periods.
     pub fn repeats_after(&self, shift: SignedDuration) -> bool {
         let shift = shift.as_mins().rem_euclid(60) as i8;
         self.longest_gap() <= Duration::from_secs(3_600)
             && self.minutes.iter().all(|minute| self.minutes.contains((minute + shift) % 60))
     }
 
-    /// The times of day at which it fires, in order.
+    /// The times of day at which the schedule fires, in ascending order.
     pub fn times(&self) -> impl Iterator<Item = Time> {
         let times_in =
             move |hour| self.minutes.iter().filter_map(move |minute| Time::new(hour, minute, 0, 0).ok());
@@ -149,7 +153,8 @@ impl Field {
         Ok(Values(values))
     }
 
-    /// The bits of one item of a list. Kubernetes also accepts `?` for `*`, and a step after a single value.
+    /// Parses one comma-separated item of a field into a bit set. As in Kubernetes, `?` is accepted for `*`, and a step
+    /// may follow a single value.
     fn item(&self, item: &str) -> Option<u64> {
         let (range, step) = match item.split_once('/') {
             Some((range, step)) => (range, Some(step.parse().ok().filter(|step| *step > 0)?)),
@@ -162,7 +167,7 @@ impl Field {
             None if step.is_some() => (self.value(range)?, last_named),
             None => (self.value(range)?, self.value(range)?),
         };
-        // `fri-sun` ends with the Sunday after.
+        // In a range such as `fri-sun`, Sunday is 7.
         let last = if self.names == WEEKDAYS && last == 0 && first > 0 { 7 } else { last };
         (first <= last).then(|| (first..=last).step_by(step.unwrap_or(1)).map(|value| 1 << value).sum())
     }

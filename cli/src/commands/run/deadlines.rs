@@ -19,21 +19,22 @@ pub fn now() -> Moment {
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// The time that a busy kernel may need to terminate a process.
+/// The minimum time between SIGKILL and the lock's expiry. A busy kernel may need this long to terminate a process.
 const MIN_MARGIN: Duration = Duration::from_millis(50);
 
-/// Twice [`MIN_MARGIN`], which leaves half of the TTL for extensions.
+/// The shortest TTL that `run` accepts. It is twice [`MIN_MARGIN`], which leaves half of the TTL for extensions.
 const MIN_TTL: Duration = Duration::from_millis(100);
 
 /// The lead times, before the lock expires, at which the command is signalled and killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadlines {
-    /// Lead time of the stop signal. Never less than `margin`.
+    /// How long before the lock's expiry the stop signal is sent. Never less than `margin`.
     pub grace: Duration,
-    /// The grace period after `--max-hold`. The lock is still held then, so no margin is subtracted from it.
+    /// The time between the stop signal and SIGKILL when `--max-hold` is reached. The lock is still held then, so
+    /// `margin` is not subtracted.
     max_hold_grace: Duration,
-    /// Lead time of SIGKILL. A busy kernel needs milliseconds to terminate a process, and longer for a large
-    /// one.
+    /// How long before the lock's expiry SIGKILL is sent. A busy kernel needs milliseconds to terminate a process, and
+    /// longer for a large one.
     pub margin: Duration,
 }
 
@@ -119,8 +120,8 @@ mod tests {
         }
     }
 
-    /// A command that is signalled early, for example because its key was deleted, gets only the grace
-    /// period.
+    /// If the stop signal comes early, for example because the key was deleted, SIGKILL follows after the grace period
+    /// and not at the lock's expiry.
     #[test]
     fn an_early_stop_signal_advances_the_sigkill_deadline() {
         let deadlines = Deadlines::new(ms(10_000), Some(ms(2_000))).unwrap();

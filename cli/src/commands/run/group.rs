@@ -60,14 +60,15 @@ pub enum Change {
 /// The command and all of its descendants.
 pub struct ProcessGroup {
     leader: Pid,
-    /// The leader's start time. `None` once the leader has been reaped: any process with its PID is then
-    /// unrelated.
+    /// The start time of the group leader, to detect PID reuse. `None` once the leader has been reaped, because any
+    /// process with its PID is then unrelated.
     pub leader_start: Option<u64>,
     /// The leader's start time, retained after it has been reaped. Older processes cannot be its descendants.
     command_start: Option<u64>,
-    /// Latches once the group has no processes left, because its ID may be reused from then on.
+    /// Set permanently once the group has no processes left, because its ID may be reused from then on.
     is_empty: Cell<bool>,
-    /// Identifies the command's processes. Only set if `run` may have unrelated children.
+    /// The marker in the environment of the command's processes. It is set only if `run` may also have unrelated
+    /// children, and distinguishes the two.
     mark: Option<String>,
     /// The watchdog is a child of `run` too, and must not be mistaken for part of the command.
     watchdog: Option<Pid>,
@@ -346,8 +347,8 @@ impl Marked {
     }
 }
 
-/// Whether `pid` now belongs to a process other than the one that started at `started`. Pass `None` if
-/// the original has been reaped. The kernel does not reuse a PID while a process group with that ID exists.
+/// Whether `pid` has been reused by an unrelated process. `started` is the original process's start time, or `None` if
+/// that process has been reaped. The kernel does not reuse a PID while a process group with that ID exists.
 pub fn is_pid_reused(pid: Pid, started: Option<u64>) -> bool {
     let now = start_time(pid);
     now.is_some() && now != started

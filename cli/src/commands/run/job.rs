@@ -12,7 +12,7 @@ use super::period::Period;
 use crate::config::Config;
 use crate::output::{Output, Verbosity};
 
-/// One call of `run`.
+/// The arguments, settings and progress of one invocation of `run`.
 pub struct Job<'a> {
     pub args: &'a Args,
     pub output: &'a Output,
@@ -23,7 +23,8 @@ pub struct Job<'a> {
     pub period: Option<Period>,
     /// How long it took to get the lock.
     pub waited: Cell<Option<Duration>>,
-    /// The number of the job's attempt, from when it has the lock until it succeeds.
+    /// The number of the scheduled job's current attempt. It is set when the lock is acquired, and cleared when the
+    /// attempt succeeds.
     pub open_attempt: Cell<Option<u32>>,
 }
 

@@ -50,7 +50,8 @@ impl Launch {
         for (name, value) in environment {
             match value {
                 Some(value) => launcher.env(name, value),
-                // A value inherited from an enclosing `run` would be mistaken for this lock's.
+                // Remove the variable, because a value inherited from an enclosing `run` would be mistaken for this
+                // lock's.
                 None => launcher.env_remove(name),
             };
         }

@@ -33,7 +33,7 @@ use crate::signals::ctrl_c;
 /// How long to wait at exit for pending releases. Whatever remains expires with its TTL.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the command's start may be delayed to flush earlier messages.
+/// How long to wait for queued messages to reach stderr before the command starts.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// How long to wait for the lock before reporting who holds it.
@@ -129,7 +129,8 @@ impl Job<'_> {
         );
         self.report_failed_attempt();
         if code.as_ref().is_err_and(|failure| failure.kind == "goes_on") {
-            // Closing would release the lock under a command that still runs.
+            // The command survived SIGKILL. Do not close the client, because that would release the lock while the
+            // command still runs.
             return code;
         }
         tokio::select! {
@@ -241,7 +242,8 @@ impl Job<'_> {
                     guard.mark_failed("stopped by --max-hold").await;
                 }
                 if guard.lost().now_or_never() == Some(Lost::TakenOver) {
-                    // The command has stopped, so a revoked lock need not last for the rest of its TTL.
+                    // The command has stopped, so release the revoked lock now. Otherwise it would block others for the
+                    // rest of its TTL.
                     let _ = guard.release().await;
                     return Err(failure);
                 }
@@ -250,7 +252,7 @@ impl Job<'_> {
                 Err(failure)
             }
             supervisor::End::StillRunning(failure) => {
-                // The keys stay until their TTL ends.
+                // The command may still be running, so leak the guard and let the keys expire with their TTL.
                 std::mem::forget(guard);
                 Err(failure)
             }
@@ -278,7 +280,8 @@ impl Job<'_> {
         let released = tokio::select! {
             biased;
             released = finished => released,
-            // The release has been sent and the command has exited, so keep its exit code.
+            // A termination signal ends the wait for the release's replies. The command has already exited, so its exit
+            // code is kept.
             _ = signals.next_termination() => Ok(()),
         };
         let fate = if self.args.hold_at_least.is_some() { "is free within its TTL" } else { "is released" };

@@ -16,7 +16,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// block the exit.
 pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, took: Duration) {
     let code = result.as_ref().map_or_else(|failure| failure.code, |code| *code);
-    // The exit code alone is ambiguous: the command or `--held-code` may produce the same one.
+    // Check the failure's kind too, because the command or `--held-code` may produce the same exit code as a lost lock.
     let is_lost = result.as_ref().is_err_and(|failure| code == exit::LOST && failure.kind != "held");
     let waited = job.waited.get();
     let labels = [("key", job.args.key.clone())];

@@ -1,4 +1,4 @@
-//! Warnings that a job's period may not be the one that its owner means.
+//! Warnings about settings and clocks that may put a scheduled job into the wrong period.
 
 use std::time::{Duration, SystemTime};
 
@@ -17,7 +17,7 @@ use crate::output::format::{needs_escape, time};
 use crate::output::json::Event;
 
 impl Job<'_> {
-    /// Warns of values that are probably mistakes. Earlier releases accepted them, so they are not refused.
+    /// Warns of flag values that are probably mistakes. They are not refused, because earlier releases accepted them.
     pub fn warn_of_suspect_flags(&self) {
         if let Some(retention) = self.args.retention.filter(|retention| retention.lacks_unit) {
             let seconds = retention.duration.as_secs_f64();
@@ -46,7 +46,7 @@ impl Job<'_> {
         }
     }
 
-    /// Warns if this host's clock or time zone differs from that of the others.
+    /// Warns if this host's clock differs from the nodes', or its time zone from that of the job's previous run.
     pub async fn warn_of_other_times(&self, redlock: &Redlock) {
         let Some(Period { id, calendar: Some(Calendar { zone, .. }), .. }) = &self.period else { return };
         if let Some((direction, by)) = clock_error(redlock) {
@@ -77,7 +77,8 @@ impl Job<'_> {
         }
     }
 
-    /// Warns if the success that this run is skipped for looks like the previous period's.
+    /// Warns if this run is skipped because of a success that is almost a whole period old. That success was probably
+    /// meant for the previous period.
     pub fn warn_of_old_success(&self, period: &Period, success: &JobRun) {
         let age = success.started_at.elapsed().unwrap_or_default();
         if period.calendar.as_ref().is_some_and(|calendar| age >= calendar.length / 10 * 9) {
@@ -90,7 +91,8 @@ impl Job<'_> {
         }
     }
 
-    /// Warns if a CronJob would have started this skipped run for a later time than its period.
+    /// Warns if this run is skipped, but a Kubernetes CronJob would consider it due. The two interpret a day field such
+    /// as `*/2` differently.
     pub fn warn_of_other_reading(&self, Period { id, calendar, .. }: &Period) {
         let wider = self.args.schedule.as_ref().and_then(Crontab::wider_in_kubernetes);
         let Some((crontab, Calendar { zone, .. })) = wider.as_ref().zip(calendar.as_ref()) else { return };
@@ -103,13 +105,14 @@ impl Job<'_> {
         }
     }
 
-    /// `--quiet` does not hide these, since a skipped or repeated job shows no other sign.
+    /// Prints a warning even with `--quiet`, since nothing else reveals a job that is skipped or repeated by mistake.
     fn warn(&self, text: &str) {
         self.alert(Event::Warning, &format!("warning: {text}"));
     }
 }
 
-/// How far this host's clock is from the median of the nodes', if that is more than an early start may be.
+/// Returns the direction and size of this host's clock offset from the median of the nodes' clocks, if it exceeds
+/// [`EARLY_START`].
 fn clock_error(redlock: &Redlock) -> Option<(&'static str, Duration)> {
     let (direction, by) = match SystemTime::now().duration_since(node_time(redlock)?) {
         Ok(ahead) => ("ahead of", ahead),
@@ -118,7 +121,8 @@ fn clock_error(redlock: &Redlock) -> Option<(&'static str, Duration)> {
     (by > EARLY_START.unsigned_abs()).then_some((direction, by))
 }
 
-/// `CRON_TZ`, if its time differs from the calendar's. It is not the default zone, because some crons ignore it.
+/// Returns the value of `CRON_TZ` if its UTC offset differs from that of the job's time zone. The variable is not used
+/// as the default zone, because some cron implementations ignore it.
 fn other_cron_zone(Calendar { zone, .. }: &Calendar) -> Option<String> {
     let name = std::env::var("CRON_TZ").ok().filter(|name| !name.is_empty())?;
     let now = Timestamp::now();
@@ -126,8 +130,8 @@ fn other_cron_zone(Calendar { zone, .. }: &Calendar) -> Option<String> {
     (!is_same).then_some(name)
 }
 
-/// The run's UTC offset, unless `zone` had the same. The run may have waited for the lock while clocks changed, so the offset
-/// of the day before matches too.
+/// Returns the UTC offset that `run` recorded, if it differs from the offset that `zone` had at that time. The offset
+/// of the day before is accepted too, because the run may have waited for its lock across a daylight saving change.
 fn foreign_offset(run: &JobRun, zone: &TimeZone) -> Option<Offset> {
     let theirs = Offset::from_seconds(run.utc_offset?).ok()?;
     let started = Timestamp::try_from(run.started_at).ok()?;

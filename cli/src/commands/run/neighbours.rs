@@ -21,8 +21,8 @@ impl Job<'_> {
             return self.event(Event::Waiting { state, holder, waiting: permits.waiting() }, &text);
         }
         let views = join_all(self.args.keys().map(|key| LockView::fetch(redlock, key))).await;
-        // With several keys, this process may already hold some. The key it is waiting for has a non-empty
-        // queue.
+        // With several keys, this process may already hold some of them. The key that it is waiting for is the one with
+        // a non-empty queue.
         let views = self.args.keys().zip(views).filter_map(|(key, view)| Some((key, view.ok()?)));
         let Some((key, found)) =
             views.max_by_key(|(_, view)| (view.waiting() > 0, view.state() != State::Free))
@@ -42,8 +42,8 @@ impl Job<'_> {
         self.event(Event::Waiting { state, holder, waiting: found.waiting() }, &text);
     }
 
-    /// Warns if the name is in use both as a lock and as a semaphore. Each side checks after it has acquired, so at least one
-    /// sees the other.
+    /// Warns if the name is in use both as a plain lock and as a semaphore, which do not exclude each other. Both kinds
+    /// of holder check after acquiring, so at least one of them sees the other.
     pub async fn warn_of_namesake(&self, redlock: &Redlock) {
         let key = &self.args.key;
         let is_in_use = match self.args.permits {

@@ -36,7 +36,7 @@ impl Every {
     /// The id of the period of a job that starts at this time.
     fn id(self, start: Timestamp, zone: TimeZone) -> String {
         let format = match self {
-            // The offset tells apart the two hours that share a number when clocks are set back.
+            // Include the UTC offset, because the same hour occurs twice when daylight saving time ends.
             Self::Hour => "%Y-%m-%dT%H%:z",
             Self::Day => "%Y-%m-%d",
             Self::Week => "%G-W%V",
@@ -45,7 +45,7 @@ impl Every {
         start.checked_add(EARLY_START).unwrap_or(start).to_zoned_datetime(zone).strftime(format).to_string()
     }
 
-    /// Its usual length and its longest, apart from daylight saving.
+    /// The unit's usual length and its maximum length, ignoring daylight saving.
     fn lengths(self) -> [Duration; 2] {
         let seconds = match self {
             Self::Hour => [HOUR; 2],
@@ -57,16 +57,16 @@ impl Every {
     }
 }
 
-/// What a job runs once for.
+/// The period in which a scheduled job runs once, and how long the nodes remember it.
 #[derive(Clone, Debug)]
 pub struct Period {
     pub id: String,
     pub retention: Duration,
-    /// `None` for a period that the user named.
+    /// How the period was derived from the clock. `None` if the user named it with `--once`.
     pub calendar: Option<Calendar>,
 }
 
-/// How a period was derived from the clock.
+/// The time zone and length of a period that was derived from the clock.
 #[derive(Clone, Debug)]
 pub struct Calendar {
     pub zone: TimeZone,
@@ -113,7 +113,7 @@ impl Period {
     }
 }
 
-/// The longest that a period with an ID of this form lasts, if it is a week or a month.
+/// The maximum length of the period, if `id` names a week or a month.
 pub fn named_length(id: &str) -> Option<Duration> {
     match period_start(id)?.0 {
         Form::Week => Some(Every::Week.lengths()[1]),
@@ -122,8 +122,8 @@ pub fn named_length(id: &str) -> Option<Duration> {
     }
 }
 
-/// The default retention for an unknown schedule that has fired at `times`. It is taken to be yearly until there are enough
-/// times to show its gaps.
+/// The default retention for a job whose schedule is unknown, estimated from the gaps between its scheduled `times`.
+/// With fewer than [`MIN_KNOWN_TIMES`], the job is assumed to be yearly.
 pub fn retention_from_gaps(mut times: Vec<Timestamp>) -> Duration {
     times.sort();
     times.dedup();
@@ -136,7 +136,8 @@ fn default_retention(longest_period: Duration) -> Duration {
     DEFAULT_RETENTION.max(3 * longest_period)
 }
 
-/// The `given` retention or the default. It must outlast the longest period by a margin for daylight saving and early starts.
+/// Returns the `given` retention, or else the default. Fails if it does not exceed the longest period by a margin for
+/// daylight saving and early starts.
 fn covering_retention(longest_period: Duration, given: Option<Duration>) -> Result<Duration, Failure> {
     let least = longest_period + longest_period.min(Duration::from_secs(2 * HOUR));
     let retention = given.unwrap_or(default_retention(longest_period));
@@ -148,7 +149,8 @@ fn covering_retention(longest_period: Duration, given: Option<Duration>) -> Resu
     Ok(retention)
 }
 
-/// Refuses an id that a shell, `date` or a template should have replaced. It would be the same in every period.
+/// Parses the value of `--once`. Refuses an ID with an unexpanded variable or template, such as `$(date)`, because it
+/// would be the same in every period.
 pub fn parse_id(id: &str) -> Result<String, String> {
     let is_unexpanded = |(at, sign): (usize, char)| {
         let (before, after) = (&id[..at], &id[at + sign.len_utf8()..]);
@@ -175,11 +177,11 @@ pub fn parse_id(id: &str) -> Result<String, String> {
 #[derive(Clone, Copy, Debug)]
 pub struct Retention {
     pub duration: Duration,
-    /// It is a small number without a unit: that means seconds, but was probably meant as days.
+    /// Whether the value is a small number without a unit. That means seconds, but the user probably meant days.
     pub lacks_unit: bool,
 }
 
-/// As any duration, except that `M` may well mean months here.
+/// Parses `--retention` like any other duration, but refuses the unit `M`, which could mean minutes or months.
 pub fn parse_retention(text: &str) -> Result<Retention, String> {
     if text.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M") {
         return Err("`M` is ambiguous: write `m` for minutes, or `month`".to_owned());

@@ -6,8 +6,8 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::crontab::Crontab;
 
-/// A start this long before a period begins belongs to it, because the scheduler's clock may be ahead of this one. It is under
-/// a minute, so that a job scheduled for 23:59 stays in its day.
+/// A job that starts up to this long before a period counts as part of that period, because the scheduler's clock may
+/// be ahead. The value is under a minute, so that a job scheduled for 23:59 stays in its own day.
 pub const EARLY_START: SignedDuration = SignedDuration::from_secs(30);
 
 pub struct Schedule<'a> {
@@ -16,16 +16,18 @@ pub struct Schedule<'a> {
 }
 
 impl Schedule<'_> {
-    /// The scheduled time that a job which starts `now` belongs to, and the one after it. `None` at the ends of the calendar.
+    /// Returns the start and the end of the period to which a job that starts `now` belongs. Both are scheduled times.
+    /// `None` if `now` is at the limits of the supported dates.
     pub fn period(&self, now: Timestamp) -> Option<(Timestamp, Timestamp)> {
         let latest = self.latest(now)?;
         let next = self.next(now)?;
-        // Late starts are more common than early ones, so they keep most of a short period.
+        // Allow at most a tenth of a short period for early starts, since late starts are more common.
         let is_early = now.duration_until(next) <= EARLY_START.min(latest.duration_until(next) / 10);
         if is_early { Some((next, self.next(next)?)) } else { Some((latest, next)) }
     }
 
-    /// Both searches begin one day further out, since a clock change can cross midnight.
+    /// The last scheduled time up to `now`. The search begins with tomorrow, because a daylight saving change can move
+    /// a time across midnight. [`Self::next`] likewise begins with yesterday.
     fn latest(&self, now: Timestamp) -> Option<Timestamp> {
         let mut dates = std::iter::successors(self.date(now).tomorrow().ok(), |date| date.yesterday().ok());
         dates.find_map(|date| self.firings(date).filter(|at| *at <= now).max())
@@ -45,8 +47,11 @@ impl Schedule<'_> {
         times.flat_map(move |time| self.instants(date.to_datetime(time))).flatten()
     }
 
-    /// When a local time fires. Schedulers disagree on a time that is skipped or repeated, so it is the earliest instant that
-    /// any of them chooses, and the others are late starts. A job that runs in every hour follows the elapsed time instead.
+    /// Converts a scheduled local time to the instants at which it fires.
+    ///
+    /// Schedulers disagree about a time that daylight saving skips or repeats. This uses the earliest instant that any
+    /// of them chooses, so that the others count as late starts. A job that runs in every hour is different: it fires
+    /// twice in a repeated hour, and not at all in a skipped one.
     fn instants(&self, local: DateTime) -> [Option<Timestamp>; 2] {
         let is_hourly = || self.crontab.fires_every_hour();
         match self.zone.to_ambiguous_timestamp(local).offset() {
@@ -68,7 +73,8 @@ impl Schedule<'_> {
 mod tests {
     use super::*;
 
-    /// The periods of jobs in Berlin that start at these times of a day, all in UTC.
+    /// Returns the periods of a job in Berlin that starts at these times on `day`. The inputs and the results are in
+    /// UTC.
     fn periods<const N: usize>(crontab: &str, day: &str, starts: [&str; N]) -> [String; N] {
         let crontab = Crontab::parse(crontab).unwrap();
         let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();

@@ -1,4 +1,5 @@
-//! What `run` adds for a job with a period: its request, and what becomes of the command's result.
+//! The parts of `run` that are specific to scheduled jobs: building the request, and recording and reporting the
+//! result.
 
 use std::time::Duration;
 
@@ -22,13 +23,14 @@ impl Job<'_> {
         if self.args.again { request.again() } else { request }
     }
 
-    /// A scheduled time that is given to `--once` does not tell how long its period lasts, but the job's other periods do.
+    /// The period's retention. For a timestamp given to `--once`, the period's length is unknown, so the default is
+    /// estimated from the job's history.
     async fn retention(&self, redlock: &Redlock, period: &Period) -> Duration {
         let (Ok(scheduled), None, None) = (period.id.parse(), &period.calendar, self.args.retention) else {
             return period.retention;
         };
         let history = redlock.history(&self.args.key).await.unwrap_or_default();
-        // A time in the future is probably mistyped.
+        // Ignore periods in the future, which are probably mistyped.
         let past =
             history.iter().filter_map(|run| run.period.parse().ok()).filter(|time| *time <= Timestamp::now());
         retention_from_gaps(past.chain([scheduled]).collect())
@@ -46,7 +48,8 @@ impl Job<'_> {
         self.warn_of_other_reading(period);
     }
 
-    /// If the job's attempt did not succeed, says which one it was and what happens next.
+    /// If an attempt of a scheduled job was started and did not succeed, reports its number and whether it will be
+    /// retried.
     pub fn report_failed_attempt(&self) {
         let Some((Period { id, .. }, attempt)) = self.period.as_ref().zip(self.open_attempt.take()) else {
             return;
@@ -66,7 +69,8 @@ impl Job<'_> {
         self.alert(Event::AttemptFailed { period: id.clone(), attempt, attempts: limit }, &text);
     }
 
-    /// Reports a signal that came before the command started. The request it cancelled may have recorded an attempt.
+    /// Reports a signal that arrived before the command started. For a job with `--attempts`, warns that the cancelled
+    /// request may already have used up an attempt.
     pub fn report_stopped(&self, signal: Signal) {
         let event = Event::Stopped { signal: signal.as_str() };
         let Some((Period { id, .. }, _)) = self.period.as_ref().zip(self.args.attempts) else {
@@ -80,9 +84,10 @@ impl Job<'_> {
         self.alert(event, &text);
     }
 
-    /// The exit code of `run`, and the attempt's result, for a command that ended with `code`.
+    /// Returns the exit code of `run` and the result to record for the attempt, given the command's exit `code`.
     ///
-    /// Many programs exit with 0 when they are asked to stop, so after a `stop` signal that code proves no success.
+    /// Many programs exit with 0 when they are asked to stop. So after a `stop` signal, that code does not count as a
+    /// success.
     pub fn judge(&self, code: u8, stop: Option<Signal>) -> (u8, Result<(), String>) {
         let stop = stop.filter(|_| !(code == exit::OK && self.args.trust_exit_code));
         let Some((signal, Period { id, .. })) = stop.zip(self.period.as_ref()) else {

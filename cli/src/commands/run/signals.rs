@@ -28,8 +28,8 @@ const FORWARDED: [Signal; 9] = [
 /// A stream of SIGCHLD and the forwarded signals.
 pub struct Signals {
     incoming: mpsc::UnboundedReceiver<Signal>,
-    /// The last termination signal. It is set directly in the signal handler, because `incoming` may deliver
-    /// the command's exit first.
+    /// The number of the last termination signal. The signal handler stores it directly, because the stream of signals
+    /// may deliver the command's SIGCHLD first.
     stop: Arc<AtomicUsize>,
 }
 
@@ -66,7 +66,7 @@ impl Signals {
     pub async fn next(&mut self) -> Signal {
         match self.incoming.recv().await {
             Some(signal) => signal,
-            // The streams live as long as the runtime.
+            // The signal streams never end while the runtime is running.
             None => std::future::pending().await,
         }
     }

@@ -30,8 +30,8 @@ const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
 /// the cause.
 const SUSPEND_WINDOW: Duration = Duration::from_secs(1);
 
-/// The longest default grace period once the nodes have lost the key. A client with the default restart delay may start
-/// 10 s after that loss, whatever this one's TTL.
+/// The upper limit of the default grace period after the nodes have lost the key. Another client with the default
+/// restart delay may acquire the lock 10 s after such a loss, however long this client's TTL is.
 const GRACE_AFTER_DATA_LOSS: Duration = Duration::from_secs(8);
 
 /// Advice shown after a lost lock, one for each cause.
@@ -55,7 +55,7 @@ pub enum End {
 pub struct Supervisor<'a> {
     job: &'a Job<'a>,
     lock: &'a Lock,
-    /// Kept so that it can be sent to a replacement watchdog.
+    /// The command's details for the watchdog, kept so that they can be sent again to a replacement watchdog.
     target: Target,
     group: &'a mut ProcessGroup,
     watchdog: &'a mut Option<Watchdog>,
@@ -129,7 +129,8 @@ impl<'a> Supervisor<'a> {
 
     /// Starts the command and supervises it to the end.
     pub async fn run(mut self, launch: &Launch, signals: &mut Signals) -> End {
-        // This process may have been paused since it acquired the lock.
+        // Do not start the command if its stop signal is already due. This process may have been paused since it
+        // acquired the lock.
         if self.job.deadlines.stop_at(self.valid_until) <= now() {
             return self.abort_launch();
         }
@@ -209,7 +210,7 @@ impl<'a> Supervisor<'a> {
     }
 
     fn handle_deadline(&mut self) -> Option<End> {
-        // Check this first: refreshing the validity would hide that the watchdog's deadline has passed.
+        // Check for a missed watchdog deadline first, because refreshing the validity would move that deadline.
         if let Some(end) = self.kill_if_overdue() {
             return Some(end);
         }
@@ -283,7 +284,7 @@ impl<'a> Supervisor<'a> {
         self.request_stop_within(cause, Duration::MAX);
     }
 
-    /// The same, with an upper limit for the grace period.
+    /// Like [`Self::request_stop`], with an upper limit for the grace period.
     fn request_stop_within(&mut self, cause: StopReason, limit: Duration) {
         let signal = self.job.signal;
         let now = now();
@@ -318,7 +319,7 @@ impl<'a> Supervisor<'a> {
         self.job.args.max_hold.map_or_else(String::new, time)
     }
 
-    /// Handles the command's exit, which may have been the watchdog's doing.
+    /// Handles the command's exit. If this process was paused, the watchdog may have killed the command.
     fn handle_exit(&mut self) -> End {
         self.kill_if_overdue().unwrap_or_else(|| self.end())
     }
@@ -464,8 +465,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Tells the watchdog that the leader has been reaped, so that its PID may be reused once the group is
-    /// empty.
+    /// Handles the exit of the group leader. The watchdog is told, because the leader's PID may be reused once the
+    /// group is empty.
     fn handle_leader_exit(&mut self, ended: Ended) {
         self.target.leader_start = None;
         if let Some(watchdog) = self.watchdog {
@@ -475,8 +476,8 @@ impl<'a> Supervisor<'a> {
         if had_terminal && let Some(signal) = ended.signal() {
             ctrl_c::record_command_signal(signal);
         }
-        // Processes outside the group cannot read from the terminal, and Ctrl-C must be able to interrupt the
-        // wait for them.
+        // Take the terminal back once the group is empty. Processes outside the group cannot read from it anyway, and
+        // Ctrl-C must be able to interrupt the wait for them.
         if let Some(terminal) = self.terminal.as_mut().filter(|_| self.group.is_empty()) {
             terminal.take_back();
         }
@@ -486,8 +487,8 @@ impl<'a> Supervisor<'a> {
     fn handle_suspension(&mut self, by: Signal) {
         let wants_terminal = matches!(by, Signal::SIGTTIN | Signal::SIGTTOU);
         let group = self.group.id();
-        // The command may have accessed the terminal just before it became the foreground group, with the
-        // stop reported only now.
+        // If the command was stopped for using the terminal, make it the foreground group and resume it. It may already
+        // be in the foreground, if the stop is reported late.
         if wants_terminal && self.terminal.as_mut().is_some_and(|terminal| terminal.ensure_foreground(group))
         {
             self.group.signal(Signal::SIGCONT);
@@ -506,15 +507,15 @@ impl<'a> Supervisor<'a> {
             terminal.take_back();
             lent
         });
-        // Ctrl-Z reaches the whole foreground group. If only the command's group received it, the rest of the
-        // shell's job must be suspended too.
+        // Ctrl-Z is sent to the foreground process group. If that was the command's group, `run` got no SIGTSTP, and
+        // must suspend the rest of the shell's job itself.
         let whole_job = self.sigtstp_at.take().is_none_or(|at| now() > at + SUSPEND_WINDOW);
         let stopped = suspend_self(whole_job);
         if lent && let Some(terminal) = &mut self.terminal {
             terminal.lend(self.group.id());
         }
-        // Without a job-control shell, a command that needs an unavailable terminal would be suspended again
-        // at once.
+        // Resume the command, unless it needs the terminal and there is no job-control shell to provide it. It would
+        // then be suspended again at once.
         if self.lock.is_valid() && (stopped || by == Signal::SIGTSTP) {
             self.group.signal(Signal::SIGCONT);
         }

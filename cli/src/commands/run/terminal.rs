@@ -46,7 +46,8 @@ impl Terminal {
         self.lent
     }
 
-    /// Returns to the foreground and restores the terminal's settings, if it was lent.
+    /// Makes `run` the foreground process group again and restores the terminal's settings, if the command had been put
+    /// in the foreground.
     pub fn take_back(&mut self) {
         if !std::mem::take(&mut self.lent) {
             return;

@@ -34,7 +34,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_millis(100);
 /// The first argument that makes this executable run as the watchdog.
 pub const NAME: &str = "guardian";
 
-/// A nice value that takes precedence over ordinary processes.
+/// The watchdog's nice value, which gives it priority over ordinary processes.
 const NICE_VALUE: i32 = -15;
 
 /// Upper bound on one sleep, because the `poll` timeout does not advance while the machine is suspended.
@@ -43,7 +43,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// How long to keep killing processes that left the group, which may fork before they die.
 const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The scan for processes that left the group starts at least this long before the deadline.
+/// The watchdog scans for processes that left the command's group at least this long before the kill deadline.
 const MIN_SCAN_LEAD_TIME: Duration = Duration::from_millis(50);
 
 /// Identifies the command to the watchdog, and says how to stop it.
@@ -126,9 +126,10 @@ impl Watchdog {
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        // Unless it was disarmed, the watchdog reacts to end of file by killing the remaining processes.
+        // Closing the pipe makes the watchdog kill any remaining processes, unless it was disarmed.
         self.control = None;
-        // Reap it here, which takes about a millisecond, because PID 1 of a container may not reap orphans.
+        // Reap the watchdog here, which takes about a millisecond. If it were orphaned, PID 1 of a container might
+        // never reap it.
         let started = Instant::now();
         while matches!(self.process.try_wait(), Ok(None)) && started.elapsed() < EXIT_TIMEOUT {
             std::thread::sleep(Duration::from_micros(250));
@@ -164,7 +165,8 @@ impl State {
 
 /// The watchdog's main function. Runs until it is disarmed, the deadline passes or the pipe closes.
 pub fn run() -> u8 {
-    // A signal sent by name, as with `pkill redquorum`, is meant for `run`, which stops its command first.
+    // Block all signals. One that is sent by process name, as with `pkill redquorum`, is meant for `run`, and must not
+    // kill the watchdog.
     let _ = SigSet::all().thread_block();
     // The watchdog mostly sleeps, but must run promptly at the deadline even on a busy machine. Raising the
     // priority needs privileges, so failure is ignored.
@@ -178,7 +180,7 @@ pub fn run() -> u8 {
             && now() >= deadline
         {
             if let Some(last_kill) = target.kill(scan.take()) {
-                // `run` reports this time when it resumes.
+                // Tell `run` when the command was killed, so that it can report this when it resumes.
                 let _ = writeln!(std::io::stdout(), "killed {}", last_kill.as_nanos());
                 let text =
                     "redquorum was paused, and its watchdog killed the command before the lock could end";
@@ -204,7 +206,7 @@ pub fn run() -> u8 {
         if length == 0 {
             break;
         }
-        // The deadline has probably moved, which makes the scan stale.
+        // A new message has probably moved the deadline, so discard the early scan and start another one later.
         scan = None;
         for byte in bytes.iter().take(length) {
             match byte {

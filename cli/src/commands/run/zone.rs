@@ -4,7 +4,7 @@ use jiff::tz::TimeZone;
 
 use crate::exit::Failure;
 
-/// The value of `--zone`.
+/// Parses the value of `--zone`.
 pub fn parse_zone(name: &str) -> Result<TimeZone, String> {
     let zone = utc(name).or_else(|| TimeZone::get(name).ok().filter(|zone| !zone.is_unknown()));
     zone.ok_or_else(|| {
@@ -13,7 +13,8 @@ pub fn parse_zone(name: &str) -> Result<TimeZone, String> {
     })
 }
 
-/// A machine that names no zone is in UTC, as for `date`. One that names an unknown zone would disagree with the others.
+/// The host's time zone, or UTC if none is configured. Fails if `TZ` names an unknown zone, since falling back to UTC
+/// would give other periods than on other hosts.
 pub fn local_zone() -> Result<TimeZone, Failure> {
     match (TimeZone::try_system(), std::env::var_os("TZ")) {
         (Ok(zone), _) => Ok(zone),
@@ -25,7 +26,7 @@ pub fn local_zone() -> Result<TimeZone, Failure> {
     }
 }
 
-/// UTC by any of its usual names, which needs no database.
+/// Recognises the usual names of UTC, so that they work without a time zone database.
 fn utc(name: &str) -> Option<TimeZone> {
     let name = name.trim_start_matches(':').trim_start_matches("Etc/");
     ["UTC", "GMT"].iter().any(|utc| utc.eq_ignore_ascii_case(name)).then_some(TimeZone::UTC)

@@ -115,7 +115,7 @@ impl Model {
             }
         }
         for after in &locks {
-            // The rows of a semaphore's permits come and go.
+            // Skip rows that are new. A semaphore's permits have a row only while they are in use.
             let Some(before) = self.locks.iter().find(|before| before.key == after.key) else { continue };
             let changes = changes(before, after);
             events.extend(changes.map(|(tone, text)| (tone, Subject::Lock(after.key.clone()), text)));

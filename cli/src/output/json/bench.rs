@@ -19,7 +19,7 @@ pub struct Bench {
     /// The node that was slowed, such as n3.
     pub slowed_node: Option<String>,
     pub contended: Contended,
-    /// From the rounds of `one_client`.
+    /// The predicted latency without some nodes, computed from the rounds of `one_client`.
     pub what_if: Option<WhatIf>,
 }
 
@@ -69,9 +69,9 @@ pub struct Series {
 pub struct BenchRate {
     pub nodes: Vec<Node>,
     pub needed: usize,
-    /// For each rate.
+    /// The duration of the run at each rate.
     pub duration_ms: f64,
-    /// The lowest first.
+    /// The results for each rate, in ascending order.
     pub rates: Vec<Rate>,
     pub highest_sustained_per_second: Option<u32>,
     /// A signal ended the run early.
@@ -86,18 +86,20 @@ pub struct BenchRate {
 pub struct Rate {
     pub per_second: u32,
     pub achieved_per_second: f64,
-    /// It ran to its end, every request was granted, and 95 % of the rate were achieved.
+    /// Whether the run at this rate reached its end, every request was granted, and at least 95 % of the rate was
+    /// achieved.
     pub sustained: bool,
-    /// Of the granted and the interrupted requests, from their scheduled start.
+    /// The latency of the granted and the interrupted requests, counted from their scheduled start.
     pub latency: Series,
-    /// The other requests by kind: no_quorum, too_young, too_late, contended, not_started, interrupted or other.
+    /// The number of requests that were not granted, by kind: no_quorum, too_young, too_late, contended, not_started,
+    /// interrupted or other.
     pub failures: BTreeMap<&'static str, u64>,
     pub failed_releases: u64,
     /// Requests that `--in-flight` delayed.
     pub held_back: u64,
-    /// How late requests started, apart from that delay.
+    /// How late requests started, not counting delays caused by `--in-flight`.
     pub start_lag: Series,
-    /// The 99th percentile of that lag exceeds 10 ms.
+    /// Whether the client could not keep up: the 99th percentile of `start_lag` exceeds 10 ms.
     pub client_behind: bool,
     pub timeline: Vec<Interval>,
     pub what_if: Option<WhatIf>,
@@ -121,18 +123,18 @@ pub struct WhatIf {
     pub all_nodes: Series,
     pub without_each: Vec<Scenario>,
     pub without_worst_pair: Option<Scenario>,
-    /// For each node, the rounds in which its grant completed the quorum.
+    /// For each node, the number of rounds in which its grant completed the quorum.
     pub deciding_votes: Vec<u64>,
     /// Null if an acquire failed, or was interrupted after a long wait.
     pub suggested_ttl_ms: Option<f64>,
     pub ttl_rule: &'static str,
 }
 
-/// The same rounds without some nodes.
+/// The measured rounds, replayed as if some nodes were missing.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "scenario")]
 pub struct Scenario {
     pub without: Vec<String>,
-    /// Its `missing` are the rounds that would have had no quorum.
+    /// The predicted quorum latencies. `missing` counts the rounds that would have had no quorum.
     pub quorum: Series,
 }

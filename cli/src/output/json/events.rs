@@ -21,7 +21,8 @@ pub enum Event {
     },
     /// `run` holds the lock and starts the command.
     Acquired { fencing_token: Option<u64>, slot: Option<usize>, validity_ms: f64, after_ms: f64 },
-    /// A scheduled job does not start its command, because it has succeeded before: in `run`, if that is known.
+    /// A scheduled job skips its command, because the period has already succeeded. `run` is the successful run, if
+    /// known.
     AlreadyDone { period: String, run: Option<JobRun> },
     /// A stop signal reached the command of a job, so its period is not recorded as done.
     Interrupted { period: String, signal: &'static str },
@@ -41,7 +42,7 @@ pub enum Event {
         kill_in_ms: f64,
         validity_ms: f64,
     },
-    /// The stopped command has ended: `validity_ms` before the end of validity, or `late_ms` after it.
+    /// The stopped command has exited, either `validity_ms` before the lock's expiry or `late_ms` after it.
     Gone {
         #[schemars(extend("enum" = ["lost", "max_hold", "stood_still"]))]
         reason: &'static str,
@@ -56,7 +57,7 @@ pub enum Event {
     ToolKilled,
     /// A killed process has not ended.
     Hanging,
-    /// Processes that the command started continue without the lock.
+    /// Processes that the command started are still running, and are no longer protected by the lock.
     Left,
     /// The command has ended. `released` says whether a quorum confirmed the release.
     Released { code: u8, released: bool },
@@ -86,7 +87,7 @@ pub enum Event {
         /// usage, system, not_run, not_held, holder_changed, not_revocable, forbidden, attempts_exhausted, broken_pipe or flaw.
         error: &'static str,
         code: u8,
-        /// What to do.
+        /// Advice on how to fix the error.
         next: Option<String>,
         nodes: Option<Vec<Reply>>,
     },

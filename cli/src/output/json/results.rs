@@ -10,24 +10,25 @@ pub struct Status {
     pub key: String,
     #[schemars(extend("enum" = ["held", "free", "unknown"]))]
     pub state: &'static str,
-    /// Null if it is not known.
+    /// Whether the lock is held. Null if that is not known.
     pub held: Option<bool>,
     /// The value that a majority of the nodes stores.
     pub holder: Option<String>,
     #[serde(flatten)]
     pub details: HolderDetails,
-    /// How long a majority keeps that value.
+    /// How long a majority of the nodes will still have the holder's key.
     pub remaining_ms: Option<f64>,
     pub never_expires: bool,
     pub waiting: u32,
     pub answered: usize,
     pub needed: usize,
     pub nodes: Vec<StatusNode>,
-    /// The permits in use of a semaphore of this name. With any, the state is `held`, and `waiting` includes its waiters.
+    /// The permits in use, if the name belongs to a semaphore. If there are any, the state is `held`, and `waiting`
+    /// includes the semaphore's waiters.
     pub permits: Vec<Permit>,
-    /// The latest periods of a scheduled job, newest first. Null if too few nodes told them.
+    /// The recent periods of a scheduled job, newest first. Null if too few nodes replied.
     pub history: Option<Vec<JobRun>>,
-    /// The newest period in `history` that is not running now. Null if there is none.
+    /// The latest period in `history` that is not running now. Null if there is none.
     pub latest_period: Option<LatestPeriod>,
 }
 
@@ -35,7 +36,7 @@ pub struct Status {
 #[schemars(rename = "latest_period")]
 pub struct LatestPeriod {
     pub period: String,
-    /// How long ago it succeeded. Null if it has not.
+    /// How long ago the period succeeded. Null if it has not.
     pub succeeded_ago_ms: Option<f64>,
 }
 
@@ -44,27 +45,27 @@ pub struct LatestPeriod {
 #[schemars(rename = "job_run")]
 pub struct JobRun {
     pub period: String,
-    /// From 1.
+    /// The number of the attempt within its period, from 1.
     pub attempt: u32,
-    /// `run` writes "pid PID on HOST", and ": REASON" if it has one.
+    /// Who ran the attempt. `run` writes "pid PID on HOST", followed by ": REASON" if --reason was given.
     pub runner: String,
-    /// In UTC, by the runner's clock.
+    /// When the attempt started, in UTC by the runner's clock.
     pub started_at: String,
     pub ended_at: Option<String>,
-    /// `unknown` while it runs, and after a crash or the loss of its lock.
+    /// The attempt's result. It is `unknown` while the attempt runs, and after a crash or a lost lock.
     #[schemars(extend("enum" = ["succeeded", "failed", "unknown"]))]
     pub result: &'static str,
-    /// Why it failed.
+    /// Why the attempt failed.
     pub reason: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub struct HolderDetails {
-    /// The holder's description of itself. `run` writes "pid PID on HOST", and ": REASON" if it has one.
+    /// The holder's metadata. `run` writes "pid PID on HOST", followed by ": REASON" if --reason was given.
     pub metadata: Option<String>,
     /// When a holder with metadata acquired the lock, in UTC by its own clock.
     pub acquired_at: Option<String>,
-    /// Null unless readers share the lock.
+    /// The number of readers that share the lock. Null for any other kind of holder.
     pub readers: Option<u32>,
     pub revoked: bool,
     /// The holder is a request for several keys that still waits for another one.
@@ -118,7 +119,7 @@ pub struct Revoke {
     pub key: String,
     pub holder: String,
     pub free_in_ms: f64,
-    /// Shell commands that free the lock at once. Unless the holder is dead, they can admit a second one.
+    /// Shell commands that free the lock at once. They can cause two holders unless the current holder is dead.
     pub delete_commands: Vec<String>,
 }
 
@@ -159,9 +160,9 @@ pub struct Node {
     pub vote: &'static str,
     #[schemars(extend("enum" = ["present", "next", "both"]))]
     pub list: &'static str,
-    /// The rest of its restart delay.
+    /// The remaining time of the node's restart delay.
     pub votes_in_ms: Option<f64>,
-    /// Why it is down or refuses locks.
+    /// Why the node is down or refuses locks.
     pub trouble: Option<String>,
     pub version: Option<String>,
     /// `primary` or `replica`.
@@ -173,7 +174,7 @@ pub struct Node {
     #[schemars(extend("enum" = ["allowed", "replaced", "missing", null]))]
     pub scripts: Option<&'static str>,
     pub round_trip_ms: Option<f64>,
-    /// Its replication, if its address names a group or its server has replicas.
+    /// The node's replication state, if its address names a group or its server has replicas.
     pub group: Option<Group>,
 }
 
@@ -219,14 +220,14 @@ pub struct Finding {
     pub fault: &'static str,
     #[schemars(extend("enum" = ["note", "warning", "danger"]))]
     pub level: &'static str,
-    /// Null if it concerns the nodes together.
+    /// The affected node. Null if the finding concerns the nodes as a whole.
     pub node: Option<String>,
     pub address: Option<String>,
     pub what: String,
     pub why: &'static str,
     /// Advice, which may be empty if there are commands.
     pub mend: String,
-    /// Shell commands that fix it.
+    /// Shell commands that fix the fault.
     pub commands: Vec<String>,
 }
 
@@ -259,6 +260,6 @@ pub struct Step {
 pub struct Setting {
     pub setting: &'static str,
     pub value: String,
-    /// A flag, a variable, the path of the file, or `default`.
+    /// The setting's source: a flag, an environment variable, the path of the configuration file, or `default`.
     pub from: String,
 }

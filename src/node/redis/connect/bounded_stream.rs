@@ -45,8 +45,8 @@ impl<S> Bounded<S> {
 impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Self { stream, limiter, received, out, read, since_yield } = self.get_mut();
-        // Chunks inside a truncated string produce no output. Keep reading, because an empty read
-        // would signal end of file.
+        // A chunk in the discarded part of a truncated string produces no output. Keep reading until there is some,
+        // because an empty read would signal end of file.
         while *read == out.len() {
             out.clear();
             *read = 0;

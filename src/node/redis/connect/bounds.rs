@@ -17,18 +17,18 @@ use smallvec::SmallVec;
 
 use crate::protocol::message::ServerMessage;
 
-/// The maximum string length, which fits a wake-up message for the longest key. A longer string is
+/// The longest string that is passed on whole. It fits a wake-up message for the longest lock key. A longer string is
 /// truncated to [`TRUNCATED_LEN`], or emptied if it is in a push message.
 const MAX_STRING_LEN: usize = (64 << 10) + 64;
 
-/// The length to which an overlong string is truncated. Reports show no more of a value anyway.
+/// The length to which an overlong string is truncated. Error reports never show more of a value than this.
 pub(crate) const TRUNCATED_LEN: usize = 64;
 
 /// The maximum estimated memory use of one reply. The largest legitimate replies are an `INFO`
 /// section (about 10 KB) and a full batch of failed extensions (about 20 KB).
 const MAX_REPLY_SIZE: usize = 256 << 10;
 
-/// The maximum estimated memory use of all unread replies. A handshake needs a tenth of this.
+/// The limit on the estimated memory use of all unread replies. The replies of a handshake take about a tenth of this.
 const MAX_UNREAD_SIZE: usize = 1 << 20;
 
 /// The size limits of one connection, in bytes.
@@ -86,8 +86,8 @@ enum State {
     /// Before the first byte of a value.
     #[default]
     Start,
-    /// In the header line of a value of type `kind`; `text` is the start of the line. A bulk
-    /// string's header is held back until it is complete, because its length may be rewritten.
+    /// Inside the header line of a value of type `kind`; `text` is the part read so far. A bulk string's header is not
+    /// forwarded until it is complete, because its length may have to be rewritten.
     Header { kind: u8, text: SmallVec<[u8; MAX_HEADER_LEN]>, after_cr: bool },
     /// In the body of a string, with this many bytes left, including the final `\r\n`.
     Body(usize),
@@ -280,8 +280,8 @@ fn short_reply_len(bytes: &[u8]) -> Option<usize> {
     is_line.then(|| line_end(bytes)).flatten().map(|length| length + CRLF_LEN)
 }
 
-/// Returns how many of `bytes` belong to the current line, including its `\r\n`. `after_cr` records
-/// whether the last byte before the `\n` was `\r`, since the two may arrive in different chunks.
+/// Returns how many of `bytes` belong to the current line, including its `\r\n`. `after_cr` remembers a trailing `\r`
+/// between calls, since the `\n` may arrive in the next chunk.
 fn rest_of_line(bytes: &[u8], after_cr: &mut bool) -> usize {
     for (index, byte) in bytes.iter().enumerate() {
         if *after_cr && *byte == b'\n' {
@@ -303,8 +303,8 @@ fn number(line: &[u8]) -> Option<i64> {
 pub(crate) struct Unread {
     limits: Limits,
     size: AtomicUsize,
-    /// Whether a session is reading. Until then, exceeding the limit is an error, because nothing
-    /// would make room.
+    /// Whether a session has started to read replies. Before that, reaching the limit is an error instead of causing
+    /// backpressure, because nothing would make room.
     has_session: AtomicBool,
     /// Wakes the socket reader when there is room again.
     receiver: AtomicWaker,
@@ -312,8 +312,8 @@ pub(crate) struct Unread {
     pub(crate) reader: AtomicWaker,
     /// Whether a string in a reply was ever truncated.
     has_truncated: AtomicBool,
-    /// Incremented by each connection step and each socket read, so that a stalled attempt can be
-    /// detected.
+    /// A counter that each connection step and each socket read increments. A connection attempt counts as stalled if
+    /// it stops changing.
     progress: AtomicUsize,
     /// The error, if a size limit closed the connection.
     why: OnceLock<ServerMessage>,

@@ -11,7 +11,7 @@ use super::blocking::Blocking;
 pub(crate) struct Peer {
     pub(crate) host: Arc<str>,
     pub(crate) port: u16,
-    /// Several if it is unknown which of them the connection uses.
+    /// The IP address of the connection. There are several if it is unknown which of the resolved addresses is in use.
     pub(crate) addresses: Vec<IpAddr>,
 }
 
@@ -29,7 +29,8 @@ impl Peer {
     }
 }
 
-/// Resolves one name, with at most one lookup in progress: a lookup may outlast the attempt that began it.
+/// Resolves a host name, with at most one lookup in progress. A slow lookup may outlast the connection attempt that
+/// started it, and the next attempt then waits for it.
 #[derive(Debug, Default)]
 pub(crate) struct Resolver {
     lookup: Blocking<Vec<SocketAddr>>,

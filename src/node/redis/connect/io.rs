@@ -43,7 +43,7 @@ impl Io {
         Self { is_inline: driver.is_some(), driver, waker: relay.clone().into(), relay }
     }
 
-    /// Whether replies arrive only within [`Io::poll`].
+    /// Whether the node's task drives the I/O itself, so that replies can only arrive during [`Io::poll`].
     pub(crate) fn is_inline(&self) -> bool {
         self.is_inline
     }
@@ -53,7 +53,7 @@ impl Io {
         self.is_inline && self.driver.is_none()
     }
 
-    /// Suppresses wake-ups while commands are queued. The caller must call [`Io::poll`] before it
+    /// Suppresses the driver's wake-ups while the caller queues commands. The caller must call [`Io::poll`] before it
     /// yields.
     pub(crate) fn will_poll(&self) {
         self.relay.is_muted.store(true, Ordering::SeqCst);
@@ -63,7 +63,7 @@ impl Io {
     pub(crate) fn poll(&mut self, cx: &Context<'_>) {
         self.relay.task.register(cx.waker());
         self.relay.is_muted.store(false, Ordering::SeqCst);
-        // Dropping a driver that has ended fails the commands in flight.
+        // Drop the driver once it has ended, which fails the commands in flight.
         self.driver.take_if(|driver| driver.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready());
     }
 

@@ -1,7 +1,7 @@
 //! Opens a connection: DNS, TCP, TLS, and the `redis` crate's `HELLO` or `AUTH`.
 //!
-//! The crate could do all of this, but does not limit the size of replies. It is left to connect
-//! only if the `ConnectionInfo` has certificates, because it gives no access to them.
+//! The crate could do all of this itself, but would not limit the size of replies. It is still used for a
+//! `ConnectionInfo` with TLS certificates, because it gives no access to them.
 
 mod blocking;
 mod bounded_stream;
@@ -39,7 +39,7 @@ pub(super) struct Connected {
 #[derive(Debug, Default)]
 pub(super) struct Dialer {
     pub(super) resolver: Resolver,
-    /// If not empty, where to connect instead of resolving the host.
+    /// IP addresses to connect to instead of resolving the host name. Empty if the name is to be resolved.
     pub(super) addresses: Vec<SocketAddr>,
     /// Whether the last attempt established its TCP or Unix socket connection.
     pub(super) is_accepted: bool,
@@ -89,7 +89,8 @@ impl Dialer {
             address => {
                 #[cfg(feature = "tls-no-provider")]
                 tls::install_provider()?;
-                // The crate resolves the name again, and does not report which address it used.
+                // The `redis` crate resolves the name itself and does not report which address it used, so record all
+                // of the name's addresses.
                 let peer = match address {
                     ConnectionAddr::TcpTls { host, port, .. } => {
                         Peer::of(host, &self.resolver.resolve(host, *port).await?)

@@ -22,7 +22,7 @@ use crate::node::topology::Topology;
 #[derive(Debug, Default)]
 pub(super) struct Tls {
     platform_roots: Blocking<RootCertStore>,
-    /// The host names of a group's seeds.
+    /// The host names of a replicated group's seeds. A member's certificate may be for any of them.
     seed_names: Vec<ServerName<'static>>,
 }
 
@@ -109,9 +109,9 @@ fn roots() -> io::Result<RootCertStore> {
     Ok(roots)
 }
 
-/// The certificate verifier for `#insecure`, and for group members that are announced by IP
-/// address. A member's certificate may be for a seed's host name instead: certificates rarely list
-/// IP addresses, and the seeds are trusted to name the primary.
+/// A certificate verifier for the two cases that the default one cannot handle: `#insecure` addresses, and group
+/// members that are announced by IP address. Such a member may present a certificate for a seed's host name, since
+/// certificates rarely list IP addresses and the seeds are trusted to name the primary.
 #[derive(Debug)]
 struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,

@@ -242,7 +242,8 @@ fn expected_meaning(operation: &Operation, form: Form, value: &Value) -> Meaning
                 [set, Value::Int(raised), Value::Int(left)] => {
                     let first = if get { Form::SetGet } else { Form::Set };
                     match expected_meaning(operation, first, set) {
-                        // These operations ask for a retention of one minute.
+                        // The test operations use a retention of one minute, so the counter needs a TTL of at least 61
+                        // s, or none.
                         Meaning::Granted if *raised == 1 && (*left == -1 || *left >= 61_000) => {
                             Meaning::Fenced(1_700_000_000_000_000)
                         }

@@ -30,22 +30,23 @@ use crate::node::redis::settings::Settings;
 use crate::protocol::message::ServerMessage;
 use crate::protocol::restart::{Adoption, Role};
 
-/// How long to wait before writing a marker if only some nodes have one. Another client may be
-/// writing all of them right now.
+/// If only some nodes have a marker, wait this long before writing a missing one. Another client may be in the middle
+/// of writing them all.
 const CONCURRENT_MARKING_WAIT: Duration = Duration::from_millis(200);
 
 /// What the handshake found out about a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Negotiated {
     pub(crate) capabilities: Capabilities,
-    /// Whether the session must check the capabilities and increment the probe counter, ahead of its first request.
+    /// Whether the handshake skipped its second round trip. The session must then check the capabilities and increment
+    /// the probe counter before its first request.
     pub(crate) defers_checks: bool,
     pub(crate) subscription: Subscription,
     /// Whether the server sends an invalidation message when the marker changes.
     pub(crate) tracked: bool,
     pub(crate) run_id: Option<Arc<str>>,
     pub(crate) client_id: Option<u64>,
-    /// The first confirmation, if the node needs one.
+    /// For a replicated group with `confirm`: the state and the result of the first confirmation of its primary.
     pub(crate) confirmation: Option<(Confirming, Verdict)>,
 }
 
@@ -58,8 +59,8 @@ struct Greeting {
     needs_scripts: bool,
 }
 
-/// Runs the handshake. If `polls` gives a reason why waiters must poll, the connection does not
-/// subscribe to wake-ups.
+/// Runs the handshake. `polls` is the reason why waiters must poll, if that is already known. The connection then does
+/// not subscribe to wake-ups.
 pub(super) async fn run(
     connection: &MultiplexedConnection,
     settings: &Settings,
@@ -68,10 +69,10 @@ pub(super) async fn run(
     pushes: Option<&Pushes>,
     polls: Option<ServerMessage>,
 ) -> Result<Negotiated, Aborted> {
-    // On the first connection the increment can be deferred: there is no earlier counter value
-    // against which it could reveal a rollback.
+    // On the client's first connection, incrementing the probe counter can be deferred. There is no earlier value to
+    // compare with, so it could not reveal a rollback.
     let is_first = health.run_to_count().is_none() && !health.has_marker();
-    // Subscribe last, because on some servers a message would misalign the replies that follow.
+    // Subscribe last. Some servers deliver a pub/sub message like a reply, which would misalign all replies after it.
     let subscribe = async {
         match (pushes, polls) {
             _ if !settings.in_queue => Ok(Subscription::Ready),
@@ -132,7 +133,8 @@ pub(super) async fn run(
                 sources().filter(|_| needs_scripts).map(|code| command!("SCRIPT", "LOAD", code)),
             ),
             async {
-                // A user without `EVAL` can run scripts once they are loaded.
+                // Check the permissions again, because a user who may run only `EVALSHA` can use scripts now that they
+                // are loaded.
                 if needs_scripts && !permissions.allow_scripts() {
                     permissions = Permissions::check(connection, &settings.prefix, settings.in_queue).await?;
                 }
@@ -140,7 +142,7 @@ pub(super) async fn run(
             },
         )
         .await;
-        // The second round trip is a sample only if it carried a command.
+        // Use the second round trip as a latency sample only if a command was sent in it.
         let second = settings.clock.now().since(sent);
         settings.node_table.note_round_trip(
             settings.node,
@@ -188,7 +190,7 @@ async fn supports_confirm(connection: &MultiplexedConnection) -> RedisResult<boo
     Ok(info.syncs().is_some() && !matches!(wait, Some(Err(error)) if error.code() == Some("ERR")))
 }
 
-/// Rejects a Sentinel, and a replica in place of a group's primary.
+/// Fails if the server is a Sentinel, or is a replica although the address should lead to a group's primary.
 async fn check_role(
     connection: &MultiplexedConnection,
     settings: &Settings,
@@ -209,8 +211,8 @@ async fn check_role(
             "this is a Sentinel, which stores no locks: use one redis+sentinel://host:port/NAME address"
                 .into(),
         ),
-        // With discovery, the new primary will be found shortly. A fixed address may stay on a
-        // replica, so back off.
+        // With Sentinel or cluster discovery, the new primary will soon be found, so retry quickly. A fixed address may
+        // keep leading to the replica, so back off.
         Some(Role::Replica) if topology.discovery.is_some() => Failed::away("the server is a replica".into()),
         Some(Role::Replica) if topology.is_group() => Failed::refused(
             "the server is a replica, but the address must lead to the group's primary".into(),
@@ -229,8 +231,8 @@ async fn greet(
     let plan = health.plan(settings, true, resp3);
     let setup = [
         Some(command!("CLIENT", "SETNAME", &settings.client_name)),
-        // The reply has the connection ID. Pass the version, or some servers would fall back to
-        // RESP2.
+        // `HELLO` returns the connection ID. Pass the protocol version, because some servers would otherwise switch
+        // back to RESP2.
         Some(command!("HELLO", if resp3 { 3 } else { 2 })),
         // `OPTIN` limits tracking to the marker, and `NOLOOP` excludes this client's own writes.
         plan.tracked.then(|| command!("CLIENT", "TRACKING", "ON", "OPTIN", "NOLOOP")),
@@ -238,8 +240,8 @@ async fn greet(
         Some(command!("SCRIPT", "LOAD", "return 1")),
     ];
     let (ping, setup, releases, probe, permissions) = join5(
-        // Sent separately, since a server that rejects the client may send one error and
-        // disconnect.
+        // Send `PING` as a separate query, so that its error is seen even if the server rejects the client with one
+        // error and disconnects.
         query(connection, command!("PING")),
         query_some(connection, setup),
         query_all(connection, release_probes(&names::none(&settings.prefix))),
@@ -264,26 +266,28 @@ async fn greet(
         probe.forbidden.push("CLIENT TRACKING (RESP2 only)");
     }
     let may_load = matches!(load, Some(Ok(_)));
-    // If this user cannot load scripts, no canary was ever loaded, so its absence proves nothing.
+    // A missing canary script is evidence only if this user may load scripts. Otherwise no client with this user could
+    // have loaded it.
     probe.has_served = probe.has_canary.filter(|_| may_load);
     let has_scripts = permissions.runs_scripts && releases?.iter().all(Result::is_ok);
     let client_id = hello.and_then(|hello| old_connections::number(&hello.ok()?));
     Ok(Greeting { probe, permissions, client_id, needs_scripts: may_load && !has_scripts })
 }
 
-/// Writes the node's marker, if enough is known about the other nodes to date it. Otherwise the
-/// session writes it later, and the node cannot vote until then.
+/// Writes the node's marker, if the other nodes' probes already show whether this node is new or has lost data.
+/// Otherwise the session writes it later, and the node cannot vote until then.
 async fn mark(
     connection: &MultiplexedConnection,
     settings: &Settings,
     health: &mut Health,
     tracked: bool,
 ) -> RedisResult<()> {
-    // Without a restart delay this client ignores the marker's date, and a late date is safe for
-    // other clients.
+    // A client without a restart delay ignores the marker's timestamp. It uses the current time, which is the safe
+    // choice for other clients.
     let mut adoption = Adoption::Renew;
     if settings.delay.is_some() && !health.has_marker() {
-        // A long connect timeout must not let one hung node hold up the handshakes of the others.
+        // Limit the wait for the other nodes' probes. Otherwise, with a long connect timeout, one hung node would hold
+        // up this handshake.
         let limit = settings.stall_timeout().min(LONGEST_CONNECT);
         adoption = settings.node_table.adopt_within(settings.node, limit / 2, &settings.clock).await;
         if adoption == Adoption::Renew {

@@ -52,18 +52,19 @@ pub(super) struct Connector {
     dialer: Dialer,
     credentials: Fetch,
     locator: Option<Arc<Locator>>,
-    /// The IDs of the cluster seeds that announced the primary. The primary must know one of them.
+    /// The cluster node IDs of the seeds that announced the primary. The primary must know one of them, which proves
+    /// that it is in the same cluster.
     seed_ids: Vec<Id>,
     /// The cluster node IDs reported by the server of the last attempt.
     members: Vec<Id>,
     has_connected: bool,
     has_found_primary: bool,
-    /// An error that RESP2 got as well. If it recurs, falling back to RESP2 is pointless.
+    /// A `HELLO` error that also occurred after falling back to RESP2. If it recurs, the fallback is skipped.
     not_about_hello: Option<String>,
 }
 
 impl Connector {
-    /// Also logs warnings about settings that weaken this node's safety.
+    /// Creates the connector, and logs warnings about settings that weaken this node's safety.
     pub(super) fn new(settings: &Settings) -> Self {
         let Settings { node, address, delay, .. } = settings;
         if address.is_insecure() {
@@ -115,7 +116,7 @@ impl Connector {
         }
     }
 
-    /// Connects to the server that discovery names.
+    /// Asks the Sentinels or cluster seeds for the primary, and connects to it.
     async fn connect_to_primary(
         &mut self,
         settings: &Settings,
@@ -133,9 +134,8 @@ impl Connector {
             self.dialer.addresses.clone_from(&primary.addresses);
             self.seed_ids.clone_from(&named.seed_ids);
             self.members.clear();
-            // Keep searching while connecting, or a frozen primary would delay the failover by a
-            // whole timeout. Switch only if the attempt has stalled, since the seeds may be out of
-            // date.
+            // Keep asking the seeds while connecting, or a frozen primary would delay the failover by a whole timeout.
+            // Switch to another server only if this attempt has stalled, since the seeds may be out of date.
             let replaced = async {
                 loop {
                     let progress = unread.progress();
@@ -152,8 +152,8 @@ impl Connector {
             };
             match result {
                 Ok(Ok(link)) => {
-                    // This host name has led to a server, so it is not an echo of the password and
-                    // needs no masking.
+                    // The announced host name has led to a server, so it cannot be an echoed password and is shown
+                    // unmasked.
                     let shown = Some(primary.to_string().into());
                     settings.node_table.update_group(settings.node, |group| group.primary = shown);
                     if !named.choice.has_majority && !self.has_found_primary {
@@ -258,8 +258,8 @@ impl Connector {
         health: &mut Health,
         unread: &Arc<Unread>,
     ) -> Result<Link, Aborted> {
-        // `hello_error` is set on falling back to RESP2, and `polls` after a failed subscription
-        // test.
+        // The loop retries with fewer features. `hello_error` is set when it falls back to RESP2, and `polls` when the
+        // subscription test has failed.
         let mut hello_error = None;
         let mut polls = None;
         let error = loop {
@@ -341,8 +341,8 @@ fn config(settings: &Settings, pushes: Option<&Arc<Pushes>>) -> AsyncConnectionC
         // The handshake and the session enforce their own timeouts.
         .set_connection_timeout(None)
         .set_response_timeout(None)
-        // The buffer must never fill, so that calls are written in admission order. Up to twice the
-        // backlog is admitted, and doubling that leaves room for probes and fallbacks.
+        // The crate's command buffer must never fill up, or calls could be written out of order. A node admits up to
+        // twice its backlog limit, and twice that leaves room for probes and fallbacks.
         .set_pipeline_buffer_size(4 * settings.backlog + 16);
     match pushes {
         Some(pushes) => config.set_push_sender(pushes.clone().handler(settings)),

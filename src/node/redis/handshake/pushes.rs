@@ -59,8 +59,8 @@ impl Pushes {
             match (&push.kind, wake_up(&push)) {
                 (_, Some((owner, key))) => wakeups.heard(node, owner, key),
                 (PushKind::Message, None) => self.test_message.notify_one(),
-                // Pushes and replies are processed in arrival order, so this takes effect before
-                // any later grant is counted.
+                // Pushes and replies are processed in arrival order, so the node's vote is suspended before any later
+                // grant is counted.
                 (PushKind::Invalidate, _) => node_table.doubt(node),
                 (PushKind::Disconnection, _) => {
                     self.disconnected.store(true, Ordering::SeqCst);
@@ -72,8 +72,8 @@ impl Pushes {
         }
     }
 
-    /// Subscribes to the client's channel and tests it, in one round trip. Replies to later commands are only trustworthy once
-    /// this has returned.
+    /// Subscribes to the client's wake-up channel and publishes a test message on it, in one round trip. Replies to
+    /// later commands can be trusted only after this has returned.
     pub(super) async fn subscribe(
         &self,
         connection: &MultiplexedConnection,

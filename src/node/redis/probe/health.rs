@@ -35,7 +35,7 @@ pub(crate) struct Health {
     memory: Memory,
     markers: MarkerPolicy,
     server_info: ServerInfo,
-    /// How many pauses of the client's clock have been reported to `memory`.
+    /// The number of pauses of the client's clock that have already been applied to `memory`.
     pauses: u64,
     /// Whether the node's clock jumped ahead. Logging waits for the next probe, because the cause
     /// may turn out to be a pause of the client's clock.
@@ -96,7 +96,7 @@ impl Health {
             doubts: self.node_table.doubts(self.node),
             replaces: self.server_info.marker.clone().filter(|_| self.needs_marker()),
             canary: Canary::of(settings),
-            // Keep checking, because `SCRIPT FLUSH` may have removed the canary.
+            // Check for the canary script on every probe, because `SCRIPT FLUSH` may have removed it.
             checks_canary: whole || (self.has_delay && self.may_leave_canary()),
         }
     }
@@ -108,8 +108,8 @@ impl Health {
         if let Some(time) = probe.time {
             self.node_table.note_time(self.node, time, probe.received);
         }
-        // If the client's clock was corrected after this probe was timed, apply the probe before
-        // the correction.
+        // The probe's timestamps must match the clock that `memory` uses. If the client's clock was corrected for a
+        // pause after they were taken, apply the probe first and the correction second.
         if probe.put_forward == self.clock.times_put_forward() {
             self.sync_clock();
         }
@@ -173,7 +173,7 @@ impl Health {
             .remember(self.node, Remembered { memory: self.memory, run_id: self.server_info.run_id.clone() });
     }
 
-    /// Reports the node lists that the probe found, with this node's name, to `lists_in_use`.
+    /// Passes the node lists that clients have recorded on this node, and the node's name, to `lists_in_use`.
     pub(crate) fn share_lists(&self, probe: &mut Probe, lists_in_use: &ListsInUse) {
         let name = self.server_info.marker.as_deref().map(NodeName::of);
         lists_in_use.saw(self.node, name, probe.lists.take(), probe.received);
@@ -209,7 +209,8 @@ impl Health {
         self.server_info.uptime.map(|(uptime, _)| uptime).unwrap_or_default()
     }
 
-    /// The run ID whose probe counter to increment; `None` on a replica or without a restart delay.
+    /// The run ID under which the probe counter is incremented. `None` if no counter is kept, which is the case on a
+    /// replica or without a restart delay.
     pub(crate) fn run_to_count(&self) -> Option<Arc<str>> {
         self.server_info.run_id.clone().filter(|_| self.has_delay && !self.is_replica())
     }
@@ -302,8 +303,8 @@ impl Health {
     fn reading(&self, probe: &Probe) -> Reading {
         let id = |text: &Arc<str>| Id::of(text.as_bytes());
         let info = &probe.info;
-        // A periodic probe omits the persistence settings, so a run that it discovers is not known
-        // to be durable. Without a run ID, only the uptime can reveal a restart.
+        // A periodic probe does not read the persistence settings. So if it finds a new server process, that process is
+        // not known to be durable. Without a run ID, only the uptime can reveal a restart.
         let run = Run { id: info.run_id.as_ref().map(id), uptime: info.uptime, durable: info.is_durable() };
         Reading {
             time: probe.time,
@@ -408,7 +409,7 @@ mod tests {
         }
     }
 
-    /// A node that stays without a marker is reported once. One that is about to get a marker is not.
+    /// A node that stays without a marker is logged once. A node whose marker is about to be written is not logged.
     #[test]
     fn a_node_without_a_marker_is_reported() {
         let (warnings, _listening) = Warnings::listen();
@@ -430,8 +431,8 @@ mod tests {
         }
     }
 
-    /// A replica gets no canary. Once promoted, it still has its old primary's marker, and needs
-    /// its own.
+    /// The canary script is not loaded on a replica. After its promotion, the replica still has its old primary's
+    /// marker and needs a new one.
     #[test]
     fn a_promoted_replica_needs_a_new_marker() {
         let node_table = NodeTable::new(Quorum::of(3).unwrap());

@@ -176,7 +176,7 @@ fn replica(line: &str) -> Replica {
     Replica {
         address: word(&address),
         announced: shown(&address),
-        // A replica is listed as online while it still loads the snapshot.
+        // A replica is listed as online while it still loads the snapshot, but with an offset of 0.
         is_syncing: state != "online" || offset == "0",
         is_silent: lag.parse().is_ok_and(|lag: u64| lag > MAX_REPLICA_LAG),
     }

@@ -26,7 +26,7 @@ pub(crate) struct Log {
     /// Whether the node had no vote after the last probe.
     is_excluded: bool,
     warned_of_replicas: bool,
-    /// The server is known to lack a command that `confirm` needs.
+    /// Whether the server is known to lack a command that the `confirm` option needs.
     pub(crate) lacks_confirm: bool,
 }
 
@@ -62,7 +62,7 @@ impl Log {
 
     pub(crate) fn note_missing(&mut self, permissions: &[&'static str]) {
         for &what in permissions {
-            // If a command is forbidden altogether, do not also list its individual uses.
+            // If a whole command is forbidden, do not also list its specific uses, such as "SET of the marker".
             let whole = what.split_once(" of the ").map_or(what, |(command, _)| command);
             if !self.missing.0.contains(&what) && !self.missing.0.contains(&whole) {
                 self.missing.0.push(what);

@@ -18,12 +18,11 @@ use crate::protocol::restart::marker_date;
 const REPLACE: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('SET', KEYS[1], ARGV[2]) end";
 
-/// How the log names the permission to write the marker.
+/// The name under which the log reports a missing permission to write the marker.
 pub(crate) const SET_MARKER: &str = "SET of the marker";
 
-/// Writes a marker dated `age` ago, if there is none or the existing one is unusable, and then
-/// loads the canary. The result has the marker as read back, since another client may have written
-/// first.
+/// Writes a marker whose timestamp lies `age` in the past, if the node has no usable one, and then loads the canary
+/// script. The marker is read back for the result, since another client may have written one first.
 pub(crate) async fn set(
     connection: &MultiplexedConnection,
     clock: &Clock,

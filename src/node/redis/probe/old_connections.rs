@@ -31,13 +31,15 @@ impl OldConnections {
         if self.abandoned.len() < MAX_CONNECTIONS {
             return self.abandoned.push(Abandoned { run, number });
         }
-        // The last entry now represents all untracked connections, so only a restart can clear it.
+        // The list is full. Make its last entry stand for all untracked connections, by removing its ID so that only a
+        // server restart can clear it.
         if let Some(last) = self.abandoned.last_mut() {
             *last = Abandoned { run, number: None };
         }
     }
 
-    /// Removes the connections of earlier server runs. Returns `true` if that removed the last one.
+    /// Forgets the connections to earlier server processes, which a restart has closed. Returns `true` if that leaves
+    /// none.
     pub(crate) fn handle_connected(&mut self, run: Option<&Arc<str>>) -> bool {
         let before = self.abandoned.len();
         self.abandoned.retain(|abandoned| {

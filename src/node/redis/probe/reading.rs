@@ -23,11 +23,11 @@ pub(crate) struct Plan {
     pub(crate) whole: bool,
     /// Whether to ask for an invalidation message when the marker changes.
     pub(crate) tracked: bool,
-    /// The run ID whose probe counter the client incremented last.
+    /// The run ID whose probe counter is to be read: the one that the client incremented last.
     pub(crate) run: Option<Arc<str>>,
     /// The node's invalidation count when the probe began.
     pub(crate) doubts: u64,
-    /// The unusable marker that a new one may replace.
+    /// The value of an unusable marker, which may be overwritten with a new one.
     pub(crate) replaces: Option<Arc<[u8]>>,
     pub(crate) canary: Canary,
     pub(crate) checks_canary: bool,
@@ -38,7 +38,7 @@ pub(crate) struct Plan {
 pub(crate) struct Probe {
     pub(crate) sent: Instant,
     pub(crate) received: Instant,
-    /// How many times the client's clock had been corrected when `received` was read.
+    /// The number of corrections for pauses that the client's clock had received when `received` was read.
     pub(crate) put_forward: u64,
     /// Whether this is the full probe of a new connection.
     pub(crate) whole: bool,
@@ -56,8 +56,8 @@ pub(crate) struct Probe {
     pub(crate) lists: Option<Record>,
     /// Whether the canary script is cached; `None` if unknown.
     pub(crate) has_canary: Option<bool>,
-    /// Like `has_canary`, but set only where a missing canary is meaningful: on a new connection
-    /// that may load scripts.
+    /// Like `has_canary`, but `None` unless a missing canary would be evidence of a promotion. That requires a new
+    /// connection whose user may load scripts.
     pub(crate) has_served: Option<bool>,
     /// The node's invalidation count when the probe began.
     pub(crate) doubts: u64,
@@ -85,8 +85,8 @@ pub(crate) async fn read(
     let prefix = plan.prefix.as_deref();
     let whole = plan.whole;
     let commands = [
-        // Read the canary before the marker, because a client that initializes a node writes them
-        // in the opposite order.
+        // Read the canary before the marker. A client that initializes a node writes the marker first, so this order
+        // never sees a new canary without its marker, which would look like a flush.
         prefix.filter(|_| plan.checks_canary).map(|prefix| plan.canary.run(prefix)),
         prefix
             .zip(plan.run.as_deref())
@@ -101,7 +101,7 @@ pub(crate) async fn read(
         Some(command!("INFO", "server")),
         whole.then(|| command!("INFO", "persistence")),
         whole.then(|| command!("INFO", "memory")),
-        // Use one pattern, because older servers accept only one.
+        // Use a single pattern for the settings, because servers before Redis 7.0 accept only one.
         whole.then(|| command!("CONFIG", "GET", "*appendfsync*")),
     ];
     let sent = clock.now();

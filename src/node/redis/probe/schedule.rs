@@ -40,7 +40,7 @@ const MAX_CLOCK_DIVERGENCE: Duration = Duration::from_secs(1);
 
 /// A probe result that the session must act on.
 pub(crate) enum Finding {
-    /// The node's name for ranking, which may have changed.
+    /// The node's identity for ranking queue nodes, which changes with its marker.
     Named(NodeName),
     /// The server has closed all of this client's old connections.
     OldConnectionsClosed,
@@ -63,7 +63,7 @@ struct Due {
     probe: TokioInstant,
     marker: TokioInstant,
     permissions: TokioInstant,
-    /// The next check, and the delay before the one after it.
+    /// When to check next whether old connections are closed, and the delay before the check after that.
     old_connections: (TokioInstant, Duration),
 }
 
@@ -76,12 +76,12 @@ pub(crate) struct Prober<'a> {
     tracked: bool,
     job: Option<BoxFuture<'a, RedisResult<Done>>>,
     due: Due,
-    /// When the last probe began, by tokio's clock and by the client's, which also counts system
+    /// When the last probe began, by tokio's clock and by the client's clock. Only the latter advances during system
     /// suspend.
     last: (TokioInstant, Instant),
     /// Whether no request has been sent since the last probe.
     is_idle: bool,
-    /// The last generation of client-wide probe requests that this prober has seen.
+    /// The client counts its requests to probe all nodes. This is the count that this prober last acted on.
     generation: u64,
     /// The client's clock and the wall clock, in microseconds, when they were last compared.
     clocks: (Instant, u64),
@@ -132,8 +132,8 @@ impl<'a> Prober<'a> {
         self.probe_by(self.last.0 + MIN_PROBE_INTERVAL);
     }
 
-    /// Call before sending requests. If the last probe is too old, starts a new one, which is sent
-    /// and answered ahead of them.
+    /// Call this before sending requests. If the last probe is too old for the node's votes to count, it starts a new
+    /// probe ahead of those requests.
     pub(crate) fn before_requests(&mut self) {
         if self.health.is_out_of_date() {
             // Discard a probe that began before the client was paused, because its result would be
@@ -166,8 +166,8 @@ impl<'a> Prober<'a> {
     /// Begins the most urgent job that is due.
     pub(crate) fn tick(&mut self, now: TokioInstant, capabilities: Capabilities) {
         let settings = self.settings;
-        // A wall-clock jump may mean that the client's clock was paused. It is not proof, so probe
-        // the node's clock.
+        // A wall-clock jump may mean that the client's clock was paused, for example in a suspended VM. Probe the
+        // node's clock to find out.
         let clocks = (settings.clock.now(), settings.clock.wall_micros());
         if have_diverged(std::mem::replace(&mut self.clocks, clocks), clocks) {
             self.probe_soon();
@@ -206,8 +206,8 @@ impl<'a> Prober<'a> {
         while let Poll::Ready(result) = self.job.as_mut()?.as_mut().poll(cx) {
             self.job = None;
             let finding = result.map(|done| self.handle(done, address)).unwrap_or_else(|error| {
-                // The handshake could read the marker, so its slot has moved since. Reconnecting
-                // may reach the new owner through DNS or a proxy.
+                // A redirect means that the marker's hash slot has moved since the handshake. Reconnect, since DNS or a
+                // proxy may lead to the slot's new owner.
                 match error.code() {
                     Some("MOVED") => return Some(Finding::Reconnect("another cluster node owns the slot")),
                     Some("CLUSTERDOWN") if self.settings.address.topology().is_cluster() => {
@@ -245,7 +245,8 @@ impl<'a> Prober<'a> {
                 return self.health.name().map(Finding::Named);
             }
             Done::Counted(count) => self.health.handle_count(&count?),
-            // Probe again, to find either no marker or one that another client has just written.
+            // The copied marker is deleted. Probe again, which finds either no marker or one that another client has
+            // just written.
             Done::CopiedMarkerDeleted(true) => {
                 self.due.marker = now;
                 self.probe_by(now);
@@ -263,8 +264,8 @@ impl<'a> Prober<'a> {
         None
     }
 
-    /// After a probe, writes the marker if needed. Otherwise writes the probe counter, the node
-    /// lists and the canary.
+    /// Starts the writes that follow a probe: the marker if one is needed, and otherwise the probe counter, the node
+    /// lists and the canary script.
     fn follow_up(&mut self, probe: &Probe, now: TokioInstant) {
         if self.health.awaits_clock() {
             self.due.probe = self.due.probe.min(now + CLOCK_SETTLES);

@@ -27,10 +27,10 @@ local function withdraw(polls, number, owner)
     return tonumber(string.sub(offer, 65, 77))
 end
 
--- Offers a slot, until `ends`, to the first live waiter that can use it. An owner's third byte is
--- its highest slot number. The entry `asking` needs no wake-up.
--- Returns the chosen entry, if any, and what is left of `budget`, the number of dead entries that
--- may be dropped.
+-- Offers a slot to the first live waiter that can use it; an owner's third byte is its highest slot
+-- number. The offer lasts until `ends`. The entry `asking` is the caller's, and needs no wake-up.
+-- `budget` is the number of dead entries that may be dropped. Returns the chosen entry, if any, and
+-- the remaining budget.
 local function offer(queue, polls, slot, number, now, ends, channels, budget, asking)
     local index = 0
     while budget > 0 and index < 16 do

@@ -30,7 +30,8 @@ local is_member = held and tonumber(call('ZSCORE', readers, owner) or -1) >= now
 if action == 'extend' and not is_member then return 0 end
 
 if action == 'release' then
-    -- If the set is missing, other readers may still hold the lock, so keep the key.
+    -- If the set of readers is missing, for example after eviction, others may still hold the lock.
+    -- Keep the key.
     if not is_member and call('ZCARD', readers) == 0 then return 0 end
     call('ZREM', readers, owner)
     local latest = tonumber(call('ZREVRANGE', readers, '0', '0', 'WITHSCORES')[2] or -1)
@@ -49,13 +50,13 @@ if is_member then
     -- At maxmemory, ZADD is refused unless the script has already written, so do a no-op write.
     redis.pcall('ZREM', readers, '')
 else
-    -- The top bit of the gate's owner is set if it is a writer.
+    -- Refuse new readers if a writer holds the gate. A writer's owner has its top bit set.
     local gate = KEYS[3] and read_holder(KEYS[3])
     if type(gate) == 'string' and string.find(gate, '^[89A-F]') then return refuse(KEYS[3], gate) end
     if held then
         local count, stale = call('ZCARD', readers), expired('8')
-        -- Refuse if the set is full or missing. Without the set, this reader would later delete the
-        -- key while others still hold it.
+        -- Refuse if the set of readers is full, or is missing although the key exists. In the
+        -- second case this reader would later delete the key while others still hold it.
         if count == 0 or count - #stale >= tonumber(ARGV[4]) then return refuse(key, held) end
         for _, member in ipairs(stale) do call('ZREM', readers, member) end
     else

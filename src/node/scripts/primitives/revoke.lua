@@ -11,7 +11,8 @@ if left == -1 or held ~= ARGV[1] and held ~= tombstone then return { held, -1 } 
 local done = redis.pcall('SET', key, tombstone, 'XX', 'KEEPTTL')
 if type(done) == 'table' and done.err then
     if string.find(done.err, 'OOM') then
-        -- A full server allows SET once the script has written. The extra millisecond keeps the key from ending early.
+        -- At maxmemory, SET is allowed only after the script has written something, so write the
+        -- TTL first. Add a millisecond, so that the key does not expire early.
         left = left + 1
         redis.call('PEXPIRE', key, left)
     end

@@ -11,7 +11,7 @@ end
 for _, key in ipairs(page[2]) do
     local value = call('GETRANGE', key, '0', '63')
     if type(value) == 'table' then
-        -- SCAN also names keys outside this user's ACL pattern.
+        -- SCAN also returns keys that this user's ACL does not allow it to read. Skip those.
         if not (find(value.err, '[Nn]o permissions to access') or find(value.err, "can't access at least one of the keys")) then
             return value
         end

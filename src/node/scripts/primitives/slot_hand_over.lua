@@ -13,7 +13,7 @@ if redis.pcall('EXISTS', KEYS[5]) ~= 0 then
             if string.find(removed.err, code) then return removed end
         end
     end
-    -- The release works even if the user may not use the queue, or the server is full.
+    -- Use pcall, so that the release still works if the queue is forbidden or the server is full.
     local ok, released = pcall(function()
         local poll = removed == 1 and redis.call('HGET', polls, client)
         if poll then leave(polls, client, poll, 1) end
@@ -21,8 +21,8 @@ if redis.pcall('EXISTS', KEYS[5]) ~= 0 then
         local now = time[1] * 1000 + math.floor(time[2] / 1000)
         local function pass_on(key, at) return offer(queue, polls, key, at, now, now + ARGV[3], ARGV[4], tonumber(ARGV[5])) end
         if not withdraw(polls, number, owner) and removed == 0 and string.sub(owner, 1, 4) == '5107' then
-            -- A departing waiter may not have seen its offer of another slot yet, so pass that on.
-            -- Owners of semaphore waiters start with '5107'.
+            -- A waiter that leaves may have an offer for another slot that it has not seen yet, so
+            -- pass that offer on. The owners of a semaphore's waiters start with '5107'.
             for other = 0, tonumber(string.sub(owner, 5, 6), 16) do
                 if withdraw(polls, other, owner) then pass_on(string.match(slot, '^.*:') .. other, other) end
             end

@@ -34,11 +34,11 @@ for number = 0, earlier == '' and -1 or permits - 1 do
 end
 
 local values = redis.pcall('MGET', unpack_keys(KEYS, 3, 2 + permits))
--- An ACL may forbid MGET.
+-- If an ACL forbids MGET, read the slots one by one.
 for i = 1, values.err and permits or 0 do values[i] = read_holder(KEYS[2 + i]) end
 
--- A slot may be free only on this node. Each owner starts at a different slot, so that a retry can
--- avoid it.
+-- Each owner starts its search at a different slot. A slot may be free only on this node, and a
+-- retry with a new owner then tries another one.
 local first, free, holder, soonest = tonumber(string.sub(owner, 31), 16), {}, nil, nil
 for step = 0, permits - 1 do
     local number = (first + step) % permits
@@ -49,7 +49,7 @@ for step = 0, permits - 1 do
             if poll then redis.call('HSET', polls, client, poll_prefix .. string.sub(poll, 15)) end
             return { number }
         elseif not waiter then
-            -- MGET reports a key of another type as absent.
+            -- MGET reports a key of another type as absent, so check that the slot is really free.
             local held, failed = read_holder(KEYS[3 + number])
             if failed then return failed end
             if held then values[number + 1] = held else free[#free + 1] = number end

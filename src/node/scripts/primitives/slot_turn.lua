@@ -1,4 +1,4 @@
--- The end of slot_queue.lua, after enter.lua.
+-- The last part of the semaphore queue script, which follows slot_queue.lua and enter.lua.
 local budget = tonumber(ARGV[9])
 for _, number in ipairs(free) do
     local waiter
@@ -9,8 +9,8 @@ end
 local before = redis.call('ZRANK', queue, member)
 score = string.format('%.0f', tonumber(score))
 if budget == 0 then return { before, score, entered, now, '', 1 } end
--- Only the first waiter needs the slots' TTLs, and 32 are enough: an expiry that is missed is found
--- by a later poll.
+-- Only the first waiter needs the slots' TTLs. Read at most 32 of them; a later poll finds any
+-- expiry that is missed.
 local examined = 0
 for number = 0, permits - 1 do
     local held = values[number + 1]

@@ -1,4 +1,4 @@
-//! The model of the queue operations for semaphores, which offer free slots to waiters, and for
+//! The in-memory implementation of the queue operations for semaphores, which offer free slots to waiters, and for
 //! readers, which are woken together.
 
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::QUEUE_TTL;
 
-/// The limits in `slot_queue.lua`, `offer.lua`, `slot_turn.lua` and `wake_readers.lua`.
+/// These limits mirror those in `slot_queue.lua`, `offer.lua`, `slot_turn.lua` and `wake_readers.lua`.
 const MAX_ENTRIES_EXAMINED: usize = 16;
 const MAX_TTLS_READ: usize = 32;
 const MAX_READERS_WOKEN: usize = 257;
@@ -24,7 +24,7 @@ const MIN_PAUSE: u64 = 10;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Offer {
     owner: Owner,
-    /// `None` while the slot is backing off after a failed claim.
+    /// The client that has the offer. `None` while the slot is withheld after a failed claim.
     client: Option<ClientId>,
     /// The start and the inclusive end of the offer, in milliseconds.
     began: u64,

@@ -213,7 +213,7 @@ fn resumed_lease_keeps_its_token() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(120)));
 }
 
-/// Exhausted counters are refusals, not contention.
+/// A round that fails on exhausted fencing counters is not reported as contention.
 #[test]
 fn exhausted_fencing_counters_are_not_reported_as_contention() {
     let mut lease = fenced(3);
@@ -260,7 +260,7 @@ fn careful(nodes: usize) -> Lease {
 
 const FAR: u64 = 8_000_000_000_000_000;
 
-/// A single implausible counter costs its node the vote, and does not affect the token.
+/// If only one node reports an implausibly high fencing counter, its grant does not count and the token is unaffected.
 #[test]
 fn a_grant_with_an_implausibly_high_counter_is_not_counted() {
     let mut lease = careful(5);
@@ -275,8 +275,8 @@ fn a_grant_with_an_implausibly_high_counter_is_not_counted() {
     assert_eq!(lease.fencing_token(), Some(FencingToken::new(100)));
 }
 
-/// If two nodes report implausibly high counters, the lower of the two is accepted, because the clocks may be wrong
-/// instead.
+/// If two nodes report implausibly high fencing counters, the lower of the two is accepted. The clocks that made them
+/// look implausible may be what is wrong.
 #[test]
 fn an_implausibly_high_counter_is_accepted_if_two_nodes_report_it() {
     let mut lease = careful(3);

@@ -47,9 +47,9 @@ fn claim_with(reservation: Option<Reservation>) -> Lease {
     Lease::acquire(params(5), key(), OWNER, Asking::Claim, options, at(0))
 }
 
-/// A wake-up can overtake the reply to a queue poll. A reply to the claim on the same connection proves that the poll
-/// was executed. The poll's reservation may remain even if the claim was refused. A reply on another connection, or no
-/// reply, proves nothing.
+/// A waiter can be woken, and start its claim, while its queue poll is unanswered. A reply to the claim on the same
+/// connection proves that the poll was executed; a reply on another connection, or none, does not. In every case the
+/// poll may have left a reservation.
 #[test]
 fn a_claim_reply_proves_that_earlier_polls_on_its_connection_executed() {
     let mut looking = Doubt::default();
@@ -83,8 +83,8 @@ fn other() -> Reply {
     Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes([9; 16])), remaining: None })
 }
 
-/// A waiter's claim visits the nodes in the same order as a release: first a quorum that ends with the queue node. With
-/// `retries_refusals`, all nodes except the queue node get a plain set. Without it, every node gets the claim script.
+/// A waiter's claim is sent to the nodes in the same order as a release: first to a quorum whose last member is the
+/// queue node. With `retries_refusals`, the other nodes get a plain set. Without it, every node gets the claim script.
 #[test]
 fn a_waiters_claim_is_sent_to_the_nodes_in_release_order() {
     let sends = drain(&mut claim(true), at(0));
@@ -133,8 +133,8 @@ fn refused_claims_count_as_votes_once_the_retry_budget_is_spent() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Contended)));
 }
 
-/// The undo of a failed claim skips the queue node, so that the waiter can take its reservation back, exactly once. If
-/// the lease is dropped before that, it releases the key on the queue node too.
+/// A failed claim is not undone on the queue node, so that the waiter can take its reservation back with `surrender`,
+/// once. If the lease is dropped before that, it releases the key on the queue node too.
 #[test]
 fn a_failed_claim_returns_the_reservation_to_the_waiter() {
     for taken in [true, false] {
@@ -248,15 +248,15 @@ fn asked(before: QueueNodes, refused: usize, now: QueueNodes) -> NodeSet {
     asks.map(|send| send.node).collect()
 }
 
-/// A queue that only this node keeps.
+/// Queue nodes that consist of this one node.
 fn one(node: usize) -> QueueNodes {
     let best = NodeId::new(node);
     let kept = nodes(&[node]);
     QueueNodes { nodes: kept, best, asked: kept, early: nodes(&[]), ..lines() }
 }
 
-/// If the best-ranked node refused the lock, the release checks all queue nodes for waiters. The refusal may come from
-/// a waiter's reservation, or the queue may have moved to another node.
+/// If the top-ranked queue node refused the lock, the release asks all possible queue nodes for waiters. That refusal
+/// may have been caused by a waiter's reservation, or the queue may have moved to another node.
 #[test]
 fn a_release_checks_every_node_on_which_waiters_may_be_queued() {
     assert_eq!(asked(lines(), 4, lines()), nodes(&[VOTER]));

@@ -28,14 +28,16 @@ use crate::protocol::validity::Ttl;
 /// The pause before a record is read or written again.
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The pause between two checks whether a group with a missing replica has kept a record long enough.
+/// While a replicated group lacks a replica, a job's record counts only after a settling time. This is the interval
+/// between checks during that time.
 const SETTLING_PAUSE: Duration = Duration::from_millis(200);
 
 /// With replicated groups, writing the success record is retried for this long beyond the lock's validity, so that the
 /// record reaches the new primary after a failover.
 const FAILOVER_ALLOWANCE: Duration = Duration::from_secs(10);
 
-/// How many times a caller acquires the lock again because a failover kept its attempt from being counted.
+/// How many times a job may release and reacquire its lock because a failover prevented its attempt from being
+/// recorded.
 const MAX_RELOCKS: u32 = 2;
 
 /// The settings for running one period of a job.
@@ -102,10 +104,11 @@ pub enum Until {
     Sent,
     /// Until a quorum has confirmed each call.
     Confirmed,
-    /// Until all nodes have replied, so that the process may exit afterwards. Once a quorum has replied, the other
-    /// nodes get only the reply timeout.
+    /// Until all nodes have replied, so that the process can exit afterwards without losing a write. Once a quorum has
+    /// replied, the other nodes are given only the short reply timeout.
     Replied,
-    /// Until all nodes have replied, with the full timeout of a round for every node.
+    /// Until all nodes have replied. Unlike `Replied`, slow nodes get the round's full timeout even after a quorum has
+    /// replied.
     Exhaustive,
 }
 
@@ -125,8 +128,8 @@ pub enum End {
     },
     /// Too few nodes replied to tell whether the period is due. These are their replies.
     Unknown(Vec<Reply>),
-    /// The attempt was not counted, so the work did not start. Too few of these replies confirm the write, or they came
-    /// after the lock had ended.
+    /// The work was not started, because its attempt could not be recorded. The value is the nodes' replies: too few of
+    /// them confirm the write, or they arrived after the lock had ended.
     StartUnrecorded(Vec<Reply>),
     /// The work has ended.
     Finished {
@@ -153,7 +156,8 @@ pub struct Job {
     /// Until when writing the attempt count or the success record is retried.
     deadline: Instant,
     history: History,
-    /// When the records that were read under the lock expire. Later writes never shorten their TTL.
+    /// The expiry times of the job's records, as read under the lock. Later writes keep at least these, so that no
+    /// record's TTL is shortened.
     expiries: Vec<(Key, Instant)>,
     run: Run,
 }
@@ -161,7 +165,8 @@ pub struct Job {
 /// What the current batch is for.
 #[derive(Clone, Debug)]
 enum State {
-    /// Checking for a success record without the lock. The contained step follows if none is found.
+    /// Reading the success record before or without holding the lock. If there is none, the job continues with the
+    /// contained step.
     Peeking(Step),
     Reading {
         is_retry: bool,
@@ -172,7 +177,7 @@ enum State {
     Recording,
     /// Waiting until the replicas have a value.
     Replicating(Value, Replication),
-    /// Sending calls whose replies do not matter. The contained step follows.
+    /// Sending calls whose replies are ignored. The job then continues with the contained step.
     Before(Step),
 }
 
@@ -212,8 +217,9 @@ impl Job {
         self.run.attempt
     }
 
-    /// Whether the work succeeded under a valid lock, but writing the success record to a replicated group had to be
-    /// retried. This suggests a failover. The lock may be lost in that failover, but the work had already ended.
+    /// Whether a failover probably happened just after the work had succeeded under a valid lock. The sign is that the
+    /// success record had to be rewritten on a replicated group. A lock lost in such a failover does not affect the
+    /// finished work.
     pub fn met_failover(&self) -> bool {
         self.met_failover
     }
@@ -276,8 +282,8 @@ impl Job {
             self.deadline = context.now.after(context.validity).after(allowance);
             return self.record_success(Duration::ZERO, context);
         }
-        // Write the count again, so that its retention starts when the work ends, as the retention of a success record
-        // does.
+        // Rewrite the attempt count, so that its retention starts at the end of the work, like that of a success
+        // record.
         let calls = self.under_lock([self.count(context), self.log(context)], context);
         self.send_before(Step::End(End::Finished { recorded: false }), calls, Until::Replied)
     }
@@ -301,8 +307,8 @@ impl Job {
         (!self.params.again).then(|| self.send_before(Step::End(End::AlreadyDone), repair, Until::Replied))
     }
 
-    /// Ends the job if a read without the lock shows that the period's attempts are used up. The last attempt must have
-    /// failed or been followed by a later run; otherwise it may still be running, and succeed.
+    /// Ends the job if a read without the lock shows that the period's attempts are used up. This requires that the
+    /// last attempt is over: it has failed, or a later run has started. Otherwise it may still be running, and succeed.
     fn skip_if_exhausted(&self, reading: &Reading<'_>, context: Context) -> Option<Step> {
         let limit = self.params.max_attempts?;
         let attempts = reading.attempts();
@@ -400,7 +406,7 @@ impl Job {
             (Value::Lock, Progress::Safe) => self.record_start(Duration::ZERO, context),
             (Value::Count, Progress::Safe) => self.start(context),
             (Value::Success, Progress::Safe) => Step::End(End::Finished { recorded: true }),
-            // The lock came from a primary that has been replaced.
+            // Too many nodes lack the lock's key, so the lock was granted by a primary that has since been replaced.
             (Value::Lock, _) if !context.quorum.is_reached_without(absent) => self.relock(replies, context),
             (Value::Lock | Value::Count, Progress::Failed) => self.retry_start(replies, context),
             (Value::Success, Progress::Failed) => self.retry_success(context),
@@ -422,8 +428,8 @@ impl Job {
         }
     }
 
-    /// Acquires the lock again because the attempt could not be counted, or gives up. After a failover, the new primary
-    /// may grant the lock and still have the attempt unused.
+    /// Handles an attempt that could not be recorded. With replicated groups, the job reacquires the lock a few times,
+    /// since after a failover the new primary may grant it with the attempt still unused. Otherwise the job gives up.
     fn relock(&mut self, replies: &[Reply], context: Context) -> Step {
         if context.groups.is_empty() || self.relocks == MAX_RELOCKS {
             return Step::End(End::StartUnrecorded(replies.to_vec()));
@@ -486,8 +492,8 @@ impl Job {
         self.write(&self.keys.history, &self.history.encode_with(&self.run), context)
     }
 
-    /// The call that writes a record. The record lasts at least as long as its earlier version, and as the period's
-    /// attempt count. So a period that is repeated with a shorter retention keeps the retention of its first attempt.
+    /// Returns the call that writes a record. Its TTL is the longest of the retention, the record's current TTL and the
+    /// TTL of the period's attempt count. So a rerun with a shorter retention keeps the retention of the first attempt.
     fn write(&self, key: &Key, value: &str, context: Context) -> Call {
         let expiries =
             self.expiries.iter().filter(|(record, _)| [key, &self.keys.attempts].contains(&record));

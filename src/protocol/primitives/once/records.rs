@@ -15,8 +15,8 @@ use crate::protocol::validity::Ttl;
 /// The longest period id, in bytes.
 pub const MAX_PERIOD: usize = 128;
 
-/// The key of a period's success record. Only the record's existence marks the period as done, because an older client
-/// version stores just `1` and ignores the value.
+/// The key of a period's success record. The record's existence alone marks the period as done, whatever its value,
+/// because older client versions store just `1`.
 pub fn record_key(key: &Key, prefix: &[u8], period: &[u8]) -> Key {
     period_key(key, prefix, period, DONE_SUFFIX)
 }
@@ -26,7 +26,8 @@ pub fn history_key(key: &Key, prefix: &[u8]) -> Key {
     auxiliary_key(key, prefix, HISTORY_SUFFIX)
 }
 
-/// The period's id is hex-encoded, so that no two pairs of key and id share a record.
+/// The key of one of a period's records. The period ID is hex-encoded, so that different pairs of lock name and ID
+/// never give the same key.
 fn period_key(key: &Key, prefix: &[u8], period: &[u8], suffix: &[u8]) -> Key {
     auxiliary_key(key, prefix, &[b":", hex(period).as_bytes(), suffix].concat())
 }
@@ -58,7 +59,7 @@ impl Keys {
         }
     }
 
-    /// The calls whose replies make a [`Reading`].
+    /// Returns the calls that read all of the period's records and their TTLs. [`Reading::new`] interprets the replies.
     pub(super) fn read(&self, nodes: NodeSet) -> Vec<Call> {
         let requests = [
             (&self.done, Auxiliary::ReadRecord),
@@ -156,7 +157,7 @@ impl<'a> Reading<'a> {
         History::merge(self.histories)
     }
 
-    /// When the last copy of each existing record expires.
+    /// For each of the job's records that exists, the time at which its longest-lived copy expires.
     pub(super) fn expiries(&self, keys: &Keys, now: Instant) -> Vec<(Key, Instant)> {
         let ttl = |reply: &Reply| if let Reply::Data(Data::Ttl(ttl)) = reply { Some(*ttl) } else { None };
         let expiry = |(key, replies): (&Key, &[Reply])| {

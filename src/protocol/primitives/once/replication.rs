@@ -34,7 +34,8 @@ pub struct Acks {
     pub syncs: u64,
 }
 
-/// Evaluates the [`Acks`] on one connection to a primary. A new connection needs a new value.
+/// Decides from successive [`Acks`] whether a write to a primary would survive a failover. It tracks one connection,
+/// and must be replaced on a reconnect.
 #[derive(Clone, Copy, Debug)]
 pub struct Followers {
     confirm: u64,
@@ -43,12 +44,14 @@ pub struct Followers {
 }
 
 impl Followers {
-    /// `confirm` comes from the node's address, and implies a group of up to 2 × `confirm` replicas.
+    /// `confirm` is the option of that name in the node's address. It implies a group with up to 2 × `confirm`
+    /// replicas.
     pub fn new(confirm: u8) -> Self {
         Self { confirm: confirm.into(), last: None }
     }
 
-    /// The reply to an [`Auxiliary::AwaitReplicas`] whose key has the expected value.
+    /// Turns the primary's report on its replicas into the reply to [`Auxiliary::AwaitReplicas`]. The caller has
+    /// checked that the key has the expected value.
     pub fn handle_acks(&mut self, report: Acks, sent: Instant, received: Instant) -> Reply {
         let since = self.last.filter(|(last, _)| *last == report).map_or(received, |(_, since)| since);
         self.last = Some((report, since));
@@ -61,7 +64,7 @@ impl Followers {
         let Some(further) = missing.checked_sub(1) else { return Reply::Granted };
         let further = SETTLING_TIME_PER_REPLICA.saturating_mul(further.try_into().unwrap_or(u32::MAX));
         let settling_time = SETTLING_TIME.saturating_add(further);
-        // If no replica has come or gone for the settling time, later records need not wait for it again.
+        // If the set of replicas has already been stable for the settling time, this write need not wait for it again.
         match sent >= since.after(settling_time) {
             true => Reply::Granted,
             false => Reply::Data(Data::PartlyReplicated(settling_time)),
@@ -71,23 +74,24 @@ impl Followers {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Progress {
-    /// The value is safe on a quorum.
+    /// The value would survive a failover on a quorum of the nodes.
     Safe,
-    /// The value will be safe on a quorum after a settling time, unless a failover is under way.
+    /// A replica is missing. The value counts as replicated once the settling time has passed without a failover.
     Settling,
     Failed,
 }
 
-/// The wait until one key's value is safe on a quorum. Only groups are asked.
+/// Tracks whether a written value would survive a failover on a quorum of the nodes. Only nodes that are replicated
+/// groups have to be asked.
 #[derive(Clone, Debug)]
 pub(super) struct Replication {
     key: Key,
     value: Arc<[u8]>,
-    /// The groups on which the value is not safe yet.
+    /// The replicated groups whose replicas are not yet known to have the value.
     pending: NodeSet,
     /// For each group with a missing replica: since when a majority of the group has had the value.
     settling_since: BTreeMap<usize, Instant>,
-    /// Each node's latest reply. A grant means that the value is safe there.
+    /// Each node's latest reply. A grant means that the value would survive a failover of that node.
     pub(super) replies: Vec<Reply>,
 }
 

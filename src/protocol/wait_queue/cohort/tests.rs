@@ -86,7 +86,8 @@ fn signals(cohorts: &mut Cohorts) -> Vec<(Owner, Signal)> {
     std::iter::from_fn(|| cohorts.poll_signal()).collect()
 }
 
-/// When the next leader is overdue. The timer is only a lower bound, so it is fired once to make it exact.
+/// The time at which the next cohort leader becomes overdue. `poll_timeout` is only a lower bound, so the timeout is
+/// handled once to make it exact.
 fn overdue(cohorts: &mut Cohorts) -> Option<Instant> {
     cohorts.handle_timeout(cohorts.poll_timeout()?);
     assert!(signals(cohorts).is_empty());
@@ -227,7 +228,8 @@ fn only_a_clients_frontmost_waiter_polls_the_queue() {
     assert!(leads(&first) && signals(&mut cohorts).is_empty());
 }
 
-/// If the leader leaves, the next member takes over its poll schedule. If another member leaves, nobody is signalled.
+/// If the waiter that polls for its cohort leaves, the next member takes over its poll schedule. If any other member
+/// leaves, nobody is signalled.
 #[test]
 fn the_next_waiter_inherits_the_poll_schedule() {
     let mut cohorts = cohorts();
@@ -247,8 +249,8 @@ fn the_next_waiter_inherits_the_poll_schedule() {
     assert!(signals(&mut cohorts).is_empty() && cohorts.cohorts.is_empty());
 }
 
-/// A cohort's leader is replaced 400 ms after a missed poll, and its successor polls immediately. The replaced waiter
-/// leads again once it polls.
+/// The waiter that polls for its cohort is replaced 400 ms after a missed poll, and its successor polls immediately. It
+/// takes over again once it polls.
 #[test]
 fn a_waiter_that_misses_its_poll_is_replaced_as_the_poller() {
     let mut cohorts = cohorts();
@@ -306,7 +308,7 @@ fn a_woken_waiter_that_does_not_claim_is_replaced_as_the_poller() {
     }
 }
 
-/// If a new leader inherits a poll that is already due, its 400 ms of grace start when it becomes the leader.
+/// If a waiter takes over the polling when a poll is already due, its 400 ms of grace start at the takeover.
 #[test]
 fn a_new_pollers_grace_period_starts_when_it_takes_over() {
     let mut cohorts = cohorts();
@@ -334,8 +336,8 @@ fn a_waiter_whose_queue_position_changes_is_not_duplicated() {
     assert_eq!(cohorts.cohorts.values().next().map(|cohort| cohort.members.len()), Some(2));
 }
 
-/// If the node dropped the leader's queue entry, the other members poll in turn. If it dropped another member's entry,
-/// nobody polls.
+/// If the node dropped the queue entry of the cohort's first waiter, the other members poll one after the other. If it
+/// dropped a later member's entry, nobody else polls.
 #[test]
 fn other_waiters_poll_if_the_first_waiters_queue_entry_was_dropped() {
     let mut cohorts = cohorts();
@@ -394,8 +396,8 @@ fn the_next_waiter_polls_at_once_after_a_claim_without_a_wake_up() {
     }
 }
 
-/// After some time on a lower-ranked node, the leader retries a higher-ranked node if that node is usable. The other
-/// members do not.
+/// After some time on a lower-ranked node, the waiter that polls for its cohort retries a higher-ranked node if that is
+/// usable. The other members do not.
 #[test]
 fn only_the_polling_waiter_retries_a_higher_ranked_node() {
     let mut cohorts = cohorts();
@@ -416,8 +418,8 @@ fn only_the_polling_waiter_retries_a_higher_ranked_node() {
     assert_eq!(signals(&mut cohorts), [(owner(1), Signal::Usable(best))]);
 }
 
-/// When a node recovers, the cohort leader on that node polls, and leaders on lower-ranked nodes move there. No other
-/// waiter is signalled.
+/// When a node recovers, only the waiters that poll for their cohorts are signalled. One that is queued on that node
+/// polls, and those on lower-ranked nodes move there.
 #[test]
 fn a_recovered_node_is_signalled_only_to_polling_waiters() {
     let mut cohorts = cohorts();
@@ -499,8 +501,8 @@ fn waiters_leave_a_node_whose_clock_has_stopped() {
     assert_eq!(came_back, [(owner(2), Signal::Enter(best))]);
 }
 
-/// Many waiters follow their leader to another node in queue order, at the pace of that node's replies. A stalled
-/// member delays nobody. If the old node recovers, the waiters that have not moved stay there.
+/// Many waiters follow the first one to another node in queue order, at a rate that depends on that node's round trip.
+/// A stalled waiter delays nobody. If the old node recovers, the waiters that have not moved yet stay there.
 #[test]
 fn waiters_move_to_another_node_in_order_at_a_limited_rate() {
     let best = ranks().as_slice()[0];
@@ -551,8 +553,8 @@ fn a_new_waiter_is_enqueued_after_earlier_rate_limited_waiters() {
     assert_eq!(cohorts.poll_timeout(), None);
 }
 
-/// A cohort follows its leader to a lower-ranked node, but stays if the leader only changes its owner on the same node.
-/// In both cases the next member becomes the leader.
+/// If the polling waiter fails over to a lower-ranked node, its cohort follows. If it only changes its owner on the
+/// same node, the cohort stays. In both cases the next member takes over the polling.
 #[test]
 fn waiters_follow_the_polling_waiter_to_another_node() {
     let best = ranks().as_slice()[0];
@@ -584,7 +586,7 @@ fn waiters_follow_the_polling_waiter_to_another_node() {
     assert!(signals(&mut cohorts).is_empty(), "it did not lead");
 }
 
-/// Pending signals are merged: each kind is kept once, and the latest change of leadership wins.
+/// A waiter's pending signals are merged. Each kind is kept once, and of several `Leads` signals the last one wins.
 #[test]
 fn repeated_signals_to_a_waiter_coalesce() {
     let mut marks = Signals::default();
@@ -626,7 +628,8 @@ fn signals_make_a_waiter_claim_poll_or_change_its_timer() {
     assert!(signalled(Signal::Usable(ranks().as_slice()[0])).poll_send().is_none(), "another's to look");
 }
 
-/// A leader that was replaced while it waited for a silent node still takes its cohort to the next node.
+/// A cohort follows its polling waiter to the next node, even if that waiter was replaced while it waited for the
+/// unresponsive node.
 #[test]
 fn waiters_follow_a_replaced_poller_to_the_next_node() {
     let mut cohorts = cohorts();

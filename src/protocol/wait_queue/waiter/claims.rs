@@ -10,13 +10,13 @@ use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
-/// The TTL of a reservation while the holder's key has no TTL. It must outlast the pause between two claims,
-/// [`NO_TTL_CLAIM_INTERVAL`].
+/// The TTL of the first waiter's reservation while the lock is blocked by a key without a TTL. The waiter then claims
+/// only every [`NO_TTL_CLAIM_INTERVAL`], and the reservation must outlast that.
 const NO_TTL_RESERVATION: Duration = Duration::from_millis(2_500);
 
-/// After this many consecutive failed claims in which no other client has a majority, the waiter may give up its
-/// reservation. The reservation could be blocking the first waiter of another node's queue, or a waiter that can reach
-/// more nodes.
+/// After this many consecutive claims that failed although nobody holds the lock, the waiter may give up its
+/// reservation. That reservation could be what blocks another waiter, one in a different node's queue or one that can
+/// reach more nodes.
 const MAX_CLAIMS_WITHOUT_HOLDER: u32 = 8;
 
 /// The bounds of the backoff between failed claims.
@@ -26,15 +26,16 @@ const LONGEST_RETRY: Duration = Duration::from_millis(250);
 /// The summary of a failed claim that decides the waiter's next step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClaimFailure {
-    /// No better-ranked node replied, so the waiter is on the right queue node.
+    /// Whether the waiter is on the best reachable queue node, because no higher-ranked node replied to the claim.
     pub best: bool,
-    /// Some node has the key for another client.
+    /// Whether any node refused the claim because another client has the key there.
     pub refused: bool,
     /// The replies suggest that a single owner holds the key on a quorum, as opposed to a split vote.
     pub holder: bool,
     /// The shortest remaining TTL on a refusing node.
     pub remaining: Option<Duration>,
-    /// The holder's keys are redquorum's but have no TTL, so only a release or deletion frees them.
+    /// Whether the refusing nodes have a redquorum key without a TTL, which only a release or a manual deletion can
+    /// free.
     pub endless: bool,
 }
 
@@ -84,8 +85,8 @@ impl Waiter {
         } else {
             let key = self.offered_key();
             let owner = self.own.owner;
-            // This release only frees the key. After the backoff, `leave_if_pending` sends a hand-over that removes the
-            // queue entry and carries the cleanup.
+            // Only free the key for now. After the backoff, `leave_if_pending` sends the hand-over that removes the
+            // queue entry, with a cleanup in case it fails.
             self.push(Operation::Release { key, owner, asks: false }, None);
             self.must_leave = true;
         }
@@ -104,8 +105,8 @@ impl Waiter {
         }
     }
 
-    /// The pause before the next claim. It is at most half the reservation's TTL, because a node treats a client whose
-    /// reservation expires as unresponsive.
+    /// The pause before the next claim. It is at most half the reservation's TTL, because a node skips a client that
+    /// lets its reservation expire.
     pub(super) fn retry_pause(&self) -> Duration {
         if self.blocked_by_no_ttl {
             return NO_TTL_CLAIM_INTERVAL;

@@ -1,4 +1,5 @@
-//! How a waiter leaves a queue, temporarily or for good. Every owner that it has sent is released.
+//! How a waiter leaves a queue, temporarily or for good. Every owner value that it has sent to the queue node is
+//! released there.
 
 use super::{Entry, State, Waiter, WaiterSettings, Want};
 use crate::protocol::in_doubt::Cleanup;
@@ -35,14 +36,15 @@ impl Waiter {
         self.release(self.own);
     }
 
-    /// Removes the entry that may remain after the reservation was given up.
+    /// Removes the queue entry that the waiter may still have after it gave up its reservation.
     pub(super) fn leave_if_pending(&mut self) {
         if std::mem::take(&mut self.must_leave) {
             self.leave();
         }
     }
 
-    /// Releases the previous owner, if it is unknown whether the queue entry has moved from that owner to the new one.
+    /// Releases the waiter's previous owner. This is needed if the node did not confirm that the queue entry has moved
+    /// to the new owner.
     pub(super) fn release_renamed(&mut self, renaming: Option<Entry>) {
         if let Some(earlier) = renaming {
             self.release(earlier);

@@ -18,9 +18,9 @@ impl Waiter {
             self.claim(true);
         }
         match signals.leads {
-            // If the poll that this new leader inherits is overdue, send it now instead of skipping it. The poll tells
-            // the node that the client is alive. With quick hand-overs, no leader would stay long enough to send the
-            // next one.
+            // This waiter takes over the polling for its client. If a poll is overdue, send it now, because polls tell
+            // the node that the client is alive. With rapid hand-overs, no waiter might keep the role long enough to
+            // send a later one.
             Some(Some(poll)) => self.set_leads(true, poll.max(now)),
             Some(None) => self.set_leads(false, now),
             None => {}
@@ -39,7 +39,7 @@ impl Waiter {
         }
     }
 
-    /// A wake-up means that the node has probably reserved the key for this owner.
+    /// Handles a wake-up, which means that the queue node has probably reserved the key for this waiter.
     pub(super) fn handle_wake(&mut self) {
         if self.awaits_wake_up() {
             self.claim(true);
@@ -50,15 +50,16 @@ impl Waiter {
         matches!(self.state, State::Queued { .. } | State::Polling { renaming: None, .. })
     }
 
-    /// Polls now, because the node may have dropped this waiter's entry or the cohort's leader was replaced.
+    /// Polls at once, because the node may have dropped this waiter's entry, or this waiter has taken over the polling
+    /// for its client.
     pub(super) fn handle_nudge(&mut self, now: Instant) {
         if let State::Queued { .. } = self.state {
             self.send_poll(None, now);
         }
     }
 
-    /// Handles a node that is usable again. The waiter moves there if the node ranks better than its current one. A
-    /// leader that already queues there polls, since it may have missed a wake-up.
+    /// Handles a node that has reconnected. The waiter moves there if that node ranks higher than its current one. If
+    /// the waiter is already queued there and polls for its client, it polls now, since it may have missed a wake-up.
     pub(super) fn handle_usable(&mut self, node: NodeId, now: Instant) {
         let rank = self.ranks.as_slice().iter().position(|ranked| *ranked == node);
         match (rank, &self.state) {

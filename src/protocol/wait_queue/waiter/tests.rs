@@ -78,7 +78,8 @@ fn a_waiter_uses_a_new_owner_after_a_failed_claim() {
     assert_eq!(claimed(&mut waiter), Some(false));
 }
 
-/// A client that is running late waits for the reply once more, instead of failing over.
+/// If the client handles a poll's timeout late, it may not have read the reply yet. It waits once more instead of
+/// failing over.
 #[test]
 fn a_timeout_that_is_handled_late_causes_no_failover() {
     let mut waiter = asking();
@@ -207,8 +208,8 @@ fn a_waiter_that_gives_up_sends_one_release() {
     assert!(claiming.poll_send().is_none());
 }
 
-/// If a first waiter's claims keep failing although no client has a majority, it gives up its reservation at random and
-/// keeps its position. So the first waiters of two queues cannot block each other forever.
+/// If the first waiter's claims keep failing although nobody holds the lock, it eventually gives up its reservation but
+/// keeps its position. The choice is random, so the first waiters of two queues cannot block each other forever.
 #[test]
 fn repeated_split_votes_make_a_waiter_give_up_its_reservation() {
     for refused in [true, false] {
@@ -300,8 +301,8 @@ fn nodes_that_connect_later_are_ranked() {
     assert!(waiter.wants_owner() && waiter.node() == best);
 }
 
-/// A waiter that does not lead its cohort never polls, so it gets a new ranking only when its claim fails. If the new
-/// best-ranked node replied to the claim, the waiter must leave its queue rather than keep the reservation forever.
+/// A waiter that does not poll for its client learns of a new ranking only when its claim fails. If the new top-ranked
+/// node replied to that claim, the waiter must move there instead of keeping its reservation forever.
 #[test]
 fn a_failed_claim_is_evaluated_with_the_current_ranking() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
@@ -322,7 +323,8 @@ fn a_failed_claim_is_evaluated_with_the_current_ranking() {
     assert!(!waiter.claim_failure(&round).best);
 }
 
-/// If a new marker drops a node from the top ranks, its waiters move to the best node, where releases hand over.
+/// If a node drops out of the top ranks because its marker changed, releases no longer check it for waiters. So its
+/// waiters move to the top-ranked node.
 #[test]
 fn a_waiter_leaves_a_node_that_drops_out_of_the_top_ranks() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
@@ -369,8 +371,8 @@ fn the_poll_interval_depends_on_the_queue_position_and_the_holder() {
     }
 }
 
-/// If the queue node has a key without a TTL, the other nodes may be free. So the first waiter claims once a second
-/// without a reservation, and keeps its position.
+/// A key without a TTL on the queue node may exist only there, so that the lock is really free. The first waiter
+/// therefore claims once a second without a reservation, and keeps its position.
 #[test]
 fn the_first_waiter_claims_despite_a_key_without_a_ttl() {
     let endless = |before| Place {
@@ -408,8 +410,8 @@ fn the_first_waiter_claims_despite_a_key_without_a_ttl() {
     }
 }
 
-/// If other nodes have a key without a TTL, the first waiter keeps its reservation between claims, so that the next
-/// waiter does not claim too.
+/// While other nodes have a key without a TTL, the first waiter keeps its reservation between claims. Otherwise the
+/// next waiter would start claiming too.
 #[test]
 fn the_reservation_is_kept_while_a_key_has_no_ttl() {
     let mut waiter = voted();
@@ -435,7 +437,8 @@ fn the_reservation_is_kept_while_a_key_has_no_ttl() {
     assert!(waiter.poll_timeout() <= Some(at(5_250)), "a holder with an end is asked for as usual");
 }
 
-/// A claim starts with the latest record of unanswered writes, since the reply to a poll may come after the wake-up.
+/// The reply to a poll can arrive between the wake-up and the claim. The claim's record of unanswered writes must
+/// include that reply.
 #[test]
 fn a_claim_includes_poll_replies_that_arrived_after_the_wake_up() {
     for answered in [false, true] {
@@ -450,7 +453,8 @@ fn a_claim_includes_poll_replies_that_arrived_after_the_wake_up() {
     }
 }
 
-/// Only the leader of a cohort has a poll timer. A waiter acts as leader until it is told otherwise.
+/// Of a client's waiters for a key, only the one that polls for all has a poll timer. A new waiter assumes that role
+/// until it is told otherwise.
 #[test]
 fn only_the_waiter_that_polls_for_its_client_has_a_timer() {
     let mut waiter = queued_waiter(false, place(3, None));
@@ -516,7 +520,7 @@ fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
     }
 }
 
-/// An entry is reported as dropped only if the waiter had one before.
+/// A newly created queue entry is reported as having been dropped only if the waiter already had an entry before.
 #[test]
 fn a_dropped_entry_is_reported() {
     let mut waiter = asking();
@@ -529,7 +533,6 @@ fn a_dropped_entry_is_reported() {
     }
 }
 
-/// A waiter on a lower-ranked node retries a better one after two seconds.
 #[test]
 fn a_waiter_retries_a_higher_ranked_node_after_two_seconds() {
     let best = queued_waiter(false, place(0, None));
@@ -541,8 +544,8 @@ fn a_waiter_retries_a_higher_ranked_node_after_two_seconds() {
     assert!(!second.wants_back(at(2_499)) && second.wants_back(at(2_500)));
 }
 
-/// When a node is usable again, waiters on lower-ranked nodes move there, and the cohort leader on that node polls.
-/// Other waiters ignore the news.
+/// When a node reconnects, waiters on lower-ranked nodes move there. Of the waiters already queued on it, only the one
+/// that polls for its client reacts, with a poll.
 #[test]
 fn a_waiter_moves_to_a_recovered_node_only_if_it_ranks_higher() {
     let ranks = asking().ranks;
@@ -567,7 +570,6 @@ fn a_waiter_moves_to_a_recovered_node_only_if_it_ranks_higher() {
     assert!(asks(&mut waiter), "a nudge is worth a look");
 }
 
-/// A timer that fires early changes nothing.
 #[test]
 fn an_early_timer_sends_no_poll() {
     let mut waiter = queued_waiter(true, place(0, None));
@@ -665,7 +667,6 @@ fn a_rate_limited_waiter_sends_nothing_until_it_is_signalled() {
     assert!(drain(&mut waiter, C1, at(950)).is_empty(), "there is nothing to leave");
 }
 
-/// A waiter that is already queued on a node ignores a signal to enter there.
 #[test]
 fn a_queued_waiter_ignores_a_signal_to_enter_its_current_node() {
     let mut waiter = queued_waiter(false, place(1, None));
@@ -675,7 +676,7 @@ fn a_queued_waiter_ignores_a_signal_to_enter_its_current_node() {
     assert!(!waiter.wants_owner() && !asks(&mut waiter));
 }
 
-/// Only the release of the current owner is marked as leaving.
+/// `ToSend::leaves` is set for the release of the waiter's current owner, and not for a poll.
 #[test]
 fn a_waiter_that_gives_up_marks_its_release_as_leaving_the_queue() {
     let mut waiter = asking();
@@ -729,7 +730,6 @@ fn a_poll_is_retried_soon_after_a_full_backlog() {
     assert!(waiter.doubt().is_answered(), "nothing was sent");
 }
 
-/// Replies to an earlier owner's calls are ignored.
 #[test]
 fn replies_for_a_waiters_previous_owners_are_ignored() {
     let mut waiter = asking();
@@ -741,7 +741,7 @@ fn replies_for_a_waiters_previous_owners_are_ignored() {
     assert_eq!(waiter.poll_event(), None);
     assert!(!waiter.doubt().is_answered(), "{calls:?}");
 
-    // The late admission of an earlier owner's call is ignored too.
+    // A late `handle_sent` for a previous owner's call is ignored too.
     let before = waiter.doubt();
     waiter.handle_sent(early, Ok(C2), at(302));
     assert_eq!(waiter.doubt(), before);
@@ -820,7 +820,6 @@ fn claim_backoff_does_not_exceed_the_holders_remaining_ttl() {
     assert_eq!(paused(1, Some(0)), first);
 }
 
-/// The jitter varies and stays below its limit.
 #[test]
 fn jitter_varies_within_its_limit() {
     let mut waiter = asking();
