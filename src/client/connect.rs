@@ -99,7 +99,7 @@ pub(super) async fn refuse_if_behind(shared: &Shared) -> Result<(), BuildError> 
         shared.node_table.request_probes();
         clock.pause(READ_RECORDS_EVERY).await;
     }
-    if let Some(last) = lists.gone_on(clock.now()) {
+    if let Some(last) = lists.missed_migration(clock.now()) {
         tracing::warn!(
             safety = true, nodes = %lists.given(), %last,
             "the last client of these nodes was about to change to others: check that this client has the present nodes"

@@ -290,14 +290,14 @@ impl Record {
     }
 
     /// The lists of a running client that conflicts with `mine`. `before` is an earlier reading.
-    pub fn stranger(&self, mine: &NodeLists, before: &Self) -> Option<&NodeLists> {
+    pub fn running_conflict(&self, mine: &NodeLists, before: &Self) -> Option<&NodeLists> {
         let mut used = self.entries.iter().filter(|entry| entry.kind == Kind::Use);
         let is_stranger =
             |entry: &&Entry| self.liveness(entry, before) == Liveness::Alive && !mine.exclude(&entry.lists);
         used.find(is_stranger).map(|entry| &entry.lists)
     }
 
-    /// Returns the node lists of a recently active client that conflict with `mine`. Unlike [`Record::stranger`], this
+    /// Returns the node lists of a recently active client that conflict with `mine`. Unlike [`Record::running_conflict`], this
     /// uses a single reading, so that client may have exited within the last [`ENTRY_LIFETIME`].
     ///
     /// The conflict is ignored if a compatible client with two lists was active later. That indicates a
@@ -313,7 +313,7 @@ impl Record {
     /// Detects that all other clients may have migrated away from this node. That is assumed if no client uses the node
     /// any more, and the last one to start here had a next node list that conflicts with `mine`. Returns that client's
     /// lists.
-    pub fn gone_on(&self, mine: &NodeLists) -> Option<&NodeLists> {
+    pub fn missed_migration(&self, mine: &NodeLists) -> Option<&NodeLists> {
         let is_recent = |entry: &Entry| {
             entry.kind == Kind::Use && self.time.abs_diff(entry.at) <= ENTRY_LIFETIME.as_micros() as u64
         };
@@ -515,8 +515,8 @@ mod tests {
         let mine = lists("abc", "");
         let other = lists("abd", "");
         let at = |time| record(time, &[("use", other.clone(), time), ("use", mine.clone(), time)]);
-        assert_eq!(at(10).stranger(&mine, &at(5)), Some(&other));
-        assert_eq!(at(10).stranger(&mine, &at(10)), None);
+        assert_eq!(at(10).running_conflict(&mine, &at(5)), Some(&other));
+        assert_eq!(at(10).running_conflict(&mine, &at(10)), None);
     }
 
     /// After all clients have migrated to other nodes, the record on an old node still shows the migration: its last
@@ -527,10 +527,10 @@ mod tests {
         let both = lists("abc", "def");
         let new = lists("def", "");
         let left = |at| record(100, &[("start", both.clone(), 20), ("use", both.clone(), at)]);
-        assert_eq!(left(50).gone_on(&old), Some(&both));
-        assert_eq!(left(98).gone_on(&old), None, "they still run");
-        assert_eq!([&both, &new].map(|mine| left(50).gone_on(mine).cloned()), [None, None]);
-        assert_eq!(record(100, &[("start", old.clone(), 20)]).gone_on(&old), None);
+        assert_eq!(left(50).missed_migration(&old), Some(&both));
+        assert_eq!(left(98).missed_migration(&old), None, "they still run");
+        assert_eq!([&both, &new].map(|mine| left(50).missed_migration(mine).cloned()), [None, None]);
+        assert_eq!(record(100, &[("start", old.clone(), 20)]).missed_migration(&old), None);
     }
 
     /// Clients with the same lists share an entry, and remove obsolete ones.

@@ -116,7 +116,7 @@ impl ListsInUse {
         }
         let mine = self.mine(&seen, now);
         drop(seen);
-        if let Some(others) = record.stranger(&mine, &before) {
+        if let Some(others) = record.running_conflict(&mine, &before) {
             self.warn(node, &mine, others);
         }
     }
@@ -170,10 +170,10 @@ impl ListsInUse {
     }
 
     /// The old and new node lists of a reconfiguration that may have finished before this client started.
-    pub(crate) fn gone_on(&self, now: Instant) -> Option<NodeLists> {
+    pub(crate) fn missed_migration(&self, now: Instant) -> Option<NodeLists> {
         let seen = self.lock();
         let mine = self.mine(&seen, now);
-        seen.iter().find_map(|seen| seen.record.as_ref()?.gone_on(&mine).cloned())
+        seen.iter().find_map(|seen| seen.record.as_ref()?.missed_migration(&mine).cloned())
     }
 
     /// This client's lists, for messages.

@@ -131,7 +131,7 @@ impl<'a> RequestHost<'a> {
         let of_leases = leases().filter_map(Lease::poll_timeout).min();
         let due = request.poll_timeout(self).into_iter().chain(of_leases).min();
         let mut timer = Timer::new(due, leases().any(|lease| lease.reply_deadline() == due));
-        timer.dozes = self.waiting.is_some() && leases().next().is_none();
+        timer.is_coarse = self.waiting.is_some() && leases().next().is_none();
         timer
     }
 

@@ -8,17 +8,17 @@ pub(super) struct Timer {
     ends_a_round: bool,
     /// Whether to reread the clock only every few seconds while waiting. This saves work when thousands of requests are
     /// queued, which need not notice a system suspend at once.
-    pub(super) dozes: bool,
+    pub(super) is_coarse: bool,
 }
 
 impl Timer {
     /// A timer for `due`. `ends_a_round` means that replies still missing at that time count as timeouts.
     pub(super) fn new(due: Option<Instant>, ends_a_round: bool) -> Self {
-        Self { due: due.unwrap_or(Instant::FAR_FUTURE), ends_a_round, dozes: false }
+        Self { due: due.unwrap_or(Instant::FAR_FUTURE), ends_a_round, is_coarse: false }
     }
 
     pub(super) async fn wait(self, clock: &Clock) {
-        if self.dozes {
+        if self.is_coarse {
             clock.doze_until(self.due).await
         } else {
             clock.sleep_until(self.due).await

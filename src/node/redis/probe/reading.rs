@@ -25,7 +25,7 @@ pub(crate) struct Plan {
     pub(crate) tracked: bool,
     /// The run ID whose probe counter is to be read: the one that the client incremented last.
     pub(crate) run: Option<Arc<str>>,
-    /// The node's invalidation count when the probe began.
+    /// How many marker invalidations the node had sent when the probe began. The probe clears only those.
     pub(crate) doubts: u64,
     /// The value of an unusable marker, which may be overwritten with a new one.
     pub(crate) replaces: Option<Arc<[u8]>>,
@@ -59,7 +59,7 @@ pub(crate) struct Probe {
     /// Like `has_canary`, but `None` unless a missing canary would be evidence of a promotion. That requires a new
     /// connection whose user may load scripts.
     pub(crate) has_served: Option<bool>,
-    /// The node's invalidation count when the probe began.
+    /// How many marker invalidations the node had sent when the probe began. The probe clears only those.
     pub(crate) doubts: u64,
     /// The commands that the server refused to this user.
     pub(crate) forbidden: Vec<&'static str>,
