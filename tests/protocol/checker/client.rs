@@ -76,7 +76,7 @@ pub struct Parcel {
 }
 
 /// A client's connection to one node.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Door {
     open: bool,
     connection: ConnectionId,
@@ -84,7 +84,7 @@ struct Door {
     known: Option<Known>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Client {
     pub(super) number: u8,
     pub(super) lease: Option<Lease>,

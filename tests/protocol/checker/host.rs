@@ -2,7 +2,7 @@
 //!
 //! It makes no decisions. The search chooses when it acquires, retries, gives up, receives a wake-up or dies.
 
-use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use redquorum::protocol::answer::Answer;
@@ -37,7 +37,7 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(3_600);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
 
 /// A client's request, and its state in the wait queue.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Requester {
     /// `None` once it has the lock or has given up.
     pub request: Option<Request>,
@@ -56,15 +56,22 @@ pub struct Requester {
 }
 
 /// A client's `Cohorts`, created on first use.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 struct OwnCohorts {
     client: ClientId,
-    cohorts: Option<Unordered<Cohorts>>,
+    cohorts: Option<Cohorts>,
 }
 
 impl OwnCohorts {
     fn get(&mut self) -> &mut Cohorts {
-        &mut self.cohorts.get_or_insert_with(|| Unordered(Cohorts::new(self.client))).0
+        self.cohorts.get_or_insert_with(|| Cohorts::new(self.client))
+    }
+}
+
+/// `Cohorts` contains hash maps, which have no `Hash`. `Eq` still compares them.
+impl Hash for OwnCohorts {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.client.hash(hasher);
     }
 }
 
@@ -306,7 +313,7 @@ impl Client {
         }
         let mut signals = Signals::default();
         while let Some((owner, signal)) =
-            self.requester.cohorts.cohorts.as_mut().and_then(|cohorts| cohorts.0.poll_signal())
+            self.requester.cohorts.cohorts.as_mut().and_then(Cohorts::poll_signal)
         {
             if self.requester.listens == Some(owner) {
                 signals.add(signal);
@@ -382,42 +389,5 @@ impl Client {
     pub(super) fn abandon_request(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         self.tell_request(scope, now, effects, |request, host| request.abandon(host));
         self.requester.request = None;
-    }
-}
-
-/// Gives a value that contains hash maps a deterministic `Debug` output, by sorting the entries of each `{…}`.
-#[derive(Clone)]
-pub struct Unordered<T>(pub T);
-
-impl<T: fmt::Debug> fmt::Debug for Unordered<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // For each open bracket: the text before it, and the comma-separated parts inside it so far.
-        let mut open: Vec<(String, Vec<String>)> = Vec::new();
-        let mut part = String::new();
-        for sign in format!("{:?}", self.0).chars() {
-            match sign {
-                '{' | '[' | '(' => {
-                    part.push(sign);
-                    open.push((std::mem::take(&mut part), Vec::new()));
-                }
-                ',' => {
-                    if let Some((_, parts)) = open.last_mut() {
-                        parts.push(std::mem::take(&mut part));
-                    }
-                }
-                '}' | ']' | ')' => {
-                    let (before, mut parts) = open.pop().unwrap_or_default();
-                    parts.push(std::mem::replace(&mut part, before));
-                    if sign == '}' {
-                        parts.iter_mut().for_each(|part| *part = part.trim().to_owned());
-                        parts.sort_unstable();
-                    }
-                    part.push_str(&parts.join(","));
-                    part.push(sign);
-                }
-                _ => part.push(sign),
-            }
-        }
-        f.write_str(&part)
     }
 }

@@ -17,7 +17,7 @@ use crate::simulation::invariants::{self, Invariant};
 use crate::simulation::primitives::{exclusive_form, holder_for};
 use crate::simulation::queue_witness::Change;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Node {
     pub store: Store,
     pub present: Present,

@@ -32,7 +32,7 @@ impl Present {
 }
 
 /// A client's evidence of data loss on one node.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Known {
     memory: Memory,
     /// The node's state at the last probe.

@@ -71,7 +71,7 @@ pub struct Transitions {
     bare: Map<u32, u32>,
     /// Caches [`Transitions::bare_wire`].
     bare_wires: Map<u32, u32>,
-    pub wires: Parts<Wire, Wire>,
+    pub wires: Parts<Wire>,
     /// The fencing tokens that were issued.
     pub tokens: Vec<u64>,
     pub replies: Parts<Reply>,
@@ -103,7 +103,7 @@ impl Transitions {
             call_origins: Vec::new(),
             bare: Map::default(),
             bare_wires: Map::default(),
-            wires: Parts::by(Wire::clone),
+            wires: Parts::default(),
             tokens: Vec::new(),
             replies: Parts::default(),
             reply_origins: Vec::new(),

@@ -5,7 +5,7 @@ use redquorum::protocol::message::{CallId, ConnectionId, Operation, Owner, Reply
 use redquorum::protocol::time::Instant;
 
 /// One operation in flight. Its reply goes to the client that sent it.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Call {
     pub connection: ConnectionId,
     pub purpose: Purpose,
@@ -14,7 +14,7 @@ pub struct Call {
     pub cleanup: Option<Cleanup>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Purpose {
     Lease(CallId),
     /// A waiter's queue poll.

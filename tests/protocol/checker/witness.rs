@@ -14,7 +14,7 @@ use crate::simulation::invariants::{self, Invariant, require};
 use crate::simulation::primitives::exclusive_form;
 
 /// What happened to a client's lease, recorded apart from the lease's own state.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Witness {
     /// Until when its holder relies on the lock.
     pub acts_until: Option<Instant>,
