@@ -105,6 +105,11 @@ impl Round {
         Some(Vote { reply, elapsed: Duration::from_micros(u64::from(cast.micros)) })
     }
 
+    /// For the model checker: erases how long each node took to vote.
+    pub(super) fn erase_timings(&mut self) {
+        self.votes.iter_mut().for_each(|vote| vote.micros = 0);
+    }
+
     fn cast(&mut self, node: NodeId, reply: Reply, elapsed: Duration) {
         let Some(cast) = self.votes.get_mut(node.index()) else { return };
         let micros = u32::try_from(elapsed.as_micros()).unwrap_or(u32::MAX);

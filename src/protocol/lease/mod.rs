@@ -449,6 +449,12 @@ impl Lease {
         }
     }
 
+    /// For the model checker: erases the measured latencies. They decide only reports and the TTL of a reservation.
+    pub fn erase_timings(&mut self) {
+        self.round.erase_timings();
+        self.round_trip = Duration::ZERO;
+    }
+
     /// Returns the node's reply as it counts in the current round: a grant from an ineligible node becomes
     /// [`Reply::Uncounted`].
     ///

@@ -108,6 +108,10 @@ impl Contender {
         self.queued.as_ref().map(|queued| &queued.waiter)
     }
 
+    pub(super) fn erase_report(&mut self) {
+        self.acquisition.erase_report();
+    }
+
     /// Why the acquisition failed.
     pub(super) fn end(&self) -> End {
         self.acquisition.clone().into_end()

@@ -203,6 +203,16 @@ impl Request {
         self.phase = Phase::Over(None);
     }
 
+    /// For the model checker: erases the votes and the time of each key's last failed attempt. They decide only the error
+    /// and the length of the next pause.
+    pub fn erase_report(&mut self) {
+        for part in &mut self.parts {
+            if let Part::Trying(contender) | Part::Waiting(contender) = part {
+                contender.erase_report();
+            }
+        }
+    }
+
     fn head(&self) -> Option<&Contender> {
         match self.parts.get(self.held)? {
             Part::Waiting(head) => Some(head),

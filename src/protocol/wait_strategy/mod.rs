@@ -228,6 +228,17 @@ impl Acquisition {
         self.deadline
     }
 
+    /// See [`Request::erase_report`](super::request::Request::erase_report).
+    pub(super) fn erase_report(&mut self) {
+        if let Some(last) = &mut self.last {
+            **last = Failed {
+                failure: last.failure,
+                round: Round::new(self.quorum, self.started),
+                at: self.started,
+            };
+        }
+    }
+
     /// Whether no failure has been reported yet.
     pub fn is_first_attempt(&self) -> bool {
         self.last.is_none()

@@ -6,9 +6,11 @@
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::fencing::{Carry, Fence, FencingToken, Retention};
 use redquorum::protocol::in_doubt::CleanupQueue;
-use redquorum::protocol::lease::{Lease, Options, Resumed};
-use redquorum::protocol::message::{ConnectionId, NotSent, Operation, Owner, Reply};
+use redquorum::protocol::lease::{Event, Lease, Options, Resumed};
+use redquorum::protocol::message::{ConnectionId, Holder, HolderValue, NotSent, Operation, Owner, Reply};
+use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::quorum::{NodeId, NodeSet};
+use redquorum::protocol::request::Request;
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::waiter::Waiter;
@@ -84,10 +86,23 @@ struct Door {
     known: Option<Known>,
 }
 
+/// The most leases of one request.
+pub const LEASES: usize = 2;
+
+/// One lease of a client, and what is recorded about it.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct Tenure {
+    pub lease: Option<Lease>,
+    /// The lease's event that the request has yet to take.
+    pub event: Option<Event>,
+    pub witness: Witness,
+}
+
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Client {
     pub(super) number: u8,
-    pub(super) lease: Option<Lease>,
+    /// By their index in the request. Only the first is ever extended, transferred or resumed.
+    pub(super) tenures: [Tenure; LEASES],
     pub(super) requester: Requester,
     pub(super) cleanup_queue: CleanupQueue,
     /// The number of cleanup retries in flight.
@@ -99,7 +114,10 @@ pub struct Client {
     pub(super) parcel: Option<Parcel>,
     /// The parts from which the current lease is resumed.
     pub(super) resumed: Option<Parcel>,
-    pub(super) witness: Witness,
+    /// A bit for each of its owners for which a release was sent.
+    pub(super) released: u16,
+    /// Whether it has lost a split vote.
+    pub(super) split: bool,
     /// Replies that an injected bug holds back.
     pub(super) withheld: Vec<Answer>,
     dead: bool,
@@ -134,14 +152,22 @@ impl Effects {
     }
 }
 
+/// The part of a lease's state that the search reads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct LeaseSummary {
+    pub owner: Owner,
+    pub is_on_main_key: bool,
+    /// Until when the holder relies on the lease.
+    pub valid_until: Option<Instant>,
+    pub token: Option<FencingToken>,
+}
+
 /// The part of a client's state that the search reads, cached for each distinct client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
-    /// The owner of its lease, or of its queue entry.
-    pub owner: Option<Owner>,
-    /// Until when the holder relies on its lock.
-    pub valid_until: Option<Instant>,
-    pub token: Option<FencingToken>,
+    leases: [Option<LeaseSummary>; LEASES],
+    /// The owner of its queue entry.
+    pub waiter: Option<Owner>,
     pub parcel: Option<Parcel>,
     /// Whether it has started an acquire yet.
     pub begun: bool,
@@ -151,13 +177,29 @@ pub struct Summary {
     pub can_transfer: bool,
     /// Whether a round is waiting for replies.
     pub waits: bool,
-    /// Whether it waits in the queue.
-    pub queues: bool,
+
     pub dead: bool,
     pub settles: bool,
     pub connected: NodeSet,
     /// The nodes for which it has pending cleanups.
     pub owes: NodeSet,
+}
+
+impl Summary {
+    pub fn leases(&self) -> impl Iterator<Item = LeaseSummary> + Clone + use<> {
+        self.leases.into_iter().flatten()
+    }
+
+    /// The owners of its leases, or else of its queue entry.
+    pub fn owners(&self) -> impl Iterator<Item = Owner> + use<> {
+        let waiter = self.waiter.filter(|_| self.leases().next().is_none());
+        self.leases().map(|lease| lease.owner).chain(waiter)
+    }
+
+    /// Whether it was granted a lease, and has not ended it.
+    pub fn holds(&self) -> bool {
+        self.leases().any(|lease| lease.valid_until.is_some())
+    }
 }
 
 impl Client {
@@ -166,7 +208,7 @@ impl Client {
         let door = Door { open: true, connection: ConnectionId(1), known: Known::new(scope) };
         Self {
             number,
-            lease: None,
+            tenures: Default::default(),
             requester: Requester::new(number),
             cleanup_queue: CleanupQueue::default(),
             settling: 0,
@@ -175,7 +217,8 @@ impl Client {
             extensions: program.extensions,
             parcel: None,
             resumed: None,
-            witness: Witness::default(),
+            released: 0,
+            split: false,
             withheld: Vec::new(),
             dead: false,
         }
@@ -195,14 +238,23 @@ impl Client {
             (0..NODES).map(NodeId::new).filter(|node| is(*node)).for_each(|node| set.insert(node));
             set
         };
-        let lease = self.lease.as_ref();
+        let lease = self.tenures[0].lease.as_ref();
         let held = lease.is_some_and(|lease| lease.validity().is_some());
         let waiter = self.requester.waiter();
-        let idle = lease.is_none() && waiter.is_none() && self.tries > 0;
+        let pauses =
+            self.requester.request.as_ref().map_or(self.leases().next().is_none(), Request::is_waiting);
+        let idle = pauses && waiter.is_none() && !self.requester.is_probing() && self.tries > 0;
+        let summarize = |Tenure { lease, witness, .. }: &Tenure| {
+            lease.as_ref().map(|lease| LeaseSummary {
+                owner: lease.owner(),
+                is_on_main_key: *lease.key() == scope.key(),
+                valid_until: witness.acts_until,
+                token: lease.fencing_token(),
+            })
+        };
         Summary {
-            owner: lease.map(Lease::owner).or_else(|| waiter.map(Waiter::owner)),
-            valid_until: self.witness.acts_until,
-            token: lease.and_then(Lease::fencing_token),
+            leases: self.tenures.each_ref().map(summarize),
+            waiter: waiter.map(Waiter::owner),
             parcel: self.parcel,
             begun: self.tries < program.tries,
             can_try: idle && !program.resumes,
@@ -213,8 +265,8 @@ impl Client {
                 && program
                     .transfers
                     .is_some_and(|there| there == Clocks::Same || lease.is_some_and(Lease::is_portable)),
-            waits: lease.is_some_and(|lease| lease.poll_timeout().is_some()),
-            queues: waiter.is_some(),
+            waits: self.leases().any(|lease| lease.poll_timeout().is_some()),
+
             dead: self.dead,
             settles: self.cleanup_queue.poll_timeout().is_some()
                 || waiter.is_some_and(|waiter| waiter.poll_timeout().is_some()),
@@ -240,19 +292,24 @@ impl Client {
                 self.extensions -= 1;
                 effects.tell(|| format!("{} extends its lock", self.name()));
                 let ttl = scope.extension_ttl(self.extensions);
-                self.change(scope, now, |lease, now| lease.extend(ttl, now));
+                self.change(scope, 0, now, |lease, now| lease.extend(ttl, now));
             }
             Stimulus::Drop => {
                 effects.tell(|| format!("{} lets go", self.name()));
-                self.change(scope, now, Lease::abandon);
+                // A writer releases its key before its gate.
+                for index in (0..LEASES).rev() {
+                    self.change(scope, index, now, Lease::abandon);
+                }
                 self.abandon_request(scope, now, effects);
             }
             Stimulus::TimeOut => {
                 effects.tell(|| format!("{} waits for no more answers", self.name()));
-                self.falsify_timeout(scope, now);
-                self.change(scope, now, |lease, now| {
-                    lease.handle_timeout(lease.reply_deadline().unwrap_or(now).max(now))
-                });
+                for index in 0..LEASES {
+                    self.falsify_timeout(scope, index, now);
+                    self.change(scope, index, now, |lease, now| {
+                        lease.handle_timeout(lease.reply_deadline().unwrap_or(now).max(now))
+                    });
+                }
             }
             Stimulus::Die => {
                 effects.tell(|| format!("{} dies", self.name()));
@@ -284,12 +341,13 @@ impl Client {
             Stimulus::Settle => self.poll_again(scope, now, effects),
         }
         loop {
-            self.drain(scope, now, effects);
+            (0..LEASES).rev().for_each(|index| self.drain(scope, index, now, effects));
             if !self.drive(scope, now, effects) {
                 break;
             }
         }
-        self.forget_ended_lease(now);
+        (0..LEASES).for_each(|index| self.forget_ended_lease(index, now));
+        self.see_wait(effects);
         self.settle(scope, now, effects);
         let hands_over = |(_, call): &(_, Call)| matches!(call.operation, Operation::HandOver { .. });
         let follows = !awaited || effects.sends.iter().any(hands_over);
@@ -297,6 +355,13 @@ impl Client {
             Invariant::ReleaseHandsOver,
             require(follows, || format!("{} knows of a waiter, and hands nothing over", self.name())),
         );
+        // States that differ only in these fields are merged, which keeps the scopes exhaustible.
+        self.tenures.iter_mut().flat_map(|tenure| &mut tenure.lease).for_each(Lease::erase_timings);
+        self.requester.request.iter_mut().for_each(Request::erase_report);
+    }
+
+    pub(super) fn leases(&self) -> impl Iterator<Item = &Lease> {
+        self.tenures.iter().filter_map(|tenure| tenure.lease.as_ref())
     }
 
     pub fn number(&self) -> u8 {
@@ -308,9 +373,15 @@ impl Client {
     }
 
     /// Changes the lease, if there is one.
-    fn change(&mut self, scope: &Scope, now: Instant, change: impl FnOnce(&mut Lease, Instant)) {
-        let now = self.lease_now(scope, now);
-        if let Some(lease) = &mut self.lease {
+    fn change(
+        &mut self,
+        scope: &Scope,
+        index: usize,
+        now: Instant,
+        change: impl FnOnce(&mut Lease, Instant),
+    ) {
+        let now = self.lease_now(scope, index, now);
+        if let Some(lease) = &mut self.tenures[index].lease {
             change(lease, now);
         }
     }
@@ -318,7 +389,7 @@ impl Client {
     /// Turns the lock into parts, as `LockGuard::into_parts` does.
     fn transfer(&mut self, scope: &Scope, effects: &mut Effects) {
         effects.tell(|| format!("{} takes its lock apart, for another process", self.name()));
-        let Some(lease) = &mut self.lease else { return };
+        let Some(lease) = &mut self.tenures[0].lease else { return };
         let there = scope.clients[usize::from(self.number)].transfers;
         let before =
             lease.validity().map(|validity| validity.until()).filter(|_| there == Some(Clocks::Same));
@@ -342,7 +413,7 @@ impl Client {
         let before = parcel.before.unwrap_or(Instant::FAR_FUTURE);
         let resumed =
             Resumed { longest_ttl: scope.ttl(), before, owed: parcel.owed, was_queued: parcel.was_queued };
-        self.lease =
+        self.tenures[0].lease =
             Some(Lease::resume(scope.params(self.number), scope.key(), parcel.owner, resumed, options, now));
     }
 
@@ -365,6 +436,7 @@ impl Client {
         let number = match call.purpose {
             Purpose::Lease(number) => number,
             Purpose::Release => return,
+            Purpose::Probe => return self.hear_probe(scope, node, reply, now, effects),
             Purpose::Poll(number) => {
                 let (connection, reply, eligibility) = (call.connection, reply.clone(), Eligibility::COUNTS);
                 let answer =
@@ -383,9 +455,11 @@ impl Client {
                 );
             }
         };
-        let Some(lease) = self.lease.as_mut().filter(|lease| Some(lease.owner()) == call.owner()) else {
-            return;
+        let own = |index: usize| {
+            let lease = self.tenures[index].lease.as_ref()?;
+            (Some(lease.owner()) == call.owner()).then_some((index, lease))
         };
+        let Some((index, lease)) = (0..LEASES).find_map(own) else { return };
         let answer = Answer {
             node,
             call: number,
@@ -401,28 +475,34 @@ impl Client {
         if matches!(weighed, Reply::Uncounted(_)) {
             effects.sights.add(Seen::YoungNode);
         }
-        if self.witness.round == Some(number) {
-            self.witness.answered.insert(node);
+        if let Reply::Held(Holder { value: HolderValue::Owner(holder), .. }) = weighed
+            && OwnerKind::of(holder) == OwnerKind::Writer
+            && scope.reads(self.number.into())
+        {
+            effects.sights.add(Seen::RefusedAtGate);
+        }
+        if self.tenures[index].witness.round == Some(number) {
+            self.tenures[index].witness.answered.insert(node);
         }
         if weighed.is_granted() && call.operation.creates() {
-            self.witness.granted.insert(node);
-        } else if weighed.is_granted() && self.witness.round == Some(number) {
-            self.witness.confirmed.insert(node);
+            self.tenures[index].witness.granted.insert(node);
+        } else if weighed.is_granted() && self.tenures[index].witness.round == Some(number) {
+            self.tenures[index].witness.confirmed.insert(node);
         }
-        self.feed(scope, call, answer, now, effects);
-        self.see_decision(scope, number, &call.operation, effects);
+        self.feed(scope, index, call, answer, now, effects);
+        self.see_decision(scope, index, number, &call.operation, effects);
     }
 
     /// Drains the lease: first its sends, then its events, until there are none.
-    pub(super) fn drain(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
+    pub(super) fn drain(&mut self, scope: &Scope, index: usize, now: Instant, effects: &mut Effects) {
         loop {
-            self.see_validity(scope, now, effects);
-            let Some(lease) = &mut self.lease else { return };
+            self.see_validity(scope, index, now, effects);
+            let Some(lease) = &mut self.tenures[index].lease else { return };
             if let Some(send) = lease.poll_send() {
                 let (owner, cleanup) = (lease.owner(), send.cleanup.clone());
                 let releases = send.operation.releases();
-                self.see_send(scope, owner, send.node, send.call, &send.operation, now, effects);
-                if releases && scope.swallows_release(self.witness.granted, send.node) {
+                self.see_send(scope, index, owner, send.node, send.call, &send.operation, now, effects);
+                if releases && scope.swallows_release(self.tenures[index].witness.granted, send.node) {
                     continue;
                 }
                 let purpose = if releases { Purpose::Release } else { Purpose::Lease(send.call) };
@@ -433,23 +513,23 @@ impl Client {
                     operation: hand_over.filter(|_| scope.hands_over_at_once).unwrap_or(send.operation),
                     cleanup: send.cleanup,
                 };
-                self.falsify_send(scope, send.node, &call, now, effects);
+                self.falsify_send(scope, index, send.node, &call, now, effects);
                 let admitted = self.send(send.node, call, effects);
                 if let (Err(_), Some(cleanup), false) =
                     (&admitted, cleanup, scope.has(Bug::CleanupForgottenAtDoor))
                 {
                     self.cleanup_queue.push(cleanup, scope.cleanup_now(now));
                 }
-                if admitted.is_err() && self.witness.round == Some(send.call) {
-                    self.witness.answered.insert(send.node);
+                if admitted.is_err() && self.tenures[index].witness.round == Some(send.call) {
+                    self.tenures[index].witness.answered.insert(send.node);
                 }
-                if let Some(lease) = &mut self.lease {
+                if let Some(lease) = &mut self.tenures[index].lease {
                     lease.handle_sent(send.node, send.call, admitted, now);
                 }
                 continue;
             }
             let Some(event) = lease.poll_event() else { return };
-            self.happened(scope, event, now, effects);
+            self.happened(scope, index, event, now, effects);
         }
     }
 

@@ -23,6 +23,16 @@ counters! {
     YoungNode,
     /// Two readers held the lock together.
     TwoReaders,
+    /// A node refused a reader, because a writer had the gate.
+    RefusedAtGate,
+    /// A request held its first key while it waited for the second.
+    WaitedWithKey,
+    /// A client held both keys.
+    BothKeys,
+    /// A client probed a semaphore's slots.
+    SlotsProbed,
+    /// Two clients held one permit each.
+    TwoPermits,
     /// A lock was revoked on a node.
     Revoked,
     /// A lock was extended.

@@ -8,11 +8,13 @@ use std::time::Duration;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::backoff::Backoff;
 use redquorum::protocol::fencing::{Fence, Retention};
-use redquorum::protocol::lease::{Event, Lease, Options, Params};
-use redquorum::protocol::message::{ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
+use redquorum::protocol::lease::{Lease, Options, Params};
+use redquorum::protocol::message::{
+    Auxiliary, ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply,
+};
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::quorum::NodeId;
-use redquorum::protocol::request::{Host, NodeStates, Observation, Request, Spec, Target};
+use redquorum::protocol::request::{Host, NodeStates, Observation, Request, Spec};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::timeout::{RoundTrip, Timeouts};
@@ -22,11 +24,11 @@ use redquorum::protocol::wait_queue::signal::Signals;
 use redquorum::protocol::wait_queue::waiter::{ToSend, Waiter};
 use redquorum::protocol::wait_strategy::Wait;
 
-use super::client::{Client, Effects};
+use super::client::{Client, Effects, LEASES, Tenure};
 use super::coverage::Seen;
-use super::scope::{NODES, Scope, number_of};
+use super::scope::{Asks, NODES, Scope, number_of};
 use super::wire::{Call, Purpose};
-use super::witness::Witness;
+
 use crate::simulation::bugs::Bug;
 use crate::simulation::invariants::{Invariant, require};
 
@@ -46,8 +48,8 @@ pub struct Requester {
     owners: u8,
     /// The owner that it listens for, unless a lease has taken that over.
     listens: Option<Owner>,
-    /// The event of its lease that the request has yet to take.
-    pub event: Option<Event>,
+    /// Each node's reply to the probe of a semaphore's slots that is in flight.
+    probe: Option<[Option<Reply>; NODES]>,
     /// The last owner whose late wake-up was passed on by a release, and when. A repeated wake-up within a short time
     /// needs no second release.
     answered: Option<(Owner, Instant)>,
@@ -94,7 +96,11 @@ impl Scope {
 impl Requester {
     pub fn new(client: u8) -> Self {
         let cohorts = OwnCohorts { client: Scope::client_id(client), cohorts: None };
-        Self { request: None, cohorts, owners: 0, listens: None, event: None, answered: None, found: false }
+        Self { request: None, cohorts, owners: 0, listens: None, probe: None, answered: None, found: false }
+    }
+
+    pub fn is_probing(&self) -> bool {
+        self.probe.is_some()
     }
 
     pub fn waiter(&self) -> Option<&Waiter> {
@@ -126,19 +132,19 @@ impl Host for Actor<'_> {
         self.now
     }
 
+    /// Symmetric clients need the same numbers. All then try the same slot of a semaphore first.
     fn random(&mut self) -> u64 {
-        self.client.number.into()
+        if self.scope.queue { self.client.number.into() } else { 0 }
     }
 
-    fn new_owner(&mut self, _: OwnerKind) -> Option<Owner> {
+    fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner> {
         let owners = &mut self.client.requester.owners;
         *owners += 1;
-        Some(
-            self.scope.owner(
-                self.client.number,
-                if self.scope.has(Bug::HeadKeepsItsOwner) { 0 } else { *owners - 1 },
-            ),
-        )
+        Some(self.scope.owner(
+            self.client.number,
+            if self.scope.has(Bug::HeadKeepsItsOwner) { 0 } else { *owners - 1 },
+            kind,
+        ))
     }
 
     fn client(&self) -> ClientId {
@@ -175,30 +181,35 @@ impl Host for Actor<'_> {
         Options { fence: Some(fence), near: true, ..Options::default() }
     }
 
-    fn start_lease(&mut self, _: usize, lease: Lease, bypassed_queue: Option<&Key>) {
-        self.client.forget_ended_lease(self.now);
-        (self.client.lease, self.client.requester.listens) = (Some(lease), None);
-        if bypassed_queue.is_none() {
+    fn start_lease(&mut self, index: usize, lease: Lease, bypassed_queue: Option<&Key>) {
+        self.client.forget_ended_lease(index, self.now);
+        (self.client.tenures[index].lease, self.client.requester.listens) = (Some(lease), None);
+        let follows_probe = self.client.requester.owners > 1 && self.scope.is_asked_for(Asks::Permit);
+        if bypassed_queue.is_none() || follows_probe {
             self.effects.tell(|| format!("{} claims the lock", self.client.name()));
-            self.client.falsify_claim(self.scope, self.now, self.effects);
+            self.client.falsify_claim(self.scope, index, self.now, self.effects);
         }
     }
 
-    fn lease(&self, _: usize) -> Option<&Lease> {
-        self.client.lease.as_ref()
+    fn lease(&self, index: usize) -> Option<&Lease> {
+        self.client.tenures[index].lease.as_ref()
     }
 
-    fn update_lease<T>(&mut self, _: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T> {
-        self.client.lease.as_mut().map(change)
+    fn update_lease<T>(&mut self, index: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T> {
+        self.client.tenures[index].lease.as_mut().map(change)
     }
 
-    fn drop_lease(&mut self, _: usize) {
-        self.update_lease(0, {
+    fn drop_lease(&mut self, index: usize) {
+        let is_held = self.client.tenures[index].witness.acts_until.is_some();
+        if is_held && self.scope.has(Bug::WaitsHoldingLaterKey) {
+            return;
+        }
+        self.update_lease(index, {
             let now = self.now;
             move |lease| lease.abandon(now)
         });
-        self.client.drain(self.scope, self.now, self.effects);
-        self.client.forget_ended_lease(self.now);
+        self.client.drain(self.scope, index, self.now, self.effects);
+        self.client.forget_ended_lease(index, self.now);
     }
 
     fn listen(&mut self, owner: Owner, key: &Key, _: NodeId) {
@@ -219,7 +230,7 @@ impl Host for Actor<'_> {
     ) -> Result<ConnectionId, NotSent> {
         let (client, releases) = (&mut *self.client, operation.releases());
         let bit = 1 << operation.owner().map_or(0, number_of);
-        let finding = require(releases || client.witness.released & bit == 0, || {
+        let finding = require(releases || client.released & bit == 0, || {
             format!("{} sends {} after its release", client.name(), operation.name())
         });
         self.effects.demand(Invariant::OwnerIsRetired, finding);
@@ -227,7 +238,7 @@ impl Host for Actor<'_> {
             self.effects.sights.add(Seen::VoteKept);
         }
         if releases {
-            client.witness.released |= bit;
+            client.released |= bit;
             if self.scope.has(Bug::LeavesWithoutRelease) {
                 return Err(NotSent::Closed);
             }
@@ -244,7 +255,15 @@ impl Host for Actor<'_> {
         change(self.client.requester.cohorts.get())
     }
 
-    fn probe(&mut self, _: Vec<Key>) {}
+    fn probe(&mut self, keys: Vec<Key>) {
+        self.effects.sights.add(Seen::SlotsProbed);
+        let operation = Operation::Auxiliary { key: keys[0].clone(), request: Auxiliary::Probe(keys.into()) };
+        let call =
+            Call { connection: ConnectionId::default(), purpose: Purpose::Probe, operation, cleanup: None };
+        let send =
+            |node| self.client.send(NodeId::new(node), call.clone(), self.effects).err().map(Reply::NotSent);
+        self.client.requester.probe = Some(std::array::from_fn(send));
+    }
 
     fn observe(&mut self, _: Observation<'_>) {}
 }
@@ -264,11 +283,11 @@ impl Client {
             return self.tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
         }
         // A poll never times out here. A round times out when the search chooses.
-        let (params, key) = (scope.params(self.number), scope.key());
+        let params = scope.params(self.number);
         let timeouts = if queues { Timeouts::fixed(QUEUE_TIMEOUT) } else { params.timeouts };
-        let reads = scope.clients[usize::from(self.number)].reads;
+
         let spec = Spec {
-            target: if reads { Target::Read { key, gate: Key::new(*b"gate") } } else { Target::Lock(key) },
+            target: scope.target(self.number),
             params: Params { timeouts, ..params },
             wait: if queues || self.tries > 0 { Wait::Unlimited } else { Wait::No },
             queues,
@@ -294,7 +313,12 @@ impl Client {
             (Some(_), true) => {
                 effects.sights.add(if self.requester.found { Seen::VoteFound } else { Seen::HandedOver })
             }
-            (None, queues) if queues || self.tries > 0 || self.lease.is_some() => {
+            (None, queues)
+                if queues
+                    || self.tries > 0
+                    || self.leases().next().is_some()
+                    || self.requester.is_probing() =>
+            {
                 self.requester.request = Some(request)
             }
             _ => {}
@@ -303,11 +327,13 @@ impl Client {
 
     /// Gives the request its lease's event or its signals. Returns whether there was anything.
     pub(super) fn drive(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) -> bool {
-        if let Some(event) = self.requester.event.take() {
+        if let Some((index, event)) =
+            (0..LEASES).find_map(|index| Some((index, self.tenures[index].event.take()?)))
+        {
             // No time passes within a step, so the pause before a retry has to be over when it begins.
             let now = if self.queues(scope) { now } else { now.before(SHORTEST_PAUSE) };
             self.tell_request(scope, now, effects, |request, host| {
-                request.handle_lease(0, Some(event), host)
+                request.handle_lease(index, Some(event), host)
             });
             return true;
         }
@@ -328,21 +354,40 @@ impl Client {
     }
 
     /// Forgets a lease that is over. Its cleanups handle the replies to its release.
-    pub(super) fn forget_ended_lease(&mut self, now: Instant) {
-        if let Some(lease) = self.lease.take_if(|lease| lease.end().is_some()) {
+    pub(super) fn forget_ended_lease(&mut self, index: usize, now: Instant) {
+        let tenure = &mut self.tenures[index];
+        if let Some(lease) = tenure.lease.take_if(|lease| lease.end().is_some()) {
             self.requester.cohorts.get().forget_lease(&lease, now);
         }
-        if self.lease.is_none() {
+        if tenure.lease.is_none() {
+            *tenure = Tenure::default();
+        }
+        if self.leases().next().is_none() {
             self.resumed = None;
-            let (released, split) = (self.witness.released, self.witness.split);
-            self.witness = Witness { released, split, ..Witness::default() };
             self.withheld.clear();
+        }
+    }
+
+    /// Records a node's reply to the probe of the slots, and passes the replies on once all have arrived.
+    pub(super) fn hear_probe(
+        &mut self,
+        scope: &Scope,
+        node: NodeId,
+        reply: &Reply,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
+        let Some(probe) = &mut self.requester.probe else { return };
+        probe[node.index()] = Some(reply.clone());
+        if let Some(replies) = probe.iter().cloned().collect::<Option<Vec<_>>>() {
+            self.requester.probe = None;
+            self.tell_request(scope, now, effects, |request, host| request.handle_probe(&replies, host));
         }
     }
 
     /// Processes the reply to a queue poll.
     pub(super) fn hear_poll(&mut self, scope: &Scope, answer: Answer, effects: &mut Effects) {
-        if self.requester.request.is_some() && self.lease.is_none() {
+        if self.requester.request.is_some() && self.leases().next().is_none() {
             self.requester.found = answer.reply == Reply::Reserved;
         }
         self.tell_request(scope, answer.read, effects, |request, host| {
@@ -362,7 +407,7 @@ impl Client {
         effects.tell(|| format!("{} hears of {node}: you have my vote", self.name()));
         let owed = self.requester.cohorts.get().handle_wake_up(node, owner, scope.key(), now);
         let owed = owed.filter(|_| !scope.has(Bug::StaleWakeUpIgnored));
-        let released = self.witness.released & (1 << number_of(owner)) != 0;
+        let released = self.released & (1 << number_of(owner)) != 0;
         effects.demand(
             Invariant::StaleWakeUpIsAnswered,
             require(!released || owed.is_some() || self.requester.answered == Some((owner, now)), || {

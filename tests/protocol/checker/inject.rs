@@ -68,9 +68,9 @@ impl Scope {
 
 impl Client {
     /// The time that the lease is given.
-    pub fn lease_now(&self, scope: &Scope, now: Instant) -> Instant {
-        let lease = self.lease.as_ref();
-        match (scope.broken, self.witness.acts_until, lease) {
+    pub fn lease_now(&self, scope: &Scope, index: usize, now: Instant) -> Instant {
+        let lease = self.tenures[index].lease.as_ref();
+        match (scope.broken, self.tenures[index].witness.acts_until, lease) {
             (Some(Bug::ExpiredRevived), Some(until), _) if until <= now => {
                 Instant::from_nanos(until.as_nanos() - 1)
             }
@@ -80,8 +80,14 @@ impl Client {
     }
 
     /// The end of the validity as the holder sees it. `told` is the one that the lease reports.
-    pub fn falsify_validity(&self, scope: &Scope, told: Option<Instant>, now: Instant) -> Option<Instant> {
-        let (before, lease) = (self.witness.acts_until, self.lease.as_ref()?);
+    pub fn falsify_validity(
+        &self,
+        scope: &Scope,
+        index: usize,
+        told: Option<Instant>,
+        now: Instant,
+    ) -> Option<Instant> {
+        let (before, lease) = (self.tenures[index].witness.acts_until, self.tenures[index].lease.as_ref()?);
         let took = now.since(lease.round().started());
         match scope.broken {
             Some(Bug::ValidityFromReplies) if before.is_none() => told.map(|until| until.after(took)),
@@ -97,11 +103,19 @@ impl Client {
     }
 
     /// Passes a reply to the lease, or what an injected bug makes of it.
-    pub fn feed(&mut self, scope: &Scope, call: &Call, answer: Answer, now: Instant, effects: &mut Effects) {
-        let (node, now) = (answer.node, self.lease_now(scope, now));
+    pub fn feed(
+        &mut self,
+        scope: &Scope,
+        index: usize,
+        call: &Call,
+        answer: Answer,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
+        let (node, now) = (answer.node, self.lease_now(scope, index, now));
         let extension = matches!(call.operation, Operation::Extend { .. });
         let (absent, acquiring) = (extension && answer.reply == Reply::Absent, call.operation.creates());
-        let Some(lease) = &mut self.lease else { return };
+        let Some(lease) = &mut self.tenures[index].lease else { return };
         let granted = Answer { reply: Reply::Granted, eligibility: Eligibility::COUNTS, ..answer.clone() };
         match scope.broken {
             Some(Bug::UnknownCounts) if matches!(answer.reply, Reply::Unknown(_)) => {
@@ -110,7 +124,7 @@ impl Client {
             Some(Bug::AbsentCounts) if absent => lease.handle_answer(granted, now),
             Some(Bug::HealsExpired | Bug::HealsUnconfirmed) if absent => {
                 lease.handle_answer(answer, now);
-                self.heal_regardless(scope, node, now, effects);
+                self.heal_regardless(scope, index, node, now, effects);
             }
             Some(Bug::WaitsForAll) if acquiring => {
                 self.withheld.push(answer);
@@ -130,60 +144,70 @@ impl Client {
     }
 
     /// Called before a timeout. The injected bug counts nodes that have not replied as grants.
-    pub fn falsify_timeout(&mut self, scope: &Scope, now: Instant) {
-        let Some(lease) = self.lease.as_mut().filter(|_| scope.has(Bug::UnknownCounts)) else { return };
+    pub fn falsify_timeout(&mut self, scope: &Scope, index: usize, now: Instant) {
+        let Some(lease) = self.tenures[index].lease.as_mut().filter(|_| scope.has(Bug::UnknownCounts)) else {
+            return;
+        };
         let open: Vec<_> = lease.round().votes().map(|vote| vote.reply.is_none()).collect();
         for (node, _) in open.iter().enumerate().filter(|(_, open)| **open) {
             grant(lease, NodeId::new(node), now);
         }
     }
 
-    /// Called when a claim from the queue starts. The injected bugs count the reservation as a grant of the queue node,
-    /// or of all nodes.
-    pub fn falsify_claim(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
+    /// Called when a claim starts after a wake-up, or an attempt after a probe of the slots. The injected bugs count
+    /// that as a grant of the queue node, or of all nodes.
+    pub fn falsify_claim(&mut self, scope: &Scope, index: usize, now: Instant, effects: &mut Effects) {
         let nodes = match scope.broken {
             Some(Bug::VoteIsGrant) => 1,
-            Some(Bug::WakeUpIsGrant) => NODES,
+            Some(Bug::WakeUpIsGrant | Bug::FreeSlotIsGrant) => NODES,
             _ => return,
         };
-        self.drain(scope, now, effects);
+        self.drain(scope, index, now, effects);
         let ranks = scope.ranks();
         let best = ranks.as_slice().first().map_or(0, |node| node.index());
         for node in (0..NODES).map(|node| NodeId::new((best + node) % NODES)).take(nodes) {
-            let Some(lease) = &mut self.lease else { return };
+            let Some(lease) = &mut self.tenures[index].lease else { return };
             grant(lease, node, now);
         }
     }
 
     /// Heals a missing key although the validity has ended, or no quorum has confirmed.
-    fn heal_regardless(&mut self, scope: &Scope, node: NodeId, now: Instant, effects: &mut Effects) {
-        let Some(lease) = &self.lease else { return };
+    fn heal_regardless(
+        &mut self,
+        scope: &Scope,
+        index: usize,
+        node: NodeId,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
+        let Some(lease) = &self.tenures[index].lease else { return };
         let (key, owner) = (lease.key().clone(), lease.owner());
-        let expired = self.witness.acts_until.is_some_and(|until| until <= now);
+        let expired = self.tenures[index].witness.acts_until.is_some_and(|until| until <= now);
         if scope.has(Bug::HealsExpired) && !expired {
             return;
         }
         let operation = Operation::Claim { key, owner, ttl: scope.ttl(), fence: None };
-        self.see_send(scope, owner, node, lease.call(), &operation, now, effects);
+        self.see_send(scope, index, owner, node, lease.call(), &operation, now, effects);
     }
 
     /// Called for each send. The injected bugs send it twice, or follow a release with an extension.
     pub fn falsify_send(
         &mut self,
         scope: &Scope,
+        index: usize,
         node: NodeId,
         call: &Call,
         now: Instant,
         effects: &mut Effects,
     ) {
-        let Some(lease) = &self.lease else { return };
+        let Some(lease) = &self.tenures[index].lease else { return };
         let (number, owner) = (lease.call(), lease.owner());
         if scope.has(Bug::AsksTwice) && call.purpose == Purpose::Lease(number) {
-            self.see_send(scope, owner, node, number, &call.operation, now, effects);
+            self.see_send(scope, index, owner, node, number, &call.operation, now, effects);
         }
         if scope.has(Bug::ExtendsAfterRelease) && call.operation.releases() {
             let extension = Operation::Extend { key: scope.key(), owner, ttl: scope.ttl(), carry: None };
-            self.see_send(scope, owner, node, CallId(u64::MAX - 1), &extension, now, effects);
+            self.see_send(scope, index, owner, node, CallId(u64::MAX - 1), &extension, now, effects);
         }
     }
 }

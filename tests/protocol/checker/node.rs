@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redquorum::node::store::Store;
-use redquorum::protocol::message::{Auxiliary, ClientId, Holder, HolderValue, Operation, Owner, Reply};
+use redquorum::protocol::message::{Auxiliary, ClientId, Holder, HolderValue, Key, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
 
 use super::queue_invariants;
@@ -14,8 +14,9 @@ use super::state_invariants::Violation;
 use crate::simulation::bugs::Bug;
 use crate::simulation::inject;
 use crate::simulation::invariants::{self, Invariant};
-use crate::simulation::primitives::{exclusive_form, holder_for};
+use crate::simulation::primitives::{exclusive_form, holder_for, meets_writer};
 use crate::simulation::queue_witness::Change;
+use crate::simulation::request_invariants::gate_refuses_readers;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Node {
@@ -51,14 +52,15 @@ impl Node {
         step: u8,
     ) -> (Reply, Option<Violation>) {
         let now = scope.node_moment(step);
-        let (before, left) = self.value(scope, operation, now);
+        let is_gated = meets_writer(&mut self.store, operation, &scope.keys()[0], now);
+        let (before, left) = self.value(operation, now);
         let turn = scope.queue.then(|| queue_invariants::whose_turn(self, scope, operation, now));
         let (ttls, released) = ([scope.short_ttl(); 3], operation.owner());
         let reply = match operation {
             Operation::Raise { .. } if scope.has(Bug::NoRaise) => Reply::Granted,
             _ => inject::execute(scope.broken, &mut self.store, operation, &ttls, released, now),
         };
-        let (after, remains) = self.value(scope, operation, now);
+        let (after, remains) = self.value(operation, now);
         if before != after {
             let set = if let Some(HolderValue::Owner(owner)) = after { Some(owner) } else { None };
             self.late = set.filter(|owner| late && self.cleared.contains(owner));
@@ -86,6 +88,7 @@ impl Node {
             (Invariant::OthersAreUntouched, invariants::others_are_untouched(owner, operation, &change)),
             (Invariant::LivesOnlyGrow, lives),
             (Invariant::ReleaseHandsOver, asks),
+            (Invariant::GateRefusesReaders, gate_refuses_readers(is_gated, &reply)),
             (Invariant::StillHeldByQuorum, invariants::require(!made, || "an extension made a key".into())),
         ];
         let broken = findings
@@ -123,24 +126,22 @@ impl Node {
     }
 
     /// The key's value and TTL as the operation sees them. To a reader, a shared key is either its own or free.
-    fn value(
-        &mut self,
-        scope: &Scope,
-        operation: &Operation,
-        now: Instant,
-    ) -> (Option<HolderValue>, Option<Duration>) {
+    fn value(&mut self, operation: &Operation, now: Instant) -> (Option<HolderValue>, Option<Duration>) {
         let holder = match operation {
             Operation::Reader { key, owner, .. } => {
                 holder_for(&mut self.store, key, *owner, now).filter(|holder| !holder.value.is_shared())
             }
-            _ => self.store.holder(&scope.key(), now),
+            _ => self.store.holder(operation.key(), now),
         };
         holder.map_or((None, None), |holder| (Some(holder.value), holder.remaining))
     }
 
-    /// The key's exclusive owner, or its readers.
+    /// Each key's exclusive owner, or its readers.
     pub fn holdings(&mut self, scope: &Scope, step: u8) -> Vec<Holding> {
-        let (key, now) = (scope.key(), scope.node_moment(step));
+        scope.keys().into_iter().flat_map(|key| self.holdings_of(key, scope.node_moment(step))).collect()
+    }
+
+    fn holdings_of(&mut self, key: Key, now: Instant) -> Vec<Holding> {
         let Some(Holder { value, .. }) = self.store.holder(&key, now) else { return Vec::new() };
         let (is_revoked, counter) =
             (value.revoked().is_some(), self.store.counter(&key, now).map_or(0, |it| it.number));

@@ -4,6 +4,7 @@
 use redquorum::protocol::message::{ClientId, HolderValue, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
 
+use super::client::Summary;
 use super::node::Node;
 use super::scope::{NODES, Scope, client_of, name};
 use super::state::{Event, State};
@@ -129,18 +130,18 @@ impl World {
             way.push(state);
             let clients = 0..self.clients();
             let summary: Vec<_> = clients.map(|client| *self.summary(&state, client)).collect();
-            let holder = summary.iter().position(|summary| summary.valid_until.is_some());
+            let holder = summary.iter().position(Summary::holds);
             let waits = summary.iter().position(|summary| summary.waits);
             let event = self.under_way(&state);
             let event = event.or_else(|| holder.map(|client| Event::Drop(client as u8)));
             let event = event.or_else(|| waits.map(|client| Event::TimeOut(client as u8)));
-            let Some(event) =
-                event.or_else(|| summary.iter().any(|summary| summary.queues).then_some(Event::Step))
+            let Some(event) = event
+                .or_else(|| summary.iter().any(|summary| summary.waiter.is_some()).then_some(Event::Step))
             else {
                 break;
             };
             if state.rest().step == last {
-                let waiter = summary.iter().position(|summary| summary.queues).map_or('?', name);
+                let waiter = summary.iter().position(|summary| summary.waiter.is_some()).map_or('?', name);
                 return self.demand(Invariant::Progress, || Err(format!("{waiter} waits in vain")));
             }
             state = self.go_on(&state, event)?;

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use redquorum::protocol::lease::Params;
 use redquorum::protocol::message::{Key, Owner};
+use redquorum::protocol::primitives::owner::OwnerKind;
+use redquorum::protocol::primitives::slots::Semaphore;
 use redquorum::protocol::quorum::{NodeId, Quorum};
+use redquorum::protocol::request::Target;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::{Drift, Ttl};
 
@@ -37,8 +40,7 @@ pub struct Program {
     pub resumes: bool,
     /// Whether it waits in the queue.
     pub waits: bool,
-    /// Whether it acquires the key as a reader.
-    pub reads: bool,
+    pub asks: Asks,
     /// Whether its TTL is [`Scope::short_ttl`].
     pub is_brief: bool,
 }
@@ -52,10 +54,27 @@ impl Program {
             transfers: None,
             resumes: false,
             waits: false,
-            reads: false,
+            asks: Asks::Lock,
             is_brief: false,
         }
     }
+}
+
+/// What a client asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Asks {
+    /// A plain lock on the main key.
+    Lock,
+    /// A plain lock on the first key.
+    First,
+    /// The main key, shared with other readers.
+    Read,
+    /// The gate, and then the main key.
+    Write,
+    /// Both keys.
+    Both,
+    /// Either key, as a permit of a semaphore.
+    Permit,
 }
 
 /// Whether the two processes of a transfer share a clock.
@@ -101,8 +120,38 @@ pub struct Scope {
 }
 
 impl Scope {
+    /// The main key.
     pub fn key(&self) -> Key {
-        Key::new(*b"k")
+        let [_, key] = self.keys();
+        key
+    }
+
+    /// The two keys, in the order in which requests take them. The first is a read-write lock's gate.
+    pub fn keys(&self) -> [Key; 2] {
+        if self.is_asked_for(Asks::Permit) {
+            return [0, 1].map(|slot| semaphore().slot(slot));
+        }
+        [Key::new(*b"gate"), Key::new(*b"k")]
+    }
+
+    pub fn target(&self, client: u8) -> Target {
+        let [first, key] = self.keys();
+        match self.clients[usize::from(client)].asks {
+            Asks::Lock => Target::Lock(key),
+            Asks::First => Target::Lock(first),
+            Asks::Read => Target::Read { key, gate: first },
+            Asks::Write => Target::Write { key, gate: first },
+            Asks::Both => Target::All([first, key].into()),
+            Asks::Permit => Target::Permit(semaphore()),
+        }
+    }
+
+    pub fn is_asked_for(&self, asks: Asks) -> bool {
+        self.clients.iter().any(|client| client.asks == asks)
+    }
+
+    pub fn reads(&self, client: usize) -> bool {
+        self.clients[client].asks == Asks::Read
     }
 
     /// The time in this step.
@@ -148,11 +197,12 @@ impl Scope {
     }
 
     /// The owner of a client's attempt with this number.
-    pub fn owner(&self, client: u8, number: u8) -> Owner {
+    pub fn owner(&self, client: u8, number: u8, kind: OwnerKind) -> Owner {
         let number = if self.broken == Some(Bug::OwnerReused) { 0 } else { number };
         let mut bytes = [0; 16];
-        bytes[..2].copy_from_slice(&[client, number]);
-        Owner::from_bytes(bytes)
+        // The leading bytes are for the mark of the kind.
+        bytes[4..6].copy_from_slice(&[client, number]);
+        kind.owner(bytes)
     }
 
     /// Whether a renaming of clients and nodes preserves the scope: the connections that may be cut, and the node that
@@ -166,10 +216,10 @@ impl Scope {
     }
 
     /// Whether the search reports a violation of this invariant. With an injected bug, only the invariant that must catch
-    /// it counts; for readers and revocations, so does its effect on exclusion.
+    /// it counts; for readers, permits and revocations, so does its effect on exclusion.
     pub fn checks(&self, invariant: Invariant) -> bool {
         let excludes = matches!(invariant, Invariant::MutualExclusion | Invariant::ValidityIsCovered);
-        let shares = self.revokes || self.clients.iter().any(|client| client.reads);
+        let shares = self.revokes || self.is_asked_for(Asks::Read) || self.is_asked_for(Asks::Permit);
         self.broken.is_none_or(|bug| bug.invariant() == invariant) || (shares && excludes)
     }
 
@@ -191,6 +241,10 @@ impl Scope {
     }
 }
 
+fn semaphore() -> Semaphore {
+    Semaphore::new(b"s", 2).expect("two permits")
+}
+
 /// The letter that names a client in traces.
 pub fn name(client: usize) -> char {
     char::from(b'A' + client as u8)
@@ -198,10 +252,10 @@ pub fn name(client: usize) -> char {
 
 /// The client that an owner belongs to.
 pub fn client_of(owner: Owner) -> usize {
-    usize::from(owner.to_hex()[1] - b'0')
+    usize::from(owner.to_hex()[9] - b'0')
 }
 
 /// The index of an owner among those of its client.
 pub fn number_of(owner: Owner) -> u8 {
-    owner.to_hex()[3] - b'0'
+    owner.to_hex()[11] - b'0'
 }

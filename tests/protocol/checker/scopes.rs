@@ -1,7 +1,7 @@
 //! The scopes that are searched, and where each injected bug is found.
 
 use super::coverage::Seen;
-use super::scope::{Clocks, Program, Scope};
+use super::scope::{Asks, Clocks, Program, Scope};
 use crate::simulation::bugs::Bug;
 
 /// How much of a scope is searched.
@@ -39,14 +39,26 @@ const RESUMES: Program = Program { resumes: true, ..ONCE };
 const WAITS: Program = Program { waits: true, ..ONCE };
 const WAITS_AND_HANDS_ON: Program = Program { waits: true, ..TRANSFERS };
 
-const READS: Program = Program { reads: true, ..ONCE };
+const READS: Program = Program { asks: Asks::Read, ..ONCE };
 const READS_BRIEFLY: Program = Program { is_brief: true, ..READS };
 const READS_AND_EXTENDS: Program = Program { extensions: 1, ..READS };
 
-/// Two readers with different TTLs, and a writer.
+/// Two readers with different TTLs, and a plain lock.
 const SHARED: Scope =
     Scope { clients: &[READS, READS_BRIEFLY, ONCE], steps: 0, life: 2, is_coarse: true, ..CALM };
 const SHARED_AND_EXTENDED: Scope = Scope { clients: &[READS_AND_EXTENDS, READS_BRIEFLY, ONCE], ..SHARED };
+
+const WRITES: Program = Program { asks: Asks::Write, ..TWICE };
+const TAKES_BOTH: Program = Program { asks: Asks::Both, ..TWICE };
+const TAKES_PERMIT: Program = Program { asks: Asks::Permit, ..ONCE };
+
+const GATE: Scope = Scope { name: "a writer at the gate", clients: &[WRITES, READS], ..SHARED };
+const PERMITS: Scope = Scope { name: "two permits", clients: &[TAKES_PERMIT; 2], ..SHARED };
+const TWO_KEYS: Scope = Scope {
+    name: "two keys, the first contended",
+    clients: &[TAKES_BOTH, Program { asks: Asks::First, ..ONCE }],
+    ..SHARED
+};
 
 const EXTENDS: Program = Program { extensions: 1, ..ONCE };
 const EXTENDS_TWICE: Program = Program { extensions: 2, ..ONCE };
@@ -206,7 +218,7 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
             vec![HandedOver, VoteFound, Transferred, Resumed],
         ),
         (
-            Scope { name: "a reader and a writer", clients: &[READS, ONCE], cuts: &[(0, 0)], ..CALM },
+            Scope { name: "a reader and a plain lock", clients: &[READS, ONCE], cuts: &[(0, 0)], ..CALM },
             vec![Held, Contended, Expired],
         ),
         (Scope { name: "readers expire", steps: 1, ..SHARED }, vec![TwoReaders, Contended, Expired]),
@@ -215,6 +227,18 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
         (
             Scope { name: "readers, extended", steps: 1, wipes: either(0, 1), ..SHARED_AND_EXTENDED },
             vec![TwoReaders, Extended, Healed],
+        ),
+        (
+            if full { Scope { clients: &[WRITES, READS, READS], ..GATE } } else { GATE },
+            vec![RefusedAtGate, WaitedWithKey, BothKeys],
+        ),
+        (
+            if full { Scope { clients: &[TAKES_PERMIT; 3], ..PERMITS } } else { PERMITS },
+            vec![SlotsProbed, TwoPermits, Contended],
+        ),
+        (
+            if full { Scope { clients: &[TAKES_BOTH; 2], ..TWO_KEYS } } else { TWO_KEYS },
+            vec![WaitedWithKey, BothKeys],
         ),
     ]
 }
@@ -268,6 +292,9 @@ pub fn bugs() -> Vec<(Bug, Scope)> {
         (ReaderExtendsWithoutMembership, Scope { steps: 2, ..SHARED_AND_EXTENDED }),
         (ReaderCountsRestartedNode, Scope { wipes: 1, ..SHARED }),
         (RevocationDeletesKey, Scope { revokes: true, ..SHARED }),
+        (ReaderIgnoresGate, GATE),
+        (FreeSlotIsGrant, PERMITS),
+        (WaitsHoldingLaterKey, TWO_KEYS),
     ];
     let of_queues = [
         VoteIsGrant,

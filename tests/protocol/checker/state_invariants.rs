@@ -3,10 +3,10 @@
 use redquorum::protocol::message::{Operation, Owner};
 use redquorum::protocol::quorum::NodeId;
 
-use super::client::Summary;
-use super::coverage::Seen;
+use super::client::LeaseSummary;
+use super::coverage::{Seen, Sights};
 use super::node::Holding;
-use super::scope::{NODES, client_of, name};
+use super::scope::{Asks, NODES, client_of, name};
 use super::state::State;
 use super::world::World;
 use crate::simulation::bugs::Bug;
@@ -30,7 +30,11 @@ impl World {
         let now = self.scope().moment(state.rest().step);
         let clients = 0..self.clients();
         let seen = clients.map(|client| {
-            let acts = self.summary(state, client).valid_until.is_some_and(|until| now < until);
+            let acts = self
+                .summary(state, client)
+                .leases()
+                .filter_map(|lease| lease.valid_until)
+                .any(|until| now < until);
             let holdings = (0..NODES).flat_map(|node| self.works.holdings(state.words[node]));
             (acts, holdings.filter(|holding| client_of(holding.owner) == client).count())
         });
@@ -58,24 +62,36 @@ impl World {
     /// Checks the invariants that must hold in every state.
     pub(super) fn judge(&mut self, state: &State) -> Result<(), Violation> {
         let step = state.rest().step;
-        let acts = |client: &usize| {
-            let now = self.scope().client_moment(*client as u8, step);
-            self.summary(state, *client).valid_until.is_some_and(|until| now < until)
+        let scope = *self.scope();
+        let valid = |client: usize| {
+            let now = scope.client_moment(client as u8, step);
+            let leases = self.summary(state, client).leases();
+            leases
+                .filter(move |lease| lease.valid_until.is_some_and(|until| now < until))
+                .map(move |lease| (client, lease))
         };
-        let (holders, reads) =
-            ((0..self.clients()).filter(acts), |client: usize| self.scope().clients[client].reads);
-        for holder in holders.clone() {
-            let rival = holders.clone().find(|other| *other != holder && !(reads(holder) && reads(*other)));
-            self.demand(Invariant::MutualExclusion, || match rival {
-                Some(rival) => Err(format!("{} and {} both hold the lock", name(holder), name(rival))),
-                None => Ok(()),
-            })?;
-            self.demand(Invariant::ValidityIsCovered, || self.is_covered(state, holder))?;
-            self.demand(Invariant::TokenStandsAtQuorum, || self.is_stood_at(state, holder))?;
+        let holders = (0..self.clients()).flat_map(valid);
+        let mut sights = Sights::default();
+        for (holder, lease) in holders.clone() {
+            for (other, other_lease) in holders.clone().filter(|(_, other)| other.owner != lease.owner) {
+                if other_lease.is_on_main_key != lease.is_on_main_key {
+                    if other == holder {
+                        sights.add(Seen::BothKeys);
+                    } else if scope.is_asked_for(Asks::Permit) {
+                        sights.add(Seen::TwoPermits);
+                    }
+                } else if scope.reads(holder) && scope.reads(other) {
+                    sights.add(Seen::TwoReaders);
+                } else {
+                    self.demand(Invariant::MutualExclusion, || {
+                        Err(format!("{} and {} both hold the lock", name(holder), name(other)))
+                    })?;
+                }
+            }
+            self.demand(Invariant::ValidityIsCovered, || self.is_covered(state, holder, lease.owner))?;
+            self.demand(Invariant::TokenStandsAtQuorum, || self.is_stood_at(state, holder, lease))?;
         }
-        if holders.count() > 1 {
-            self.sights.add(Seen::TwoReaders);
-        }
+        self.sights.merge(sights);
         for node in 0..NODES {
             for &Holding { owner, .. } in
                 self.works.holdings(state.words[node]).iter().filter(|it| !it.is_revoked)
@@ -93,12 +109,11 @@ impl World {
 
     /// A client with a valid lock has its key on a quorum. A node that has lost its data counts too, because the
     /// restart delay covers it.
-    fn is_covered(&self, state: &State, client: usize) -> Result<(), String> {
-        let owner = self.summary(state, client).owner;
+    fn is_covered(&self, state: &State, client: usize, owner: Owner) -> Result<(), String> {
         let keeps = |node: &usize| {
             let node = state.words[*node];
             let forgot = self.works.nodes.get(node).present.forgot.is_some();
-            forgot || self.works.holding(node, owner).is_some()
+            forgot || self.works.holding(node, Some(owner)).is_some()
         };
         let keeping = (0..NODES).filter(keeps).count();
         if keeping >= self.scope().quorum().fewest() {
@@ -108,15 +123,15 @@ impl World {
     }
 
     /// A client with a valid fenced lock has its key, and a counter of at least its token, on a quorum.
-    fn is_stood_at(&self, state: &State, client: usize) -> Result<(), String> {
-        let &Summary { owner, token: Some(token), .. } = self.summary(state, client) else {
+    fn is_stood_at(&self, state: &State, client: usize, lease: LeaseSummary) -> Result<(), String> {
+        let LeaseSummary { owner, token: Some(token), .. } = lease else {
             return Ok(());
         };
         let stands = |node: &usize| {
             let node = state.words[*node];
             let keeps = |holding: &Holding| holding.counter >= token.as_u64();
             self.works.nodes.get(node).present.forgot.is_some()
-                || self.works.holding(node, owner).is_some_and(keeps)
+                || self.works.holding(node, Some(owner)).is_some_and(keeps)
         };
         let standing = (0..NODES).filter(stands).count();
         if standing >= self.scope().quorum().fewest() {
@@ -138,7 +153,7 @@ impl World {
         };
         let knows = |client: usize| {
             let (summary, wire) = (self.summary(state, client), self.wire(state, client, node));
-            summary.owner == Some(owner)
+            summary.owners().any(|own| own == owner)
                 || summary.parcel.is_some_and(|parcel| parcel.owner == owner)
                 || summary.owes.contains(NodeId::new(node))
                 || wire.requests.iter().any(clears)

@@ -324,6 +324,9 @@ impl Transitions {
     /// Whether the reply to a call can still affect `client`, which sent it.
     pub fn is_heard(&self, client: u32, call: u32) -> bool {
         let (call, summary) = (self.calls.get(call), self.summary(client));
-        !summary.dead && (call.cleanup.is_some() || call.settles() || summary.owner == call.owner())
+        !summary.dead
+            && (call.cleanup.is_some()
+                || call.settles()
+                || call.owner().is_none_or(|owner| summary.owners().any(|own| own == owner)))
     }
 }

@@ -22,10 +22,12 @@ pub enum Purpose {
     /// An undo or release: only its cleanup waits for the reply.
     Release,
     Settlement(CleanupId),
+    /// A probe of a semaphore's slots.
+    Probe,
 }
 
 impl Call {
-    /// The owner that the call is for. Every call in the model checker has one.
+    /// The owner that the call is for. Only a probe has none.
     pub fn owner(&self) -> Option<Owner> {
         self.operation.owner()
     }

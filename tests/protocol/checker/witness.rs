@@ -3,8 +3,10 @@
 use redquorum::protocol::lease::{Event, Failure, Lease, NotExtended};
 use redquorum::protocol::message::{CallId, Operation, Owner};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
+use redquorum::protocol::request::Request;
 use redquorum::protocol::round::Verdict;
 use redquorum::protocol::time::Instant;
+use redquorum::protocol::wait_queue::rank::SILENT_AFTER;
 
 use super::client::{Client, Effects};
 use super::coverage::Seen;
@@ -26,10 +28,6 @@ pub struct Witness {
     pub asked: NodeSet,
     pub answered: NodeSet,
     pub confirmed: NodeSet,
-    /// A bit for each of the client's owners for which a release was sent.
-    pub released: u16,
-    /// Whether the client has lost a split vote.
-    pub split: bool,
 }
 
 impl Client {
@@ -38,6 +36,7 @@ impl Client {
     pub(super) fn see_send(
         &mut self,
         scope: &Scope,
+        index: usize,
         owner: Owner,
         node: NodeId,
         call: CallId,
@@ -45,8 +44,8 @@ impl Client {
         now: Instant,
         effects: &mut Effects,
     ) {
-        let witness = &mut self.witness;
-        let retired = witness.released & (1 << number_of(owner)) != 0;
+        let witness = &mut self.tenures[index].witness;
+        let retired = self.released & (1 << number_of(owner)) != 0;
         let heals = operation.creates() && (call != CallId(0) || self.resumed.is_some());
         let same_round = witness.round == Some(call) && !heals;
         if witness.round != Some(call) && !operation.releases() {
@@ -54,7 +53,7 @@ impl Client {
             (witness.asked, witness.answered, witness.confirmed) = Default::default();
         }
         if operation.releases() {
-            witness.released |= 1 << number_of(owner);
+            self.released |= 1 << number_of(owner);
             effects.demand(
                 Invariant::SilentBeforeRelease,
                 invariants::silent_before_release(now, witness.acts_until),
@@ -95,16 +94,17 @@ impl Client {
     pub(super) fn see_decision(
         &self,
         scope: &Scope,
+        index: usize,
         number: CallId,
         operation: &Operation,
         effects: &mut Effects,
     ) {
         let undecided =
             |lease: &&Lease| lease.call() == number && lease.round().verdict() == Verdict::Pending;
-        let Some(_) = self.lease.as_ref().filter(undecided) else { return };
+        let Some(_) = self.tenures[index].lease.as_ref().filter(undecided) else { return };
         // A raise counts only where the claim was granted.
         let raises = matches!(operation, Operation::Raise { .. });
-        let witness = &self.witness;
+        let witness = &self.tenures[index].witness;
         let granted = if operation.creates() { witness.granted } else { witness.confirmed };
         // A waiter's claim retries the nodes that refuse it.
         let asks_again = self.requester.waiter().is_some();
@@ -118,11 +118,28 @@ impl Client {
         );
     }
 
+    /// Checks that a request that waits for its first key does not hold the second, so that requests form no cycle.
+    pub(super) fn see_wait(&self, effects: &mut Effects) {
+        if !self.requester.request.as_ref().is_some_and(Request::is_waiting) {
+            return;
+        }
+        let [first, second] = self.tenures.each_ref().map(|tenure| tenure.witness.acts_until.is_some());
+        if first {
+            effects.sights.add(Seen::WaitedWithKey);
+        }
+        effects.demand(
+            Invariant::NoDeadlock,
+            require(!second, || format!("{} waits, and holds the later key", self.name())),
+        );
+    }
+
     /// Records the validity that the lease reports, and checks each change.
-    pub(super) fn see_validity(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
-        let told = self.lease.as_ref().and_then(Lease::validity).map(|validity| validity.until());
-        let (old, new) = (self.witness.acts_until, self.falsify_validity(scope, told, now));
-        self.witness.acts_until = new;
+    pub(super) fn see_validity(&mut self, scope: &Scope, index: usize, now: Instant, effects: &mut Effects) {
+        let told =
+            self.tenures[index].lease.as_ref().and_then(Lease::validity).map(|validity| validity.until());
+        let (old, new) =
+            (self.tenures[index].witness.acts_until, self.falsify_validity(scope, index, told, now));
+        self.tenures[index].witness.acts_until = new;
         if let (Some(old), Some(new)) = (old, new)
             && old != new
         {
@@ -131,14 +148,26 @@ impl Client {
         }
     }
 
-    pub(super) fn happened(&mut self, scope: &Scope, event: Event, now: Instant, effects: &mut Effects) {
+    pub(super) fn happened(
+        &mut self,
+        scope: &Scope,
+        index: usize,
+        event: Event,
+        now: Instant,
+        effects: &mut Effects,
+    ) {
         effects.tell(|| format!("  {} {}", self.name(), trace::of_event(&event)));
-        self.requester.event = self.requester.request.as_ref().map(|_| event);
+        self.tenures[index].event = self.requester.request.as_ref().map(|_| event);
         let needed = scope.quorum().fewest();
         let sight = match event {
             Event::Held(validity) => {
                 let resumed = scope.clients[usize::from(self.number)].resumes;
-                let votes = if resumed { self.witness.confirmed } else { self.witness.granted }.len();
+                let votes = if resumed {
+                    self.tenures[index].witness.confirmed
+                } else {
+                    self.tenures[index].witness.granted
+                }
+                .len();
                 effects.demand(
                     Invariant::OnlyGrantsCount,
                     require(votes >= needed, || format!("{} holds by {votes} grants", self.name())),
@@ -149,25 +178,27 @@ impl Client {
                         invariants::expired_is_not_extended(now, before),
                     );
                 }
-                let millis = scope.params(self.number).ttl.as_millis();
+                let is_gate = index < scope.target(self.number).first_guarded();
+                let millis = if is_gate { SILENT_AFTER } else { scope.params(self.number).ttl.duration() }
+                    .as_millis() as u64;
                 effects.demand(
                     Invariant::MinimumValidity,
                     invariants::minimum_validity(now, validity.until(), millis),
                 );
-                let lease = self.lease.as_ref();
+                let lease = self.tenures[index].lease.as_ref();
                 let token = lease.and_then(Lease::fencing_token).map(|token| token.as_u64());
                 effects.token = token.filter(|_| !resumed);
                 if lease.is_some_and(|lease| lease.call() != CallId(0)) && token.is_some() {
                     effects.sights.add(Seen::Raised);
                 }
-                if self.witness.split {
+                if self.split {
                     effects.sights.add(Seen::HeldAfterSplit);
                 }
                 if resumed { Seen::Resumed } else { Seen::Held }
             }
-            Event::Failed(failure) => self.failed(scope, failure, now),
+            Event::Failed(failure) => self.failed(scope, index, failure, now),
             Event::Extended(_) => {
-                let confirmed = self.witness.confirmed.len();
+                let confirmed = self.tenures[index].witness.confirmed.len();
                 let enough = confirmed >= needed;
                 effects.demand(
                     Invariant::StillHeldByQuorum,
@@ -183,8 +214,8 @@ impl Client {
         effects.sights.add(sight);
     }
 
-    fn failed(&mut self, scope: &Scope, failure: Failure, now: Instant) -> Seen {
-        let Some(lease) = &mut self.lease else { return Seen::Unavailable };
+    fn failed(&mut self, scope: &Scope, index: usize, failure: Failure, now: Instant) -> Seen {
+        let Some(lease) = &mut self.tenures[index].lease else { return Seen::Unavailable };
         let split = lease.round().majority_holder().is_none();
         if scope.clients[usize::from(self.number)].resumes {
             // An unconfirmed resume leaves the lock as it was. After any other failure, its remaining keys are
@@ -199,7 +230,7 @@ impl Client {
         }
         match failure {
             Failure::Contended if split => {
-                self.witness.split = self.tries > 0;
+                self.split = self.tries > 0;
                 Seen::SplitVote
             }
             Failure::Contended => Seen::Contended,

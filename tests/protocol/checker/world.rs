@@ -140,7 +140,7 @@ impl World {
             let can = [
                 (summary.can_try, Event::Try(name)),
                 (summary.can_extend, Event::Extend(name)),
-                (summary.owner.is_some() && (is_fine || summary.valid_until.is_some()), Event::Drop(name)),
+                (summary.owners().next().is_some() && (is_fine || summary.holds()), Event::Drop(name)),
                 (summary.waits && is_fine, Event::TimeOut(name)),
                 (summary.can_transfer, Event::Transfer(name)),
                 (rest.cuts & MAY_DIE != 0 && !summary.dead, Event::Die(name)),
@@ -162,7 +162,8 @@ impl World {
                     events.push(Event::Wake(name, place));
                 }
                 events.extend(wire.strays.iter().map(|(call, cut)| Event::Stray(name, place, *call, *cut)));
-                let idle = wire.requests.is_empty() && wire.replies.is_empty() && summary.owner.is_none();
+                let idle =
+                    wire.requests.is_empty() && wire.replies.is_empty() && summary.owners().next().is_none();
                 if summary.dead {
                     continue;
                 }
@@ -183,7 +184,7 @@ impl World {
         if rest.crashes >> 4 > 0 {
             events.push(Event::Fault(self.scope().crashing, Fault::Wipe));
         }
-        let is_exclusive = |holding: &Holding| !self.scope().clients[client_of(holding.owner)].reads;
+        let is_exclusive = |holding: &Holding| !self.scope().reads(client_of(holding.owner));
         let revocable =
             (0..NODES).filter(|node| self.works.holdings(state.words[*node]).iter().any(is_exclusive));
         events.extend(
@@ -312,7 +313,11 @@ impl World {
         }
         for client in 0..self.clients() {
             let summary = *self.summary(next, client);
-            if summary.valid_until.is_some_and(|until| until <= self.scope().moment(step)) {
+            if summary
+                .leases()
+                .filter_map(|lease| lease.valid_until)
+                .any(|until| until <= self.scope().moment(step))
+            {
                 self.sights.add(Seen::Expired);
             }
             if summary.settles {

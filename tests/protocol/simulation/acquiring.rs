@@ -269,7 +269,13 @@ impl World {
         };
         let replies: Vec<_> = self.nodes.iter_mut().map(reply).collect();
         self.counters.add(Seen::SlotsProbed);
+        let attempts = self.tenures.len();
         self.drive(task, |request, host| request.handle_probe(&replies, host));
+        if self.broken == Some(Bug::FreeSlotIsGrant) && self.tenures.len() > attempts {
+            let quorum = self.plan.quorums[self.tasks[task].client];
+            quorum.all().for_each(|node| self.grant_falsely(attempts, node));
+            self.drain(attempts);
+        }
     }
 
     /// The caller may drop the future within this time.

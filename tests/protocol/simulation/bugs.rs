@@ -215,6 +215,10 @@ bugs! {
     ReaderCountsRestartedNode => OnlyGrantsCount,
     /// The cleanup of a reader is a compare-and-delete.
     ReaderCleanupIsExclusive => SettledStaysClear,
+    /// A reader is admitted although a writer has the gate.
+    ReaderIgnoresGate => GateRefusesReaders,
+    /// A slot that a probe found free counts as acquired.
+    FreeSlotIsGrant => MutualExclusion,
     /// A semaphore serves its newest waiter first.
     NewestWaiterFirst => OvertakenRarely,
     /// A released slot is offered to nobody, so waiters find it only by polling.
@@ -235,7 +239,9 @@ impl Bug {
     pub fn primitive(self) -> Primitive {
         match self {
             Self::WaitsHoldingLaterKey => Primitive::Multi,
-            Self::NewestWaiterFirst | Self::SlotIsNotOffered => Primitive::Semaphore(2),
+            Self::NewestWaiterFirst | Self::SlotIsNotOffered | Self::FreeSlotIsGrant => {
+                Primitive::Semaphore(2)
+            }
             _ if self.name().starts_with("Reader") => Primitive::ReadWrite,
             _ => Primitive::Lock,
         }

@@ -307,6 +307,13 @@ fn execute_falsely(
         (Bug::BlindDelete, Operation::Release { key, .. }) => {
             Some(if store.remove(key) { Reply::Granted } else { Reply::Absent })
         }
+        (
+            Bug::ReaderIgnoresGate,
+            Operation::Reader { key, owner, action: ReaderAction::Claim { ttl, .. } },
+        ) => {
+            let action = ReaderAction::Claim { ttl: *ttl, gate: None };
+            Some(store.execute(&Operation::Reader { key: key.clone(), owner: *owner, action }, local))
+        }
         (Bug::HealedCounts, Operation::Extend { key, owner, ttl, .. }) => {
             let claim = Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence: None };
             Some(store.execute(&claim, local))

@@ -71,6 +71,7 @@ pub enum Invariant {
     NoDeadlock,
     OvertakenRarely,
     FreePermitIsTaken,
+    GateRefusesReaders,
 }
 
 /// An invariant that did not hold.

@@ -38,7 +38,7 @@ pub mod primitives;
 mod probes;
 mod queue_invariants;
 pub mod queue_witness;
-mod request_invariants;
+pub mod request_invariants;
 pub mod runner;
 mod steps;
 mod task;

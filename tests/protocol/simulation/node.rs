@@ -16,9 +16,12 @@ use super::clock::{Clock, MILLI, TrueTime};
 use super::counters::Seen;
 use super::inject;
 use super::invariants::{self, Invariant};
-use super::primitives::{carries, exclusive_form, holder_for};
+use super::network::Purpose;
+use super::primitives::{carries, exclusive_form, holder_for, meets_writer};
 use super::queue_witness::Change;
+use super::request_invariants::gate_refuses_readers;
 use super::trace::note;
+use super::witness::FIRST_CALL;
 use super::world::{Event, World};
 
 /// The state of a node.
@@ -372,6 +375,9 @@ impl World {
         let key = self.calls[call].operation.key();
         let (before, life) = seen(holder_for(&mut place.store, key, subject, local));
         let operation = &self.calls[call].operation;
+        // A reader that comes from the gate's queue, or heals its key, may pass the gate.
+        let is_attempt = matches!(self.calls[call].purpose, Purpose::Lease { tenure, call: FIRST_CALL } if self.tenures[tenure].bypasses.is_some());
+        let is_gated = is_attempt && meets_writer(&mut place.store, operation, &self.keys[0], local);
         let released = match self.broken {
             Some(Bug::HandsOverToReleased) => self.retired_before(owner),
             _ => None,
@@ -392,6 +398,7 @@ impl World {
             Invariant::OthersAreUntouched,
             invariants::others_are_untouched(subject, &operation, &change),
         );
+        self.demand(Invariant::GateRefusesReaders, gate_refuses_readers(is_gated, &reply));
         if carries && carried {
             self.demand(
                 Invariant::LivesOnlyGrow,

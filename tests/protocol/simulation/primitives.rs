@@ -6,6 +6,7 @@ use redquorum::node::store::Store;
 use redquorum::protocol::message::{
     Auxiliary, GATE_SUFFIX, Holder, HolderValue, Key, Operation, Owner, ReaderAction, auxiliary_key,
 };
+use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
 use redquorum::protocol::request::Target;
 use redquorum::protocol::time::Instant;
@@ -73,6 +74,16 @@ pub fn holder_for(store: &mut Store, key: &Key, owner: Owner, now: Instant) -> O
         Some(ttl) => Holder { value: HolderValue::Owner(owner), remaining: holder.remaining.min(Some(ttl)) },
         None => holder,
     })
+}
+
+/// Whether the operation is the claim of a new reader, while a writer has the `gate`.
+pub fn meets_writer(store: &mut Store, operation: &Operation, gate: &Key, now: Instant) -> bool {
+    let Operation::Reader { key, owner, action: ReaderAction::Claim { .. } } = operation else {
+        return false;
+    };
+    let holder = store.holder(gate, now).map(|holder| holder.value);
+    matches!(holder, Some(HolderValue::Owner(writer)) if OwnerKind::of(writer) == OwnerKind::Writer)
+        && store.reader_ttl(key, *owner, now).is_none()
 }
 
 pub fn carries(store: &mut Store, key: &Key, owner: Owner, now: Instant) -> bool {

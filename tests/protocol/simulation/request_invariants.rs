@@ -1,5 +1,6 @@
 //! The invariants of a whole request, and of the primitives' progress.
 
+use redquorum::protocol::message::Reply;
 use redquorum::protocol::request::Target;
 
 use super::acquiring::{Acquiring, Rounds};
@@ -73,6 +74,11 @@ pub fn free_permit_is_taken(idle: TrueTime, latency: u64) -> Finding {
     require(idle <= 30 * latency + 10 * MILLI, || {
         format!("a permit has been free for {idle} ns while tasks wait")
     })
+}
+
+/// A node on which a writer has the gate refuses a new reader's attempt.
+pub fn gate_refuses_readers(meets_writer: bool, reply: &Reply) -> Finding {
+    require(!(meets_writer && reply.is_granted()), || "a reader passed a writer's gate".into())
 }
 
 /// Rule 8: a holder that was told of a loss never has the lock again.

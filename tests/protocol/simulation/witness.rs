@@ -17,7 +17,7 @@ use super::primitives::exclusive_form;
 use super::world::World;
 
 /// The round of a lease's acquire. Later ones are extensions and the release.
-const FIRST_CALL: CallId = CallId(0);
+pub const FIRST_CALL: CallId = CallId(0);
 
 /// The most nodes of a history.
 pub const MOST_NODES: usize = 7;
