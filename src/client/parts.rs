@@ -55,6 +55,9 @@ pub struct LockParts {
     #[cfg_attr(feature = "serde", serde(default))]
     token: Option<u64>,
     until: Option<Until>,
+    /// See [`Resumed::has_uncounted_key`].
+    #[cfg_attr(feature = "serde", serde(default, skip_serializing_if = "std::ops::Not::not"))]
+    uncounted: bool,
 }
 
 /// A key as its bytes.
@@ -100,6 +103,7 @@ impl LockParts {
             queued: lease.was_queued() && !lease.is_portable(),
             token: lease.fencing_token().map(FencingToken::as_u64),
             until: shared.clock.identity().map(until),
+            uncounted: lease.has_uncounted_key(),
         })
     }
 
@@ -141,6 +145,7 @@ impl LockParts {
             before,
             owed: !self.settled,
             was_queued: self.queued,
+            has_uncounted_key: self.uncounted,
         })
     }
 

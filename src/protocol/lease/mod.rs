@@ -125,6 +125,8 @@ pub struct Resumed {
     /// Whether the lock was acquired through a wait queue. A node's key may then have been written by the queue as a
     /// reservation, so deleting the key does not prove that a set in flight was executed.
     pub was_queued: bool,
+    /// See [`Lease::has_uncounted_key`].
+    pub has_uncounted_key: bool,
 }
 
 /// The call ID of an *undo*, the release that follows a failed acquire. Its replies are not counted in a round, so that

@@ -410,7 +410,13 @@ fn max_hold_caps_the_validity_of_acquires_and_extensions() {
 }
 
 fn resumed(before: Instant, now: Instant) -> (Lease, Vec<ToSend>) {
-    let resumed = Resumed { longest_ttl: ttl(20_000), before, owed: false, was_queued: false };
+    let resumed = Resumed {
+        longest_ttl: ttl(20_000),
+        before,
+        owed: false,
+        was_queued: false,
+        has_uncounted_key: false,
+    };
     let mut lease = Lease::resume(params(3), key(), OWNER, resumed, Options::default(), now);
     let sends = drain(&mut lease, now);
     assert!(
@@ -465,7 +471,13 @@ fn a_late_rejected_or_unconfirmed_resume_fails() {
 fn resuming_with_an_extra_node_list_does_not_report_the_lock_as_lost() {
     let lists = Quorum::joint(NodeSet::first(3), NodeSet::first(6) - NodeSet::first(3)).unwrap();
     let params = Params { quorum: lists, ..params(3) };
-    let resumed = Resumed { longest_ttl: ttl(20_000), before: at(1_000), owed: false, was_queued: false };
+    let resumed = Resumed {
+        longest_ttl: ttl(20_000),
+        before: at(1_000),
+        owed: false,
+        was_queued: false,
+        has_uncounted_key: false,
+    };
     let mut lease = Lease::resume(params, key(), OWNER, resumed, Options::default(), at(0));
     for send in drain(&mut lease, at(0)) {
         answer(&mut lease, &send, if send.node.index() < 3 { Reply::Granted } else { Reply::Absent }, at(1));
@@ -528,7 +540,13 @@ fn extensions_count_each_server_once() {
         assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Unconfirmed)), "{eligibility:?}");
         assert_eq!(lease.validity().map(Validity::until), Some(at(9_898)));
 
-        let resumed = Resumed { longest_ttl: ttl(10_000), before: at(9_898), owed: false, was_queued: false };
+        let resumed = Resumed {
+            longest_ttl: ttl(10_000),
+            before: at(9_898),
+            owed: false,
+            was_queued: false,
+            has_uncounted_key: false,
+        };
         let mut lease = Lease::resume(params(3), key(), OWNER, resumed, Options::default(), at(2));
         let sends = drain(&mut lease, at(2));
         answer(&mut lease, &sends[0], Reply::Granted, at(3));
@@ -536,6 +554,33 @@ fn extensions_count_each_server_once() {
         answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(4));
         assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Unavailable)), "{eligibility:?}");
         assert!(drain(&mut lease, at(4)).is_empty(), "the lock is as before");
+    }
+}
+
+/// A transfer does not turn a key that was set during its node's restart delay into a vote.
+#[test]
+fn a_resume_does_not_count_a_key_from_the_restart_delay() {
+    let young = Eligibility::CountsFrom(at(5_000));
+    for (granted_as, counts) in [(young, false), (Eligibility::COUNTS, true)] {
+        let mut giver = lease_with(3, Options::default());
+        let sends = drain(&mut giver, at(0));
+        answer_all(&mut giver, &sends[..2], &Reply::Granted, at(1));
+        weighed_answer(&mut giver, &sends[2], Reply::Granted, granted_as, at(1));
+
+        let has_uncounted_key = giver.has_uncounted_key();
+        let resumed = Resumed {
+            longest_ttl: ttl(10_000),
+            before: at(9_898),
+            owed: false,
+            was_queued: false,
+            has_uncounted_key,
+        };
+        let mut lease = Lease::resume(params(3), key(), OWNER, resumed, Options::default(), at(2));
+        let sends = drain(&mut lease, at(2));
+        answer(&mut lease, &sends[0], Reply::Granted, at(3));
+        answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(3));
+        weighed_answer(&mut lease, &sends[2], Reply::Granted, young, at(3));
+        assert_eq!(lease.validity().is_some(), counts);
     }
 }
 

@@ -36,6 +36,12 @@ impl Lease {
         self.is_answered() && self.queue_entry().is_none()
     }
 
+    /// Whether a node may have this owner's key without a grant that counted. A resume then counts no node in its restart
+    /// delay, because the other process may list the nodes in another order.
+    pub fn has_uncounted_key(&self) -> bool {
+        (self.params.quorum.all() - self.voters).any(|node| !self.doubts[node.index()].is_clear())
+    }
+
     /// Ends the lease without releasing it, for a transfer to another process.
     pub fn transfer(&mut self) {
         self.phase = Phase::Over(End::Transferred);
@@ -54,7 +60,7 @@ impl Lease {
         options: Options,
         now: Instant,
     ) -> Self {
-        let Resumed { longest_ttl, before, owed, was_queued } = resumed;
+        let Resumed { longest_ttl, before, owed, was_queued, has_uncounted_key } = resumed;
         let mut lease = Self::acquire(params, key, owner, Asking::Claim, options, now);
         lease.request = Purpose::Resume { before };
         lease.longest_ttl = longest_ttl.max(params.ttl);
@@ -63,8 +69,9 @@ impl Lease {
             true => Doubt::transferred(now, lease.longest_ttl),
             false => Doubt::known(now, lease.longest_ttl),
         });
-        // The other process does not say which nodes' grants counted, so assume that all did.
-        lease.voters = params.quorum.all();
+        if !has_uncounted_key {
+            lease.voters = params.quorum.all();
+        }
         lease
     }
 

@@ -74,6 +74,7 @@ pub struct Parcel {
     pub(super) before: Option<Instant>,
     owed: bool,
     was_queued: bool,
+    has_uncounted_key: bool,
     token: Option<FencingToken>,
 }
 
@@ -398,6 +399,7 @@ impl Client {
             before,
             owed: !lease.is_portable(),
             was_queued: lease.was_queued(),
+            has_uncounted_key: lease.has_uncounted_key(),
             token: lease.fencing_token(),
         });
         lease.transfer();
@@ -411,8 +413,13 @@ impl Client {
         let options = Options { fence: parcel.token.map(carry), ..Options::default() };
         self.resumed = Some(parcel);
         let before = parcel.before.unwrap_or(Instant::FAR_FUTURE);
-        let resumed =
-            Resumed { longest_ttl: scope.ttl(), before, owed: parcel.owed, was_queued: parcel.was_queued };
+        let resumed = Resumed {
+            longest_ttl: scope.ttl(),
+            before,
+            owed: parcel.owed,
+            was_queued: parcel.was_queued,
+            has_uncounted_key: parcel.has_uncounted_key,
+        };
         self.tenures[0].lease =
             Some(Lease::resume(scope.params(self.number), scope.key(), parcel.owner, resumed, options, now));
     }

@@ -240,8 +240,10 @@ fn a_successor_resumes_a_lock_early_only_before_a_known_deadline() {
         timeouts: Timeouts::fixed(TTL),
     };
     let counts = |before| {
-        let (key, resumed) =
-            (Key::new(&b"lock"[..]), Resumed { longest_ttl: ttl, before, owed: false, was_queued: false });
+        let (key, resumed) = (
+            Key::new(&b"lock"[..]),
+            Resumed { longest_ttl: ttl, before, owed: false, was_queued: false, has_uncounted_key: false },
+        );
         let lease = Lease::resume(params, key, Owner::from_bytes([1; 16]), resumed, Options::default(), now);
         let answer = Answer {
             node: NodeId::new(0),

@@ -202,7 +202,13 @@ fn extending_or_restoring_a_key_sends_the_fencing_token() {
 /// A lock from another process keeps its token.
 #[test]
 fn resumed_lease_keeps_its_token() {
-    let resumed = Resumed { longest_ttl: ttl(10_000), before: at(5_000), owed: false, was_queued: false };
+    let resumed = Resumed {
+        longest_ttl: ttl(10_000),
+        before: at(5_000),
+        owed: false,
+        was_queued: false,
+        has_uncounted_key: false,
+    };
     let options = Options { fence: Some(Fence::Carry(carry(120))), ..Options::default() };
     let mut lease = Lease::resume(params(3), key(), OWNER, resumed, options, at(0));
     let sends = drain(&mut lease, at(0));
