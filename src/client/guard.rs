@@ -13,6 +13,7 @@ use crate::client::report::Report;
 use crate::protocol::fencing::FencingToken;
 use crate::protocol::lease::{Event, NotExtended, Released};
 use crate::protocol::message::{Key, Owner, Reply};
+use crate::protocol::release::FollowUp;
 use crate::protocol::renewal;
 use crate::protocol::request::{Retries, Retry};
 use crate::protocol::round::Round;
@@ -318,15 +319,20 @@ impl LockGuard {
         drop(gate);
         let event = driver.event().instrument(tracing::debug_span!("release", %key)).await;
         let Event::Released(released) = event else { return Ok(()) };
+        if released == Released::Confirmed {
+            return Ok(());
+        }
+        let follow_up = FollowUp::of(released, &driver.round());
         // Boxed, so that the usual release does not pay for their size.
-        let released = match released {
-            Released::Confirmed => return Ok(()),
-            Released::Unconfirmed if Box::pin(repeat(&shared, &driver, was_valid)).await => return Ok(()),
-            Released::TakenOver | Released::Gone if driver.round().may_have_met_tombstone() => {
+        let released = match follow_up {
+            Some(FollowUp::Repeat(nodes)) if Box::pin(repeat(&shared, &driver, nodes, was_valid)).await => {
+                return Ok(());
+            }
+            Some(FollowUp::ClearTombstones) => {
                 let cleared = Box::pin(clear_tombstones(&shared, &key, driver.lease().owner())).await;
                 if cleared.iter().any(Reply::is_granted) { Released::TakenOver } else { released }
             }
-            Released::Unconfirmed | Released::TakenOver | Released::Gone => released,
+            Some(FollowUp::Repeat(_)) | None => released,
         };
         let report = Report::new(&driver.round(), &shared.nodes).of_a_release();
         Err(match released {

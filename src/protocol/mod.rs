@@ -22,6 +22,7 @@ mod per_node;
 pub mod primitives;
 pub mod quorum;
 pub mod reconnect;
+pub mod release;
 pub mod renewal;
 pub mod request;
 pub mod restart;

@@ -5,23 +5,15 @@ use super::driver::Driver;
 use super::shared::Shared;
 use crate::protocol::message::{Auxiliary, Key, Owner, Reply};
 use crate::protocol::quorum::NodeSet;
+use crate::protocol::release::is_repetition_confirmed;
 
-/// Sends a release once more if closed connections kept it from reaching a quorum. Returns whether the release is
-/// confirmed now.
-pub(crate) async fn repeat(shared: &Shared, driver: &Driver, was_valid: bool) -> bool {
+/// Sends a release to these nodes once more. Returns whether it is confirmed now.
+pub(crate) async fn repeat(shared: &Shared, driver: &Driver, nodes: NodeSet, was_valid: bool) -> bool {
     let round = driver.round();
     let now = shared.clock.now();
-    if round.cut_off().is_none() {
-        return false;
-    }
-    let is_confirmed = |replies: &[Reply]| {
-        let voters = shared
-            .quorum
-            .all()
-            .filter(|node| shared.node_table.eligibility(*node, now).objection(now).is_none());
-        round.is_released_after(replies, if was_valid { voters.collect() } else { NodeSet::EMPTY })
-    };
-    let nodes = shared.quorum.all() - round.granted() - round.denied();
+    let eligibility = |node| shared.node_table.eligibility(node, now);
+    let is_confirmed =
+        |replies: &[Reply]| is_repetition_confirmed(&round, replies, was_valid, eligibility, now);
     is_confirmed(
         &Broadcast::operation(shared, nodes, &driver.lease().plain_release()).until(is_confirmed).await,
     )
