@@ -2,6 +2,7 @@
 
 mod checker;
 mod exhaustive;
+mod features;
 mod groups;
 mod jobs;
 mod search;

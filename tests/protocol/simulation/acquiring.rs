@@ -82,11 +82,24 @@ pub struct Rounds {
 }
 
 impl World {
-    /// A task starts to acquire a lock.
+    /// A task begins its next piece of work.
     pub fn set_out(&mut self, task: usize) {
+        if let Some(parts) = self.tasks[task].parts.take() {
+            self.resume(task, parts);
+        } else if !self.healed && self.draw.chance(self.plan.jobs) {
+            self.begin_job(task);
+        } else {
+            let queues = self.clients[self.tasks[task].client].in_queue;
+            let waits = self.healed || self.draw.chance(if queues { self.plan.waits } else { 700 });
+            let target = self.draw_target();
+            self.request(task, target, waits);
+        }
+    }
+
+    /// A task starts to acquire a lock.
+    pub fn request(&mut self, task: usize, target: Target, waits: bool) {
         let client = self.tasks[task].client;
         let queues = self.clients[client].in_queue;
-        let waits = self.healed || self.draw.chance(if queues { self.plan.waits } else { 700 });
         let limited = waits && !self.healed && !self.broken.is_some_and(Bug::is_about_moving);
         let limit = Duration::from_nanos(self.draw.spread(MILLI, self.plan.wait));
         let now = self.client_now(client);
@@ -95,7 +108,7 @@ impl World {
             (true, true) => (Wait::AtMost(limit), now.after(limit)),
             (true, false) => (Wait::Unlimited, Instant::FAR_FUTURE),
         };
-        let (target, ttl) = (self.draw_target(), self.draw.pick(&self.plan.ttls));
+        let ttl = self.draw.pick(&self.plan.ttls);
         let reads = matches!(target, Target::Read { .. });
         let least = Duration::from_nanos(4 * self.plan.latency.max(MILLI));
         let spec = Spec {
@@ -116,7 +129,7 @@ impl World {
         self.drain_request(task, request);
     }
 
-    fn actor(&mut self, task: usize) -> Actor<'_> {
+    pub fn actor(&mut self, task: usize) -> Actor<'_> {
         Actor { client: self.tasks[task].client, world: self, task }
     }
 
@@ -315,8 +328,13 @@ impl World {
     fn finish(&mut self, task: usize, mut request: Request, outcome: Outcome) {
         self.see_wait_end(task);
         let Outcome::Failed { end: End { last, waited, .. }, .. } = outcome else {
-            let leases = std::mem::take(&mut self.tasks[task].acquiring.leases);
-            return self.begin_to_hold(task, leases.into_iter().flatten().collect());
+            let leases: Vec<_> =
+                std::mem::take(&mut self.tasks[task].acquiring.leases).into_iter().flatten().collect();
+            self.see_features(task, &leases);
+            if self.tasks[task].job.is_some() {
+                return self.job_locked(task, leases[0]);
+            }
+            return self.begin_to_hold(task, leases);
         };
         note!(self, "task {task} gives up after {waited:?}: {:?}", last.failure);
         self.demand(Invariant::FailureAwaitsUndo, request_invariants::failure_awaits_undo(self, task));
@@ -331,6 +349,9 @@ impl World {
         if is_final && self.broken == Some(Bug::GoesOnAfterTheEnd) {
             let now = self.client_now(self.tasks[task].client);
             Request::start(request.spec().clone(), now, &mut self.actor(task)).abandon(&mut self.actor(task));
+        }
+        if self.tasks[task].job.is_some() {
+            return self.job_not_locked(task, &last);
         }
         // Waiting is useless here, so the task counts as served.
         self.tasks[task].got_in |= self.healed && is_final;

@@ -223,6 +223,18 @@ bugs! {
     NewestWaiterFirst => OvertakenRarely,
     /// A released slot is offered to nobody, so waiters find it only by polling.
     SlotIsNotOffered => FreePermitIsTaken,
+    /// A client passes on a late wake-up for a lock that it has transferred.
+    TransferredOwnerIsRetired => TransferKeepsKey,
+    /// A lock counts as portable although a write or a queue entry is outstanding.
+    WritesInFlightIgnored => SettledStaysClear,
+    /// A resume sets missing keys and counts them.
+    ResumeSetsKeys => TransferIsContinuous,
+    /// A revocation asks only one node.
+    OneTombstoneSuffices => RevokedIsNotExtended,
+    /// A repeated release is confirmed whatever the replies are.
+    RepetitionAlwaysConfirms => ConfirmedReleaseReachedQuorum,
+    /// A job goes on although another client has its lock.
+    JobRunsWithoutLock => JobStartsOnlyIfDue,
 }
 
 impl Bug {
@@ -263,6 +275,14 @@ impl Bug {
                 | Self::EligibilityNeverExpires
                 | Self::StandstillUnnoticed
         )
+    }
+
+    pub fn is_about_transfers(self) -> bool {
+        matches!(self, Self::TransferredOwnerIsRetired | Self::WritesInFlightIgnored | Self::ResumeSetsKeys)
+    }
+
+    pub fn is_about_jobs(self) -> bool {
+        self.invariant() == Invariant::JobStartsOnlyIfDue
     }
 
     /// Whether it shows only where locks are fenced.

@@ -22,6 +22,7 @@ use super::network::{Purpose, connection_id};
 use super::primitives::exclusive_form;
 use super::task::State;
 use super::trace::note;
+use super::transfers::Parts;
 use super::wakeups::client_id;
 use super::witness::{CleanupWitness, RoundKind, RoundWitness};
 use super::world::{Event, World};
@@ -104,6 +105,8 @@ pub struct Tenure {
     pub waiter: Option<usize>,
     /// The queue that it bypasses, if it is an attempt.
     pub bypasses: Option<Key>,
+    /// The parts from which it is resumed, if it was not acquired.
+    pub parts: Option<Parts>,
     /// What its holder has been told, and whether that includes a loss.
     pub view: HolderView,
     pub loss_reported: bool,
@@ -148,6 +151,7 @@ impl Tenure {
             owner,
             waiter: None,
             bypasses: None,
+            parts: None,
             view: HolderView::default(),
             loss_reported: false,
             min_hold: None,
@@ -237,7 +241,8 @@ impl World {
     /// Once the releases of a lock have been sent, the next waiter may claim if it belongs to the same client.
     fn announce_release(&mut self, tenure: usize) {
         let Tenure { client, ref lease, ref mut announced, .. } = self.tenures[tenure];
-        if lease.end() == Some(End::Released) && !std::mem::replace(announced, true) {
+        let is_contended = self.clients[client].contended_keys.contains(lease.key());
+        if lease.end() == Some(End::Released) && !std::mem::replace(announced, true) && is_contended {
             let (owner, key, now) = (lease.owner(), lease.key().clone(), self.client_now(client));
             self.clients[client].cohorts.handle_release(owner, &key, now);
             if self.deliver_signals(client, false) {
@@ -260,7 +265,12 @@ impl World {
         let Tenure { waiter, client, ref lease, .. } = self.tenures[tenure];
         if waiter.is_some() && lease.end().is_some() {
             let now = self.client_now(client);
-            self.clients[client].cohorts.forget_lease(lease, now);
+            match self.broken {
+                Some(Bug::TransferredOwnerIsRetired) => {
+                    self.clients[client].cohorts.forget(lease.owner(), now)
+                }
+                _ => self.clients[client].cohorts.forget_lease(lease, now),
+            }
         }
     }
 
@@ -411,6 +421,7 @@ impl World {
             Purpose::Settlement { cleanup } => self.settlement_answered(client, cleanup, connection, reply),
             Purpose::Lease { tenure, .. } => self.feed(tenure, node, call, reply),
             Purpose::Line { waiter, .. } => self.feed_waiter(waiter, call, reply),
+            Purpose::Broadcast { number, index } => self.broadcast_answered(number, index, node, reply),
             Purpose::Nobody => {}
         }
     }
@@ -418,6 +429,10 @@ impl World {
     /// Feeds a reply to its lease, if the lease still has a driver.
     fn feed(&mut self, tenure: usize, node: usize, call: usize, reply: Reply) {
         let Purpose::Lease { call: number, .. } = self.calls[call].purpose else { return };
+        if self.tenures[tenure].lease.end() == Some(End::Transferred) {
+            // The owner's record may be another client's by now.
+            return;
+        }
         let client = self.tenures[tenure].client;
         let answer = Answer {
             node: NodeId::new(node),
@@ -501,8 +516,9 @@ impl World {
         let holder = &self.tenures[tenure];
         let (round, quorum) = (holder.round, self.plan.quorums[holder.client]);
         note!(self, "c{} o{}: {event:?}", holder.client, holder.owner);
+        let is_resumed = matches!(event, LeaseEvent::Held(_)) && holder.parts.is_some();
         match event {
-            LeaseEvent::Held(validity) => {
+            LeaseEvent::Held(validity) if !is_resumed => {
                 let now = self.client_now(holder.client);
                 let finding = invariants::minimum_validity(now, validity.until(), holder.ttl_millis);
                 self.demand(Invariant::MinimumValidity, finding);
@@ -511,9 +527,16 @@ impl World {
                 let finding = queue_invariants::not_held_when_released(&self.owners[owner], owner);
                 self.demand(Invariant::OwnerIsRetired, finding);
                 self.judge_token(tenure);
+                if !self.is_excused(self.tenures[tenure].client) {
+                    self.last_holders[self.owners[owner].key] = Some(owner);
+                }
             }
             LeaseEvent::Failed(_) if holder.raises => self.counters.add(Seen::RaiseFailed),
-            LeaseEvent::Extended(_) => {
+            LeaseEvent::Extended(_) | LeaseEvent::Held(_) => {
+                if is_resumed {
+                    self.see_continuity(tenure);
+                }
+                self.see_not_revoked(tenure);
                 self.judge_carried_token(tenure);
                 self.demand(Invariant::StillHeldByQuorum, invariants::still_held_by_quorum(&round, quorum));
                 self.demand(

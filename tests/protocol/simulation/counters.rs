@@ -264,6 +264,34 @@ counters! {
     SlotsProbed,
     /// A waiter for a permit waited in a slot's own queue.
     WaitedInSlotQueue,
+    /// An unconfirmed extension was repeated at once.
+    ExtensionRetried,
+    /// A release was confirmed by its repetition.
+    ReleaseConfirmedByRepetition,
+    /// A revoked holder deleted its tombstone.
+    TombstoneCleared,
+    /// A holder removed its queue entry before a transfer.
+    LeftQueueForTransfer,
+    /// A portable lock was resumed.
+    Resumed,
+    /// A lock was resumed while a write or a queue entry of its giver was outstanding.
+    ResumedInDoubt,
+    /// Too few nodes replied to a resume.
+    ResumeUnconfirmed,
+    /// A resume found its lock expired or lost.
+    ResumeRefused,
+    /// A wake-up came for a lock that had been transferred.
+    WokenAfterTransfer,
+    /// A job's work started.
+    JobStarted,
+    /// A job skipped a period that had succeeded.
+    JobAlreadyDone,
+    /// A job skipped a period whose attempts were used up.
+    JobExhausted,
+    /// A job asked for its lock again after a split vote.
+    JobRetriedAfterSplit,
+    /// A job asked for its lock again during an outage.
+    JobRetriedInOutage,
 }
 
 /// How often each was seen.

@@ -97,9 +97,11 @@ impl World {
         let fault = match self.broken {
             Some(Bug::ServerClockSteps) if self.draw.chance(200) => Fault::ServerStep,
             Some(Bug::WallClock) if self.draw.chance(200) => Fault::WallStep,
+            Some(Bug::RanksAreKept) if self.draw.chance(300) => Fault::Amnesia,
             Some(bug) if bug.is_about_moving() && self.draw.chance(800) => {
                 self.draw.pick(&[Fault::Stall, Fault::Mute, Fault::Foreign])
             }
+            Some(Bug::OneTombstoneSuffices) if self.draw.chance(500) => Fault::Revoke,
             Some(Bug::ClockSleeps) if self.draw.chance(200) => Fault::Pause,
             _ if self.plan.evictions && self.draw.chance(300) => {
                 self.draw.pick(&[Fault::Evict, Fault::Evict, Fault::Evict, Fault::Flush])
@@ -138,7 +140,7 @@ impl World {
             Fault::Kill => self.kill(client),
             Fault::FalseWake => self.wake_falsely(),
             Fault::Unpolled => self.stop_polling(),
-            Fault::Revoke => self.revoke(),
+            Fault::Revoke => self.revoke(client),
             Fault::Flush => {
                 self.nodes[node].forget();
                 self.fencing.counters_lost();
@@ -155,7 +157,7 @@ impl World {
                 self.put_foreign(node, key, duration);
             }
             Fault::Evict => {
-                let key = self.draw.pick(&[0, self.keys.len() - 1]);
+                let key = self.draw.below(self.keys.len() as u64) as usize;
                 self.nodes[node].store.remove(&self.keys[key]);
             }
             Fault::WallStep => self.step_wall_clock(client, duration),

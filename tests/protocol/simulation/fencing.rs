@@ -142,6 +142,15 @@ impl Fencing {
         NOON.saturating_add_signed(error) * 1_000 + self.draw.below(1_000)
     }
 
+    /// How a resumed lease carries its token.
+    pub fn carry(&self, token: FencingToken) -> Fence {
+        Fence::Carry(Carry { token, retention: Retention::new(self.retention) })
+    }
+
+    pub fn has_lost_data(&self) -> bool {
+        self.lost
+    }
+
     pub fn counters_lost(&mut self) {
         self.lost = true;
     }

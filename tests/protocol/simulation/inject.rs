@@ -314,7 +314,7 @@ fn execute_falsely(
             let action = ReaderAction::Claim { ttl: *ttl, gate: None };
             Some(store.execute(&Operation::Reader { key: key.clone(), owner: *owner, action }, local))
         }
-        (Bug::HealedCounts, Operation::Extend { key, owner, ttl, .. }) => {
+        (Bug::HealedCounts | Bug::ResumeSetsKeys, Operation::Extend { key, owner, ttl, .. }) => {
             let claim = Operation::Claim { key: key.clone(), owner: *owner, ttl: *ttl, fence: None };
             Some(store.execute(&claim, local))
         }

@@ -72,6 +72,11 @@ pub enum Invariant {
     OvertakenRarely,
     FreePermitIsTaken,
     GateRefusesReaders,
+    TransferKeepsKey,
+    TransferIsContinuous,
+    RevokedIsNotExtended,
+    ConfirmedReleaseReachedQuorum,
+    JobStartsOnlyIfDue,
 }
 
 /// An invariant that did not hold.

@@ -17,6 +17,7 @@
 //! - No client can notice a foreign delete between those two commands.
 
 mod acquiring;
+mod broadcast;
 pub mod bugs;
 mod cleanups;
 mod client;
@@ -25,11 +26,13 @@ pub mod counters;
 pub mod draw;
 mod faults;
 mod fencing;
+mod follow_ups;
 mod forgotten;
 mod host;
 pub mod inject;
 mod inject_queue;
 pub mod invariants;
+mod jobs;
 mod markers;
 mod network;
 mod node;
@@ -39,10 +42,12 @@ mod probes;
 mod queue_invariants;
 pub mod queue_witness;
 pub mod request_invariants;
+mod revocations;
 pub mod runner;
 mod steps;
 mod task;
 mod trace;
+mod transfers;
 mod unpolled;
 mod wakeups;
 mod wide_area;
@@ -53,11 +58,13 @@ use runner::{env_number, replay, run_seeds};
 use trace::Trace;
 use world::World;
 
+use crate::features::Feature;
+
 /// Seeds of the ordinary run.
 const SEEDS: u64 = 20_000;
 
-/// Every invariant holds in every history, under all faults that the protocol must survive, and all coverage events
-/// occur.
+/// Every invariant holds in every history, under all faults that the protocol must survive, all coverage events
+/// occur, and each pair of features acts on the same key.
 #[test]
 fn every_invariant_holds_under_every_seed() {
     if let Some(seed) = env_number("REDQUORUM_SEED") {
@@ -73,6 +80,12 @@ fn every_invariant_holds_under_every_seed() {
     }
     let missing = run.counters.missing();
     assert!(count < 1_000 || missing.is_empty(), "never seen in {count} histories: {missing:#?}");
+    // A history has either a semaphore or a read-write lock.
+    let apart = run.meetings.missing();
+    assert!(
+        count < 5_000 || apart == [(Feature::Semaphore, Feature::ReadWrite)],
+        "never on one key: {apart:?}"
+    );
 }
 
 /// Each injected bug is caught by the checker of its invariant.

@@ -92,7 +92,15 @@ pub enum Purpose {
     },
     /// A hand-over that follows a release. No caller waits for its reply.
     Nobody,
+    /// Operation `index` of a broadcast.
+    Broadcast {
+        number: usize,
+        index: usize,
+    },
 }
+
+/// The [`Call::owner`] of an inspection or an auxiliary request.
+pub const NO_OWNER: usize = usize::MAX;
 
 /// One operation in flight, with its reply.
 #[derive(Debug)]
@@ -156,10 +164,15 @@ impl World {
         if operation.creates() {
             self.probe_first(client, node);
         }
-        self.demand(Invariant::OwnerIsRetired, invariants::owner_is_retired(&self.owners[owner], &operation));
-        self.witness_healing(purpose, &operation);
-        self.witness_take_over(node, &operation);
-        self.witness_send(client, node, owner, connection, &operation);
+        if owner != NO_OWNER {
+            self.demand(
+                Invariant::OwnerIsRetired,
+                invariants::owner_is_retired(&self.owners[owner], &operation),
+            );
+            self.witness_healing(purpose, &operation);
+            self.witness_take_over(node, &operation);
+            self.witness_send(client, node, owner, connection, &operation);
+        }
         self.operations += 1;
 
         let line = &mut self.connections[connection];

@@ -16,7 +16,7 @@ use super::clock::{Clock, MILLI, TrueTime};
 use super::counters::Seen;
 use super::inject;
 use super::invariants::{self, Invariant};
-use super::network::Purpose;
+use super::network::{NO_OWNER, Purpose};
 use super::primitives::{carries, exclusive_form, holder_for, meets_writer};
 use super::queue_witness::Change;
 use super::request_invariants::gate_refuses_readers;
@@ -361,6 +361,10 @@ impl World {
     /// Executes one operation on the store, watching what it does to the key.
     fn execute(&mut self, node: usize, call: usize) -> Reply {
         let owner = self.calls[call].owner;
+        if owner == NO_OWNER {
+            return self.execute_auxiliary(node, call);
+        }
+        self.owners[owner].nodes[node].executed_release |= self.calls[call].operation.releases();
         let (subject, is_reader) = (self.owners[owner].owner, self.owners[owner].is_reader);
         let protected = if is_reader { self.protected_by(node, Some(owner)) } else { Vec::new() };
         // The other readers of a key are no obstacle to a reader. `protected` checks that they keep it.

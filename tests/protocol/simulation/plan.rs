@@ -74,11 +74,22 @@ pub struct Plan {
     pub most_faults: u64,
     /// The number of node operations after which all faults end.
     pub operations: u64,
+    /// Per mille of held locks that are transferred, and of requests that are for a job.
+    pub transfers: u64,
+    pub jobs: u64,
+    /// The most attempts in a job's period.
+    pub max_attempts: Option<u32>,
 }
 
 fn ttl(millis: u64) -> Ttl {
     let duration = Duration::from_millis(millis);
     Ttl::new(duration, Drift::default(), duration).expect("the drawn TTLs exceed the drift allowance")
+}
+
+/// Per mille of opportunities at which a history uses a feature. With an injected bug, it does so only if the bug `needs` it.
+fn share(draw: &mut Draw, broken: Option<Bug>, needs: fn(Bug) -> bool) -> u64 {
+    let any = draw.pick(&[0, 0, 0, 150, 500]);
+    broken.map_or(any, |bug| if needs(bug) { 500 } else { 0 })
 }
 
 impl Plan {
@@ -90,7 +101,7 @@ impl Plan {
         let longest = draw.spread(12 * latency / MILLI + 20, 2_000);
         let shorter = draw.between(longest / 2, longest);
         let shortest = draw.between(longest / 4 + 5, longest / 2 + 5);
-        let plan = Self {
+        let mut plan = Self {
             nodes,
             quorums: vec![Quorum::of(nodes).expect("at least one node"); clients],
             clients,
@@ -121,8 +132,19 @@ impl Plan {
             wake_faults: draw.pick(&[0, 100, 400]),
             bad_timing: draw.pick(&[0, 50, 200]),
             other_markers: draw.pick(&[0, 0, 0, 300]),
+            transfers: share(draw, broken, Bug::is_about_transfers),
+            jobs: share(draw, broken, Bug::is_about_jobs),
+            max_attempts: draw.pick(&[None, Some(1), Some(2)]),
         };
-        if draw.chance(120) || matches!(broken, Some(Bug::NewestWaiterFirst | Bug::SlotIsNotOffered)) {
+        if broken.is_some_and(|bug| bug.is_about_moving() || bug == Bug::HeadsNeverGiveWay) {
+            plan.in_queue = 1_000;
+        }
+        if draw.chance(120)
+            || matches!(
+                broken,
+                Some(Bug::NewestWaiterFirst | Bug::SlotIsNotOffered | Bug::AsksBeforeDeleting)
+            )
+        {
             return plan.calmed(draw);
         }
         Self { quorums: steps::draw(draw, nodes, clients), ..plan }
@@ -134,6 +156,8 @@ impl Plan {
         (self.slow, self.ambush, self.most_faults, self.backlog) = (0, 0, 0, 100);
         (self.in_queue, self.deaf, self.forbidden, self.wake_faults) = (1_000, 0, 0, 0);
         (self.evictions, self.other_markers) = (false, 0);
+        // Both may let a lock expire, which disturbs the order.
+        (self.transfers, self.jobs) = (0, 0);
         let longest = draw.spread(16 * self.latency / MILLI + 200, 2_000);
         self.ttls = [longest / 2, longest * 3 / 4, longest].map(ttl);
         self

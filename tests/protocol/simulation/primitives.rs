@@ -1,10 +1,11 @@
 //! The primitives in a history: its keys, what its tasks ask for, and how readers and revoked locks are observed.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use redquorum::node::store::Store;
 use redquorum::protocol::message::{
-    Auxiliary, GATE_SUFFIX, Holder, HolderValue, Key, Operation, Owner, ReaderAction, auxiliary_key,
+    GATE_SUFFIX, Holder, HolderValue, Key, Operation, Owner, ReaderAction, auxiliary_key,
 };
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
@@ -12,14 +13,15 @@ use redquorum::protocol::request::Target;
 use redquorum::protocol::time::Instant;
 
 use super::bugs::Bug;
-use super::counters::Seen;
+
 use super::draw::Draw;
 use super::invariants::{Invariant, require};
 use super::request_invariants;
 use super::task::State;
 use super::world::World;
+use crate::features::Feature;
 
-/// What the tasks of a history mostly ask for. The rest of their requests are plain locks on the same keys.
+/// What the tasks of a history mostly ask for. The rest of their requests are for one or two of the same keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Primitive {
     Lock,
@@ -51,7 +53,9 @@ impl Primitive {
                     .chain([semaphore.queue().clone()])
                     .collect()
             }
-            Self::ReadWrite => vec![auxiliary_key(&Key::new(*b"k"), b"", GATE_SUFFIX), Key::new(*b"k")],
+            Self::ReadWrite => {
+                vec![auxiliary_key(&Key::new(*b"k"), b"", GATE_SUFFIX), Key::new(*b"k"), Key::new(*b"k0")]
+            }
         }
     }
 }
@@ -91,27 +95,60 @@ pub fn carries(store: &mut Store, key: &Key, owner: Owner, now: Instant) -> bool
 }
 
 impl World {
+    /// The keys that a plain or multi-key lock may name.
+    fn plain_keys(&self) -> Range<usize> {
+        match self.plan.primitive {
+            Primitive::Lock | Primitive::Multi => 0..self.keys.len(),
+            Primitive::Semaphore(permits) => 0..permits,
+            Primitive::ReadWrite => 1..self.keys.len(),
+        }
+    }
+
+    pub fn draw_plain_key(&mut self) -> usize {
+        let keys = self.plain_keys();
+        keys.start + self.draw.below(keys.len() as u64) as usize
+    }
+
     /// What a task requests next. Plain locks bypass a primitive's ordering, so calm histories do not mix them in.
     pub fn draw_target(&mut self) -> Target {
-        let is_plain = !self.plan.calm && !self.healed && self.draw.chance(150);
+        let is_plain = !self.plan.calm && !self.healed && self.draw.chance(200);
+        let plain = self.draw_plain_key();
+        let has_next = self.plain_keys().contains(&(plain + 1));
         let key = |number: usize| self.keys[number].clone();
         match self.plan.primitive {
-            Primitive::Multi if !is_plain => {
+            Primitive::Lock => Target::Lock(key(plain)),
+            _ if is_plain && has_next && self.draw.chance(300) => {
+                Target::All([key(plain), key(plain + 1)].into())
+            }
+            _ if is_plain => Target::Lock(key(plain)),
+            Primitive::Multi => {
                 let left_out = self.draw.below(4) as usize;
                 Target::All((0..3).filter(|number| *number != left_out).map(key).collect())
-            }
-            Primitive::Lock | Primitive::Multi => {
-                Target::Lock(key(self.draw.below(self.keys.len() as u64) as usize))
-            }
-            Primitive::Semaphore(permits) if is_plain => {
-                Target::Lock(key(self.draw.below(permits as u64) as usize))
             }
             Primitive::Semaphore(permits) => {
                 Target::Permit(Semaphore::new(b"s", permits).expect("a few permits"))
             }
-            Primitive::ReadWrite if is_plain => Target::Lock(key(1)),
             Primitive::ReadWrite if self.draw.chance(650) => Target::Read { key: key(1), gate: key(0) },
             Primitive::ReadWrite => Target::Write { key: key(1), gate: key(0) },
+        }
+    }
+
+    /// Records the features of a request that has succeeded with these leases.
+    pub fn see_features(&mut self, task: usize, leases: &[usize]) {
+        let target = &self.tasks[task].acquiring.target;
+        for holder in leases.iter().map(|tenure| &self.tenures[*tenure]) {
+            let used = [
+                (Feature::Queue, holder.waiter.is_some()),
+                (Feature::MultiKey, matches!(target, Some(Target::All(_)))),
+                (Feature::Semaphore, matches!(target, Some(Target::Permit(_)))),
+                (Feature::ReadWrite, matches!(target, Some(Target::Read { .. } | Target::Write { .. }))),
+                (Feature::Fencing, holder.lease.fencing_token().is_some()),
+                (Feature::NodeChange, self.plan.changes_nodes()),
+            ];
+            let features = &mut self.features[self.owners[holder.owner].key];
+            used.into_iter()
+                .filter(|(_, is_used)| *is_used)
+                .for_each(|(feature, _)| features.insert(feature));
         }
     }
 
@@ -135,26 +172,6 @@ impl World {
             format!("n{node} protected the leases {before:?}, and now {after:?}")
         });
         self.demand(Invariant::OthersAreUntouched, finding);
-    }
-
-    /// An operator revokes a lock that is held.
-    pub fn revoke(&mut self) {
-        let Some(tenure) = self.holders.first() else { return };
-        let record = &self.owners[self.tenures[*tenure].owner];
-        let key = self.keys[record.key].clone();
-        let revoke = Operation::Auxiliary {
-            key: key.clone(),
-            request: Auxiliary::Revoke(record.owner.to_hex().into()),
-        };
-        self.counters.add(Seen::Revoked);
-        for node in 0..self.nodes.len() {
-            let (before, local) = (self.protected_by(node, None), self.nodes[node].clock.at(self.now));
-            self.nodes[node].store.execute(&revoke, local);
-            if self.broken == Some(Bug::RevocationDeletesKey) {
-                self.nodes[node].store.remove(&key);
-            }
-            self.see_still_protected(node, None, &before);
-        }
     }
 
     /// Checks after each event that no permit stays free while a task waits for one.

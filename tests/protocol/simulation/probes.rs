@@ -31,6 +31,7 @@ pub struct Probes {
     /// Per mille of ordinary faults that are accompanied by one of this file's faults.
     share: u64,
     probes: Vec<Probe>,
+    pub has_paused_a_clock: bool,
 }
 
 /// One probe in flight, with its reply.
@@ -95,7 +96,7 @@ impl Probes {
         let share = if plan.calm { 0 } else { draw.pick(&[0, 50, 200]) };
         let share = if broken.is_some_and(Bug::is_about_probes) { 500 } else { share };
         let every = plan.guard() / 16;
-        Self { draw, told, every, share, probes: Vec::new() }
+        Self { draw, told, every, share, probes: Vec::new(), has_paused_a_clock: false }
     }
 
     /// The connection of a probe.
@@ -450,6 +451,7 @@ impl World {
         let still = self.probes.draw.between(1_200, 4_000) * MILLI;
         let resumes = self.now + still;
         self.pause(client, still);
+        self.probes.has_paused_a_clock = true;
         let actor = &mut self.clients[client];
         // The time that its own clock would have shown.
         let missed = actor.clock.at(resumes).since(actor.clock.at(self.now));

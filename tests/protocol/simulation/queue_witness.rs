@@ -76,7 +76,8 @@ impl World {
         match operation {
             Operation::Queue { rename_from, .. } => {
                 let earlier = rename_from.and_then(|earlier| self.owner_number(earlier));
-                if let Some(earlier) = earlier {
+                let is_accepted = matches!(reply, Reply::Queued(_) | Reply::Offered(_) | Reply::Reserved);
+                if let Some(earlier) = earlier.filter(|_| is_accepted) {
                     self.owners[earlier].nodes[node].in_queue = false;
                 }
                 match reply {

@@ -11,6 +11,7 @@ use super::counters::Counters;
 use super::invariants::Violation;
 use super::trace::Trace;
 use super::world::World;
+use crate::features::Meetings;
 
 /// A seed whose history broke an invariant.
 #[derive(Debug)]
@@ -31,6 +32,7 @@ pub struct Run {
     /// seed.
     pub longest_recovery: (TrueTime, u64),
     pub counters: Counters,
+    pub meetings: Meetings,
     pub failure: Option<Failure>,
     pub took: Duration,
 }
@@ -73,6 +75,7 @@ fn work(next: &AtomicU64, end: &AtomicU64, broken: Option<Bug>) -> Run {
         run.faults += world.faults;
         run.longest_recovery = run.longest_recovery.max((world.recovery(), seed));
         run.counters.merge(&world.counters);
+        world.features.iter().for_each(|features| run.meetings.add(*features));
     }
 }
 
@@ -84,6 +87,7 @@ impl Run {
         self.faults += other.faults;
         self.longest_recovery = self.longest_recovery.max(other.longest_recovery);
         self.counters.merge(&other.counters);
+        self.meetings.merge(&other.meetings);
         let failures = self.failure.take().into_iter().chain(other.failure);
         self.failure = failures.min_by_key(|failure| failure.seed);
     }
@@ -94,7 +98,7 @@ impl Run {
         let seconds = self.took.as_secs_f64().max(0.001);
         format!(
             "{} histories in {seconds:.1} s ({:.0} a minute), on average {} node operations, {} grants, {} faults; \
-             recovery at most {:.1} s over (seed {})\n{}",
+             recovery at most {:.1} s over (seed {})\n{}{}",
             self.histories,
             self.histories as f64 / seconds * 60.0,
             self.operations / histories,
@@ -102,7 +106,8 @@ impl Run {
             self.faults / histories,
             self.longest_recovery.0 as f64 / 1e9,
             self.longest_recovery.1,
-            self.counters.table()
+            self.counters.table(),
+            self.meetings.table()
         )
     }
 }

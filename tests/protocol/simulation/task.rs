@@ -3,15 +3,20 @@
 
 use redquorum::protocol::lease::{Event as LeaseEvent, NotExtended, Released};
 use redquorum::protocol::renewal::{Due, Renewal};
+use redquorum::protocol::request::{Retries, Target};
 
 use super::acquiring::Acquiring;
 use super::bugs::Bug;
 use super::client::Tenure;
 use super::clock::TrueTime;
 use super::counters::Seen;
+use super::follow_ups::Extension;
+use super::jobs::JobRun;
 use super::trace::note;
+use super::transfers::Parts;
 use super::witness::RoundKind;
 use super::world::{Event, World};
+use crate::features::Feature;
 
 /// The state of a task.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -20,7 +25,18 @@ pub enum State {
     Thinking,
     Acquiring,
     Holding(usize),
-    Releasing(usize),
+    Releasing {
+        tenure: usize,
+        was_valid: bool,
+    },
+    /// It waits for its writes to be answered, at most until the deadline.
+    Transferring {
+        tenure: usize,
+        deadline: TrueTime,
+    },
+    Resuming(usize),
+    /// Its job is at any step but the acquire and the release.
+    RunningJob,
     Done,
 }
 
@@ -35,6 +51,13 @@ pub struct Task {
     /// The leases that it holds beside the one that it extends.
     others: Vec<usize>,
     extensions_left: u64,
+    /// Its last explicit extension.
+    pub extension: Option<Extension>,
+    /// A lock that it is to resume next.
+    pub parts: Option<Parts>,
+    pub job: Option<Box<JobRun>>,
+    /// The number of pieces of work that it has ended. Replies for an earlier one are ignored.
+    pub cycle: u32,
     /// Set if its lock is renewed automatically.
     renewal: Option<Renewal>,
     /// Since when it is polled again.
@@ -75,7 +98,10 @@ impl World {
             State::Thinking => self.set_out(task),
             State::Acquiring => self.drop_request(task),
             State::Holding(tenure) => self.act_as_holder(task, tenure),
-            State::Releasing(tenure) => {
+            State::Transferring { tenure, deadline } => self.transfer(task, tenure, deadline),
+            State::Resuming(tenure) => self.walk_away(tenure),
+            State::RunningJob => self.job_timer(task),
+            State::Releasing { tenure, .. } => {
                 self.counters.add(Seen::ReleaseAbandoned);
                 self.walk_away(tenure);
             }
@@ -86,6 +112,8 @@ impl World {
     /// The task pauses for a while. After the last fault, it ends once it had its lock.
     pub fn think(&mut self, task: usize) {
         self.drop_others(task);
+        self.drop_job(task);
+        self.tasks[task].cycle += 1;
         if self.healed && self.tasks[task].got_in {
             self.tasks[task].state = State::Done;
             self.all_in_at = self.now;
@@ -105,6 +133,8 @@ impl World {
         let Some(task) = self.tenures[tenure].task else { return };
         match (self.tasks[task].state, event) {
             (State::Acquiring, _) => self.tell_request(task, tenure, Some(event)),
+            (State::Resuming(_), _) => self.resume_ended(task, tenure, event),
+            (State::Transferring { .. }, _) => {}
             _ if self.tasks[task].others.contains(&tenure) => {}
             (_, LeaseEvent::Extended(_)) => {
                 self.counters.add(Seen::Extended);
@@ -112,6 +142,10 @@ impl World {
             }
             (_, LeaseEvent::NotExtended(NotExtended::Unconfirmed)) => {
                 self.counters.add(Seen::ExtensionUnconfirmed);
+                if let Some(extension) = &mut self.tasks[task].extension {
+                    extension.has_failed = true;
+                    self.wake_after(task, 0);
+                }
                 self.keep_on(task, tenure, event);
             }
             (_, LeaseEvent::NotExtended(why)) => {
@@ -119,7 +153,14 @@ impl World {
                 self.counters.add(if lost { Seen::ExtensionLost } else { Seen::ExtensionTooLate });
                 self.forget_lease(task);
             }
-            (_, LeaseEvent::Released(how)) => self.released(task, how),
+            (state, LeaseEvent::Released(how)) => {
+                self.follow_up_release(
+                    tenure,
+                    how,
+                    matches!(state, State::Releasing { was_valid: true, .. }),
+                );
+                self.released(task, how);
+            }
             (_, LeaseEvent::Held(_) | LeaseEvent::Failed(_)) => {}
         }
     }
@@ -144,6 +185,7 @@ impl World {
         let extensions = if extends { self.draw.between(1, if renews { 8 } else { 2 }) } else { 0 };
         let (random, lease) = (self.draw.next() as u32, &self.tenures[tenure].lease);
         let actor = &mut self.tasks[task];
+        actor.extension = None;
         actor.renewal = renews.then(|| Renewal::new(lease, lease.longest_ttl(), random));
         (actor.state, actor.others, actor.extensions_left) = (State::Holding(tenure), leases, extensions);
         let hold = self.hold_time(task, tenure);
@@ -175,7 +217,7 @@ impl World {
 
     /// The time until the holder does something again. It is mostly short, and at times up to the end of validity or
     /// beyond.
-    fn hold_time(&mut self, task: usize, tenure: usize) -> u64 {
+    pub fn hold_time(&mut self, task: usize, tenure: usize) -> u64 {
         let holder = &self.tenures[tenure];
         let until = holder.valid_until.map_or(self.now, |until| self.client_when(holder.client, until));
         let left = until.saturating_sub(self.now);
@@ -208,9 +250,17 @@ impl World {
         if !valid && self.clients[holder.client].paused_until == self.now {
             self.counters.add(Seen::PausedBeyondValidity);
         }
+        if let Some(extension) = self.tasks[task].extension.take().filter(|extension| extension.has_failed) {
+            return self.retry_extension(task, tenure, extension);
+        }
         if self.tasks[task].extensions_left > 0 {
             self.tasks[task].extensions_left -= 1;
             return self.extend(task, tenure);
+        }
+        let is_plain =
+            matches!(self.tasks[task].acquiring.target, Some(Target::Lock(_))) || holder.parts.is_some();
+        if is_plain && !self.healed && !holder.loss_reported && self.draw.chance(self.plan.transfers) {
+            return self.prepare_transfer(task, tenure);
         }
         if self.draw.chance(250) && !self.healed {
             if valid && !self.plan.calm && self.draw.chance(200) {
@@ -218,8 +268,13 @@ impl World {
             }
             return self.walk_away(tenure);
         }
+        self.release(task, tenure);
+    }
+
+    pub fn release(&mut self, task: usize, tenure: usize) {
         note!(self, "task {task} releases o{}", self.tenures[tenure].owner);
-        self.tasks[task].state = State::Releasing(tenure);
+        let was_valid = self.tenures[tenure].valid_until > Some(self.client_now(self.tasks[task].client));
+        self.tasks[task].state = State::Releasing { tenure, was_valid };
         self.note_queues(tenure);
         let now = self.lease_now(tenure);
         self.tenures[tenure].lease.release(now);
@@ -233,6 +288,7 @@ impl World {
         self.counters.add(Seen::MinimumHold);
         let holder = &mut self.tenures[tenure];
         holder.min_hold = holder.valid_until;
+        self.features[self.owners[holder.owner].key].insert(Feature::MinimumHold);
         if self.broken != Some(Bug::CloseReleasesMinimumHold) {
             holder.lease.hold_until(holder.valid_until.unwrap_or_default());
         }
@@ -266,7 +322,11 @@ impl World {
         match &mut self.tasks[task].renewal {
             Some(renewal) => renewal.extend(lease, now),
             None if is_check => lease.check(now),
-            None => lease.extend(ttl, now),
+            None => {
+                lease.extend(ttl, now);
+                self.tasks[task].extension =
+                    Some(Extension { ttl, retries: Retries::default(), has_failed: false });
+            }
         }
         self.drain(tenure);
     }
@@ -288,7 +348,7 @@ impl World {
         self.walk_away(tenure);
     }
 
-    fn walk_away(&mut self, tenure: usize) {
+    pub fn walk_away(&mut self, tenure: usize) {
         self.abandon(tenure);
         self.drain(tenure);
         self.tenures[tenure].dropped = self.draw.chance(700);

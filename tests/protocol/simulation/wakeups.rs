@@ -12,7 +12,7 @@ use redquorum::protocol::wait_queue::signal::Signal;
 use super::bugs::Bug;
 use super::clock::{MILLI, TrueTime};
 use super::counters::Seen;
-use super::invariants::Invariant;
+use super::invariants::{Invariant, require};
 use super::network::Purpose;
 use super::queue_invariants;
 use super::trace::note;
@@ -140,6 +140,12 @@ impl World {
         let owed = cohorts.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
         let owed = owed.filter(|_| self.broken != Some(Bug::StaleWakeUpIgnored));
         self.deliver_signals(client, false);
+        if self.owners[owner].is_transferred {
+            self.counters.add(Seen::WokenAfterTransfer);
+            let finding =
+                require(owed.is_none(), || format!("c{client} releases o{owner}, which it has transferred"));
+            return self.demand(Invariant::TransferKeepsKey, finding);
+        }
         // If a wake-up arrives twice within a short time, only the first is passed on: that release is in flight or
         // done.
         let named = self.owners[owner].nodes[node].named;
@@ -164,7 +170,7 @@ impl World {
         {
             let hint = match self.calls[call].purpose {
                 Purpose::Lease { call, .. } | Purpose::Line { call, .. } => as_hint(call, reply),
-                Purpose::Settlement { .. } | Purpose::Nobody => reply,
+                Purpose::Settlement { .. } | Purpose::Nobody | Purpose::Broadcast { .. } => reply,
             };
             self.clients[client].contended_keys.released(key, NodeId::new(node), hint);
         }

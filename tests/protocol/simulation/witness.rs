@@ -33,6 +33,10 @@ pub struct OwnerWitness {
     pub waiter: Option<usize>,
     /// Whether one of its wake-ups was lost.
     pub wake_lost: bool,
+    /// Whether it was ever turned into parts.
+    pub is_transferred: bool,
+    /// When its revocation was confirmed.
+    pub revoked: Option<TrueTime>,
     /// Its lease was never held.
     pub undone: bool,
     /// An undo or release of it was sent somewhere, or tried.
@@ -65,7 +69,8 @@ pub struct NodeWitness {
     pub effective_late: bool,
     /// A set was executed.
     pub executed: bool,
-    /// A grant was read by the client.
+    pub executed_release: bool,
+    /// The client has read a grant, and no denial since.
     pub heard_grant: bool,
     /// Whether a grant counted.
     pub claim_counted: bool,
@@ -151,6 +156,8 @@ impl OwnerWitness {
             is_reader: false,
             waiter: None,
             wake_lost: false,
+            is_transferred: false,
+            revoked: None,
             undone: false,
             retired: false,
             told: NodeSet::EMPTY,
@@ -379,6 +386,7 @@ impl World {
             // A fenced set may have set the key before.
             self.owners[*owner].nodes[node].last_granted = now;
         }
+        self.owners[*owner].nodes[node].heard_grant &= !reply.denies_ownership();
         if granted && answered.operation.creates() {
             let on_node = &mut self.owners[*owner].nodes[node];
             on_node.heard_grant = true;

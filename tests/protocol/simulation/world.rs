@@ -9,6 +9,7 @@ use redquorum::protocol::message::Key;
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::time::Instant;
 
+use super::broadcast::Broadcast;
 use super::bugs::Bug;
 use super::client::{Client, Tenure};
 use super::clock::{Clock, MILLI, TrueTime, draw_clock};
@@ -17,6 +18,7 @@ use super::draw::Draw;
 use super::fencing::Fencing;
 use super::host::Queued;
 use super::invariants::{self, Finding, Invariant, Violation};
+use super::jobs::{PERIODS, PeriodWitness};
 use super::network::{Call, Connection, Link};
 use super::node::Node;
 use super::plan::Plan;
@@ -28,6 +30,7 @@ use super::task::Task;
 use super::trace::{Trace, note};
 use super::wakeups::Publication;
 use super::witness::OwnerWitness;
+use crate::features::Features;
 
 /// An event at a moment.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -85,6 +88,8 @@ pub enum Event {
     Signal(usize),
     RequestTimer(usize),
     SlotsProbed(usize),
+    /// A client stops waiting for the replies to a broadcast.
+    BroadcastEnds(usize),
     /// A holder is told that its lock is about to end.
     LossAlarm(usize),
     Task {
@@ -143,6 +148,11 @@ pub struct World {
     /// Leases whose holder may act, or believes that it may.
     pub holders: Vec<usize>,
     pub owners: Vec<OwnerWitness>,
+    pub broadcasts: Vec<Broadcast>,
+    /// By key: the owner that acquired it last, the periods of its job, and the features that have acted on it.
+    pub last_holders: Vec<Option<usize>>,
+    pub periods: Vec<[PeriodWitness; PERIODS]>,
+    pub features: Vec<Features>,
     /// Since when a permit has been free while a task waits, and the number of grants until then.
     pub permit_idle_since: Option<(TrueTime, u64)>,
     pub healed: bool,
@@ -221,6 +231,10 @@ impl World {
             idle_polls: BTreeMap::new(),
             holders: Vec::new(),
             owners: Vec::with_capacity(128),
+            broadcasts: Vec::new(),
+            last_holders: vec![None; plan.keys.len()],
+            periods: vec![Default::default(); plan.keys.len()],
+            features: vec![Features::default(); plan.keys.len()],
             permit_idle_since: None,
             healed: false,
             healed_at: 0,
@@ -276,6 +290,7 @@ impl World {
                     | Invariant::ValidityIsCovered
                     | Invariant::TokensRise
                     | Invariant::TokenStandsAtQuorum
+                    | Invariant::JobStartsOnlyIfDue
             );
         let counts = self.broken.map_or(!excused, |bug| bug.invariant() == invariant);
         if counts && self.violation.is_none() {
@@ -350,6 +365,7 @@ impl World {
             Event::RequestTimer(task) => self.request_timer(task),
             Event::SlotsProbed(task) => self.slots_probed(task),
             Event::LossAlarm(tenure) => self.report_loss(tenure),
+            Event::BroadcastEnds(number) => self.end_broadcast(number),
             Event::Task { task, alarm } => self.wake(task, alarm),
             Event::FlushAll => self.flush_all(),
             Event::SecondCommand(call) => self.second_command(call),
@@ -377,6 +393,7 @@ impl World {
             }
             Event::CleanupTimer(client) | Event::Cohorts(client) => Some(client),
             Event::WakeUp(number) => Some(self.connections[self.publications[number].connection].client),
+            Event::BroadcastEnds(number) => Some(self.broadcasts[number].client),
             Event::Signal(waiter) => Some(self.waiters[waiter].client),
             Event::Task { task, .. } | Event::RequestTimer(task) | Event::SlotsProbed(task) => {
                 Some(self.tasks[task].client)
