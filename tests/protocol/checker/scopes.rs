@@ -236,8 +236,17 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
             if full { Scope { clients: &[TAKES_PERMIT; 3], ..PERMITS } } else { PERMITS },
             vec![SlotsProbed, TwoPermits, Contended],
         ),
+        (TWO_KEYS, vec![Contended, BothKeys]),
         (
-            if full { Scope { clients: &[TAKES_BOTH; 2], ..TWO_KEYS } } else { TWO_KEYS },
+            Scope {
+                name: "two keys, the second contended",
+                clients: if full {
+                    &[TAKES_BOTH, Program { tries: 1, ..TAKES_BOTH }]
+                } else {
+                    &[TAKES_BOTH, ONCE]
+                },
+                ..TWO_KEYS
+            },
             vec![WaitedWithKey, BothKeys],
         ),
     ]
