@@ -66,14 +66,14 @@ fn search_all(size: Size) {
 
 /// Every invariant holds in every state of each scope, and each scope's required events occur.
 #[test]
-fn every_invariant_holds_in_every_order() {
+fn every_invariant_holds_in_the_small_scopes() {
     search_all(Size::Small);
 }
 
 /// The same for the full scopes, which takes minutes and several gigabytes.
 #[test]
 #[ignore = "takes minutes: make soak"]
-fn every_invariant_holds_in_every_order_of_the_full_scopes() {
+fn every_invariant_holds_in_the_large_scopes() {
     search_all(Size::Full);
 }
 

@@ -105,18 +105,18 @@ fn check(scopes: impl IntoIterator<Item = Scope>) {
 }
 
 #[test]
-fn no_order_of_events_gives_two_holders() {
+fn failovers_never_give_two_holders() {
     check([SLOW_CONFIRMATIONS, SLOW_CALLS, RETURN, NO_PERMISSIONS, OLD_SNAPSHOT, SLOW_SYNC, SURPLUS]);
 }
 
 #[test]
-fn no_changes_of_the_topology_give_two_holders() {
+fn topology_changes_never_give_two_holders() {
     check([ANY_THREE, AFTER_FAILOVER, FIVE]);
 }
 
 #[test]
 #[ignore = "millions of states"]
-fn no_maintenance_during_a_failover_gives_two_holders() {
+fn maintenance_during_a_failover_never_gives_two_holders() {
     let five = Scope { any_changes: 1, ..FIVE };
     check([ANY_THREE, AFTER_FAILOVER, five].map(|scope| Scope { has_maintenance: true, ..scope }));
     check([Scope { name: "slow return", slow_confirmations: true, ..RETURN }]);
@@ -129,7 +129,7 @@ fn clients_of_two_releases_never_hold_a_lock_together() {
 
 /// A client that arrives after the maintenance gets the lock at its first attempt, if it has the permissions.
 #[test]
-fn maintenance_starts_no_term() {
+fn replica_maintenance_does_not_pause_locking() {
     let two = Setup { servers: 2, ..Setup::THREE };
     let wait = Action::Wait(Duration::from_secs(8));
     let witness = Action::Confirm(Route { client: 0, node: 0 });
@@ -162,7 +162,7 @@ fn maintenance_starts_no_term() {
 }
 
 #[test]
-fn the_checker_catches_each_bug() {
+fn the_model_checker_catches_every_injected_bug() {
     for (bug, scope) in BUGS {
         let found = search(scope, Some(bug));
         println!("{bug:?}: {:?}", found.violation);
@@ -171,7 +171,7 @@ fn the_checker_catches_each_bug() {
 }
 
 #[test]
-fn random_histories_have_one_holder_and_recover() {
+fn random_failovers_keep_mutual_exclusion_and_recover() {
     let seeds =
         std::env::var("REDQUORUM_GROUP_SEEDS").map_or(2_000, |seeds| seeds.parse().expect("a number"));
     for (seed, nodes) in (0..seeds).flat_map(|seed| [(seed, 1), (seed, 3)]) {
@@ -181,7 +181,7 @@ fn random_histories_have_one_holder_and_recover() {
 }
 
 #[test]
-fn the_simulation_catches_each_bug() {
+fn the_simulation_catches_every_injected_bug() {
     // No history of the simulation breaks T1.
     for (bug, _) in BUGS.into_iter().filter(|(bug, _)| *bug != Bug::SurplusIgnored) {
         // These two need a rare coincidence, so their search starts at a seed that is known to have it.
@@ -198,7 +198,7 @@ fn the_simulation_catches_each_bug() {
 
 /// In a quorum, a successor with a slow clock may keep a key that its predecessor has already given to another client.
 #[test]
-fn a_successor_in_a_quorum_extends_nothing_until_it_may_grant() {
+fn a_new_primary_in_a_quorum_confirms_no_extension_during_its_delay() {
     let has_two_holders = |bug| {
         let mut world = World::new(Setup::THREE, 3, 2, bug);
         world.groups[0].servers[0].clock_ahead = Duration::from_secs(5);
@@ -230,7 +230,7 @@ fn a_successor_in_a_quorum_extends_nothing_until_it_may_grant() {
 
 /// Another machine does not know the old deadline, so a successor's copy of the key is no proof that the lock never expired.
 #[test]
-fn a_successor_resumes_a_lock_early_only_before_a_known_deadline() {
+fn a_resume_during_a_new_primarys_delay_needs_the_original_deadline() {
     let (now, ttl, quorum) = (Instant::default(), Ttl::unchecked(TTL), Quorum::of(1).expect("one node"));
     let params = Params {
         quorum,

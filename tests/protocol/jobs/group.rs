@@ -303,7 +303,7 @@ impl World {
 }
 
 #[test]
-fn jobs_keep_their_invariants_through_failovers() {
+fn job_invariants_hold_through_failovers() {
     let mut has_relocked = false;
     for seed in 0..SEEDS {
         let witness = World::new(seed, None).run();
@@ -314,7 +314,7 @@ fn jobs_keep_their_invariants_through_failovers() {
 }
 
 #[test]
-fn a_record_that_counts_too_early_lets_a_job_start_again() {
+fn an_unreplicated_record_lets_a_job_start_twice() {
     for bug in [Bug::IgnoresReplicas, Bug::MajoritySuffices] {
         for invariant in [Invariant::StartsWithinLimit, Invariant::NoStartAfterSuccess] {
             let is_found =

@@ -14,7 +14,7 @@ use self::world::{Bug, World};
 const SEEDS: u64 = 1_000;
 
 #[test]
-fn jobs_keep_their_invariants() {
+fn job_invariants_hold_under_faults() {
     let mut seen = BTreeSet::new();
     for seed in 0..SEEDS {
         let witness = World::new(seed, None).run();
@@ -26,7 +26,7 @@ fn jobs_keep_their_invariants() {
 }
 
 #[test]
-fn each_injected_bug_breaks_its_invariant() {
+fn every_injected_job_bug_is_caught() {
     for (bug, invariant) in [
         (Bug::StartsBeforeTheRecord, Invariant::StartsWithinLimit),
         (Bug::CountCanFall, Invariant::StartsWithinLimit),

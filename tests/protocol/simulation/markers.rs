@@ -156,19 +156,19 @@ fn first_violation(bug: Option<Bug>) -> Option<u64> {
 }
 
 #[test]
-fn no_node_votes_soon_after_a_loss() {
+fn no_node_votes_within_a_ttl_of_data_loss() {
     assert_eq!(first_violation(None), None);
 }
 
 #[test]
-fn injected_marker_bugs_are_found() {
+fn every_injected_marker_bug_is_caught() {
     for bug in [Bug::AdoptsBeforeAllAreProbed, Bug::IgnoresCanary, Bug::KeepsOutdatedMarker] {
         assert!(first_violation(Some(bug)).is_some(), "{bug:?}");
     }
 }
 
 #[test]
-fn unused_servers_vote_once_all_are_probed() {
+fn new_servers_vote_once_all_have_been_probed() {
     let mut world = World::new(None);
     assert_eq!(
         [0, 1, 2, 0, 1].map(|index| world.probe(0, index, true)),

@@ -174,7 +174,7 @@ fn hold_a_lock(seed: u64, timeouts: fn(Duration) -> Timeouts) -> Result<(), &'st
 }
 
 #[test]
-fn a_responsive_majority_grants_and_renews() {
+fn locks_are_acquired_and_renewed_over_slow_links() {
     for seed in 0..SEEDS {
         assert_eq!(hold_a_lock(seed, Timeouts::for_ttl), Ok(()), "seed {seed}");
     }
@@ -182,7 +182,7 @@ fn a_responsive_majority_grants_and_renews() {
 
 /// The injected bug: timeouts that depend on the TTL alone.
 #[test]
-fn fixed_timeouts_break_the_invariant() {
+fn fixed_timeouts_fail_on_slow_links() {
     for violation in ["refused", "lost"] {
         assert!((0..SEEDS).any(|seed| hold_a_lock(seed, |ttl| Timeouts::fixed(ttl / 50)) == Err(violation)));
     }
