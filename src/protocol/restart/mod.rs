@@ -134,7 +134,7 @@ pub struct Reading {
     pub has_served: Option<bool>,
 }
 
-/// Servers report uptime as the difference of two whole seconds, so it can be up to a second too long.
+/// Servers count uptime from the beginning of the second in which they started, so it can be up to a second too long.
 pub const UPTIME_ROUNDING: Duration = Duration::from_secs(1);
 
 /// One server process, from its start to its exit.

@@ -54,6 +54,7 @@ impl Info {
             Value::SimpleString(text) | Value::VerbatimString { text, .. } => text.clone(),
             _ => return,
         };
+        let (mut seconds, mut time) = (None, None);
         for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
             let value = value.trim();
             match field {
@@ -65,7 +66,8 @@ impl Info {
                     self.is_sentinel = value == "sentinel";
                 }
                 "run_id" if is_id(value) => self.run_id = Some(word(value)),
-                "uptime_in_seconds" => self.uptime = value.parse().ok().map(Duration::from_secs),
+                "uptime_in_seconds" => seconds = value.parse::<u64>().ok(),
+                "server_time_usec" => time = value.parse::<u64>().ok(),
                 "role" => {
                     self.role = match value {
                         "master" | "primary" => Some(Role::Primary),
@@ -87,6 +89,12 @@ impl Info {
                 }
                 _ => {}
             }
+        }
+        if let Some(seconds) = seconds {
+            // The server counts from the whole second in which it started to the current whole second. Adding the current
+            // fraction lets all clients find the same start. Kvrocks reads its clock separately for the two fields.
+            let fraction = time.filter(|_| self.kvrocks.is_none()).unwrap_or(0) % 1_000_000;
+            self.uptime = Some(Duration::from_secs(seconds).saturating_add(Duration::from_micros(fraction)));
         }
     }
 
@@ -294,6 +302,17 @@ mod tests {
             found.replicas.iter().map(|it| (&*it.address, it.is_syncing, it.is_silent)).collect();
         assert_eq!(replicas, [("10.0.0.2:1", false, false), ("[::1]:2", true, false), ("c:3", false, true)]);
         assert_eq!((found.groups.join(","), found.syncs()), ("locks".to_owned(), Some(5)));
+    }
+
+    /// Otherwise a node that one client finds old enough could be too young for a client that starts later.
+    #[test]
+    fn uptime_includes_the_fraction_of_the_servers_current_second() {
+        let uptime = |text: &str| info(text).uptime.map(|uptime| uptime.as_millis());
+        let text = "server_time_usec:1700000000750000\r\nuptime_in_seconds:3\r\n";
+        assert_eq!(uptime(text), Some(3_750));
+        assert_eq!(uptime(&format!("{text}kvrocks_version:2.13.0")), Some(3_000));
+        assert_eq!(uptime("uptime_in_seconds:3"), Some(3_000));
+        assert_eq!(uptime("server_time_usec:1700000000750000"), None);
     }
 
     #[test]
