@@ -262,8 +262,9 @@ impl Round {
         !young.is_empty() && self.quorum.is_reached_by(self.granted() | young)
     }
 
-    /// When enough nodes will have left their restart delay to complete a quorum. If the delayed nodes are too few for
-    /// that, the time at which the last delay ends. `None` if no node is delayed.
+    /// When enough nodes will have left their restart delay to complete a quorum, assuming that the nodes which have yet
+    /// to reply grant. If the delayed nodes are too few for that, the time at which the last delay ends. `None` if no node
+    /// is delayed.
     pub fn delayed_until(&self) -> Option<Instant> {
         let young = || {
             self.votes().enumerate().filter_map(|(index, vote)| match vote.reply {
@@ -272,7 +273,7 @@ impl Round {
             })
         };
         let last = young().map(|(until, _)| until).max()?;
-        Some(self.quorum.reached_at(self.granted(), young()).unwrap_or(last))
+        Some(self.quorum.reached_at(self.granted() | self.pending(), young()).unwrap_or(last))
     }
 
     /// The nodes that certainly do not have this owner.
@@ -392,6 +393,7 @@ impl Round {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::fixtures::at;
     use crate::protocol::message::{Owner, Unknown};
 
     fn round(nodes: usize) -> Round {
@@ -617,5 +619,18 @@ mod tests {
         assert_eq!(round.shortest_remaining(), None);
         cast(&mut round, [held(Some(50)), held(None), held(Some(30)), down()]);
         assert_eq!(round.shortest_remaining(), Some(Duration::from_millis(30)));
+    }
+
+    /// Two delayed nodes of three decide the round before the third replies. Its vote may make the longer delay irrelevant.
+    #[test]
+    fn the_end_of_a_delay_assumes_that_pending_nodes_grant() {
+        let young = |until| Reply::Uncounted(Uncounted::TooYoung { until: at(until) });
+        let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
+        round.record(NodeId::new(0), young(9_000), at(1));
+        round.record(NodeId::new(1), young(100), at(1));
+        assert_eq!(round.delayed_until(), Some(at(100)));
+
+        round.record(NodeId::new(2), Reply::Refused("OOM".into()), at(2));
+        assert_eq!(round.delayed_until(), Some(at(9_000)));
     }
 }

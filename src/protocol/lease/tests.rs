@@ -657,7 +657,7 @@ fn failures_are_classified_by_cause() {
     let unknown = Reply::Unknown(Unknown::ConnectionLost("gone".into()));
     let young = |until: u64| Reply::Uncounted(Uncounted::TooYoung { until: at(until) });
     let cases: [(&[Reply], Failure); 5] = [
-        (&[granted.clone(), young(70), young(90), unknown.clone()], Failure::TooYoung { until: at(90) }),
+        (&[granted.clone(), young(70), young(90), unknown.clone()], Failure::TooYoung { until: at(70) }),
         (&[held(), held(), young(70), granted.clone(), held()], Failure::Contended),
         (&[unknown.clone(), young(70), unknown.clone()], Failure::TooYoung { until: at(70) }),
         (&[unknown.clone(), unknown.clone(), unknown.clone()], Failure::Unavailable),
