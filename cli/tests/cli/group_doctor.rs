@@ -103,6 +103,9 @@ fn the_suggested_failover_ttl_depends_on_server_settings() {
     group[2].command(&["CONFIG", "SET", "repl-diskless-sync-delay", "7"]);
     let parts = ["TTL of 29s", "down-after-milliseconds 5000", "repl-diskless-sync-delay 7"];
     assert_finds(&group.url(), &[], "failover-ttl", &parts);
+    group[0].command(&["SETRANGE", "ballast", "110000000", "."]);
+    group[0].command(&["WAIT", "2", "0"]);
+    assert_finds(&group.url(), &[], "failover-ttl", &["TTL of 33s", "2 s to copy"]);
 
     group[1].command(&["CONFIG", "SET", "min-replicas-to-write", "2"]);
     assert_finds(&group.url(), &[], "min-replicas", &["min-replicas-to-write 2", &endpoint(&group[1])]);

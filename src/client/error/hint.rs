@@ -41,8 +41,8 @@ fn new_term(failed: &Failed, shared: &Shared) -> Option<String> {
         matches!(eligibility, Eligibility::Confirmed { from, .. } if from > failed.round.started())
     })?;
     Some(format!(
-        "{node} is a replicated group, which waits for the delay plus {} s after its first use, a failover, or a time \
-         without replicas",
+        "{node} is a replicated group, which waits for the delay plus {} s after its first use, a failover, or a change \
+         of replicas that could have hidden one",
         CONFIRMATION_VALIDITY.as_secs()
     ))
 }

@@ -46,6 +46,8 @@ pub enum Outcome {
 pub enum Unconfirmed {
     /// Fewer than `confirm` replicas acknowledged.
     TooFewAcks { acks: u64, confirm: u64 },
+    /// The replicas that must acknowledge are still being synchronised.
+    Syncing,
     /// The primary has more replicas than the `confirm` setting assumes, and too few acknowledged to form a majority.
     NoMajority { acks: u64, replicas: u64 },
     /// Replicas kept connecting, or other clients kept writing the term record.
@@ -62,6 +64,10 @@ impl fmt::Display for Unconfirmed {
                 "{acks} of the {confirm} required replicas acknowledged a write, so a replica is missing or a failover is \
                  under way. confirm={confirm} needs {} running servers: if one is down, restore it",
                 confirm + 1
+            ),
+            Self::Syncing => f.write_str(
+                "it waits for a replica's full synchronisation, as after a failover or a replica's restart. That takes \
+                 repl-diskless-sync-delay plus the time to copy the data",
             ),
             Self::NoMajority { acks, replicas } => {
                 write!(
@@ -191,6 +197,9 @@ impl Confirmer {
         // of refusing to vote. Refusing would not help in a partition, where each side lists few replicas. It would
         // also end every lock whenever a replacement server joins before the old one leaves.
         self.majority = confirm.max(replicas.div_ceil(2));
+        if acks < confirm && acks.saturating_add(counters.syncing) >= confirm {
+            return Outcome::Failed(Unconfirmed::Syncing);
+        }
         if acks < confirm {
             return Outcome::Failed(Unconfirmed::TooFewAcks { acks, confirm });
         }

@@ -193,7 +193,9 @@ fn a_primary_without_a_majority_of_acknowledgements_is_not_confirmed() {
     };
     let alone = Reading { acks: 0, replicas: 0, ..reading() };
     let mut confirmer = confirmer(1);
+    let syncing = Reading { counters: Counters { syncing: 1, ..counters(3, 3) }, ..alone.clone() };
     assert!(failure(&mut confirmer, alone).contains("needs 2 running servers"));
+    assert!(failure(&mut confirmer, syncing).contains("full synchronisation"));
     assert!(failure(&mut confirmer, Reading { replicas: 3, ..reading() }).contains("1 of its 3 replicas"));
 }
 

@@ -189,6 +189,8 @@ async fn sentinels_take_their_own_credentials_or_those_of_the_servers() {
     };
 
     assert_eq!(connect(url.clone()).await, Ok(()), "a Sentinel without a password");
+    let needless = connect(format!("{url}&sentinel_pass=Quartz")).await.expect_err("rejected");
+    assert!(needless.contains("remove them if it needs none"), "{needless}");
     sentinel.command(&["ACL", "SETUSER", "default", ">Zebra"]);
     assert_eq!(connect(url.clone()).await, Ok(()), "the same password");
     sentinel.command(&["ACL", "SETUSER", "default", "resetpass", ">Quartz"]);

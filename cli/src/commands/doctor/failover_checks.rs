@@ -12,6 +12,9 @@ const ELECTION: Duration = Duration::from_secs(1);
 /// How long after a failover the new primary's extensions start to count, if the address has `confirm`.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(3);
 
+/// The assumed speed of a full synchronisation, in bytes of the primary's memory per second.
+const SYNC_RATE: u64 = 50_000_000;
+
 /// A lock survives an outage if its TTL is at least this multiple of the outage's length.
 ///
 /// `run` stops its command 0.74 TTL after the last renewal. That renewal may be 0.1 TTL old when the outage begins, and
@@ -40,6 +43,9 @@ pub fn failover_ttl(survey: &Survey) -> Vec<Finding> {
             let delay = sync_delay(survey, index);
             outage = outage.saturating_add(PREDECESSOR_WAIT).saturating_add(Duration::from_secs(delay));
             causes.extend((delay > 0).then(|| format!("repl-diskless-sync-delay {delay}")));
+            let copy = copy_time(survey, index);
+            outage = outage.saturating_add(Duration::from_secs(copy));
+            causes.extend((copy > 0).then(|| format!("an estimated {copy} s to copy the data to a replica")));
         }
         let factor = if group.confirm > Some(0) { TTL_PER_OUTAGE } else { TTL_PER_OUTAGE_UNCONFIRMED };
         let ttl = (outage.as_secs_f64() * factor).ceil();
@@ -86,6 +92,17 @@ fn sync_delay(survey: &Survey, index: usize) -> u64 {
     let diskless =
         survey.servers_of(index).filter(|(_, server)| setting(server, "repl-diskless-sync") == Some("yes"));
     diskless.filter_map(|(_, server)| setting_number(server, "repl-diskless-sync-delay")).max().unwrap_or(0)
+}
+
+/// Estimates the seconds that a full synchronisation takes once it has begun, from the size of the data and from the duration
+/// of the last snapshot. A snapshot is written and then loaded, so that duration counts twice, less a second for its rounding.
+fn copy_time(survey: &Survey, index: usize) -> u64 {
+    let estimates = survey.servers_of(index).map(|(_, server)| {
+        let number = |field| server.info.get(field).and_then(|value| value.parse::<u64>().ok()).unwrap_or(0);
+        (number("used_memory") / SYNC_RATE)
+            .max(number("rdb_last_bgsave_time_sec").saturating_sub(1).saturating_mul(2))
+    });
+    estimates.max().unwrap_or(0)
 }
 
 /// Reports settings that would prevent a failed primary from being replaced.

@@ -182,8 +182,7 @@ pub fn run() -> u8 {
             if let Some(last_kill) = target.kill(scan.take()) {
                 // Tell `run` when the command was killed, so that it can report this when it resumes.
                 let _ = writeln!(std::io::stdout(), "killed {}", last_kill.as_nanos());
-                let text =
-                    "redquorum was paused, and its watchdog killed the command before the lock could end";
+                let text = "redquorum was paused, and its watchdog killed the command";
                 target.report(&Event::GuardianKilled, text);
             }
             return exit::LOST;

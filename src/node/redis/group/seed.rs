@@ -139,7 +139,7 @@ impl Asker<'_> {
             login = self.address.with_login(user, password);
             replies = ask(&login).await;
         }
-        let (primary, state) = replies.map_err(|error| sentinel_failure(&error, &login))?;
+        let (primary, state) = replies.map_err(|error| sentinel_failure(&error, &login, sentinel))?;
         if primary == Value::Nil {
             let listed = self.send(seed, &login, [Some(command!("INFO", "sentinel"))]).await;
             let mut info = Info::default();
@@ -226,15 +226,17 @@ fn value(response: Option<Response>) -> Value {
     response.and_then(Result::ok).unwrap_or(Value::Nil)
 }
 
-fn sentinel_failure(error: &RedisError, login: &Address) -> Failed {
+fn sentinel_failure(error: &RedisError, login: &Address, sentinel: &Sentinel) -> Failed {
     if is_unknown_command(error) {
         return Failed::misconfigured("it is not a Sentinel; those usually listen on port 26379".into());
     }
     let failed = Failed::of(error, login, true, false);
-    let hint = if failed.is_rejected() {
-        "; a Sentinel's own are set with sentinel_user and sentinel_pass"
-    } else {
-        ""
+    let hint = match sentinel.password {
+        _ if !failed.is_rejected() => "",
+        None => "; a Sentinel's own are set with sentinel_user and sentinel_pass",
+        Some(_) => {
+            "; the Sentinel got sentinel_user and sentinel_pass: correct them, or remove them if it needs none"
+        }
     };
     Failed { reason: format!("{}{hint}", failed.reason).into(), ..failed }
 }
