@@ -11,9 +11,12 @@ use crate::protocol::lists_in_use::{Compatibility, ENTRY_LIFETIME};
 use crate::protocol::quorum::NodeId;
 use crate::runtime::shared::Shared;
 
-/// Once a quorum is connected, `build` waits this long for the other nodes, so that the client starts with all healthy
-/// ones.
-const GRACE_FOR_THE_REST: Duration = Duration::from_millis(100);
+/// Once a quorum is connected, `build` waits for the other nodes, so that the client starts with all healthy ones. They
+/// get this long from the start, for a busy machine.
+const TIME_FOR_ALL: Duration = Duration::from_millis(100);
+
+/// They also get at least this long after the quorum. It is all that a hung node costs a client far from its nodes.
+const GRACE_FOR_THE_REST: Duration = Duration::from_millis(50);
 
 /// Poll interval for the nodes' records of which lists are in use.
 const READ_RECORDS_EVERY: Duration = Duration::from_millis(250);
@@ -58,7 +61,7 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
     let first_attempts = states.iter_mut().map(|state| async {
         let _ = state.wait_for(|state| *state != State::Connecting).await;
     });
-    let grace = shared.clock.now().after(GRACE_FOR_THE_REST);
+    let grace = shared.clock.now().after(GRACE_FOR_THE_REST).max(began.after(TIME_FOR_ALL));
     tokio::select! {
         biased;
         _ = futures::future::join_all(first_attempts) => {}
