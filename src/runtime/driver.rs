@@ -26,7 +26,7 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::round::{Round, Verdict};
 use crate::protocol::time::Instant;
 use crate::registry::{Answers, Listening, Mailbox};
-use crate::runtime::shared::{Counted, Shared, SlotRef};
+use crate::runtime::shared::{Counted, Shared};
 
 /// A lease and its calls in flight.
 pub(crate) struct Driver {
@@ -78,9 +78,9 @@ impl Driver {
     }
 
     /// Registers the lock as one that this client holds.
-    pub(super) fn register(&mut self, slot: SlotRef) {
+    pub(super) fn register(&mut self) {
         self.is_registered = true;
-        self.shared.register(self.lease.owner(), self.watched.clone(), slot);
+        self.shared.register(self.lease.owner(), self.watched.clone());
     }
 
     /// Lets `close` stop waiting for the lease. Call it only after the releases have been handed to the nodes.

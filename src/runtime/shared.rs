@@ -1,10 +1,9 @@
 //! The state that a client's clones and guards share during one *epoch*: the time in which the client uses one set of
 //! nodes. `change_nodes` starts a new epoch.
 
-use std::any::Any;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use smallvec::SmallVec;
 use tokio::sync::watch;
@@ -29,14 +28,9 @@ use crate::runtime::loss::Watched;
 /// The locks that guards hold, by owner.
 pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
 
-/// A reference to a held lease's slot. Only `renewal` knows its type, because a slot contains a driver, which depends
-/// on this module.
-pub(super) type SlotRef = Weak<dyn Any + Send + Sync>;
-
 /// A lock that a guard holds, or held until its validity ended.
 pub(crate) struct HeldLock {
     watched: Arc<Watched>,
-    pub(super) slot: SlotRef,
     /// The [`Shared::id`] of the epoch in which it was acquired.
     epoch: usize,
 }
@@ -186,8 +180,8 @@ impl Shared {
     }
 
     /// Records that this client holds the lock of `owner`, until its entry is removed from `held`.
-    pub(super) fn register(&self, owner: Owner, watched: Arc<Watched>, slot: SlotRef) {
-        self.held().insert(owner, HeldLock { watched, slot, epoch: self.id() });
+    pub(super) fn register(&self, owner: Owner, watched: Arc<Watched>) {
+        self.held().insert(owner, HeldLock { watched, epoch: self.id() });
     }
 
     pub(super) fn held(&self) -> std::sync::MutexGuard<'_, HashMap<Owner, HeldLock>> {

@@ -127,7 +127,7 @@ pub(crate) fn start(
     // If the runtime ends, it drops the task and this guard, which cancels `stop_waiting`.
     let alive = stop_waiting.clone().drop_guard();
     spawn(&ends, overdue::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
-    let (renewal, orders) = Renewal::channel(held.clone());
+    let (renewal, orders) = Renewal::channel();
     spawn(&ends, renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
     let watching =
         data_loss::run(nodes.clone(), node_table.clone(), renewal.clone(), clock.clone(), shutdown.clone());

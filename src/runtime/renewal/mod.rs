@@ -10,8 +10,9 @@
 mod slot;
 pub(crate) mod work;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use rand::random;
@@ -22,7 +23,6 @@ pub(crate) use self::slot::Slot;
 pub(crate) use self::work::run;
 use super::driver::Driver;
 use super::loss::{Lost, Watched};
-use super::shared::Held;
 use crate::clock::Clock;
 use crate::node::redis::LINGER;
 use crate::protocol::lease::Event;
@@ -34,7 +34,8 @@ use crate::protocol::validity::Ttl;
 pub(crate) struct Renewal {
     orders: mpsc::UnboundedSender<Order>,
     next: AtomicU64,
-    held: Held,
+    /// The slots of this epoch that have a guard.
+    slots: Mutex<BTreeMap<LeaseId, Weak<Slot>>>,
     /// In nanoseconds: rounds that started before this time may have preceded a loss of data.
     data_loss_seen: AtomicU64,
 }
@@ -73,9 +74,14 @@ pub(crate) struct LeaseHandle {
 
 impl Renewal {
     /// Creates the sender, and the receiver for [`run`].
-    pub(crate) fn channel(held: Held) -> (Arc<Self>, Orders) {
+    pub(crate) fn channel() -> (Arc<Self>, Orders) {
         let (orders, receiver) = mpsc::unbounded_channel();
-        let renewal = Self { orders, next: AtomicU64::new(0), held, data_loss_seen: AtomicU64::new(0) };
+        let renewal = Self {
+            orders,
+            next: AtomicU64::new(0),
+            slots: Mutex::default(),
+            data_loss_seen: AtomicU64::new(0),
+        };
         (Arc::new(renewal), Orders(receiver))
     }
 
@@ -85,19 +91,14 @@ impl Renewal {
         let schedule = renew_to.map(|ttl| renewal::Renewal::new(driver.lease(), ttl, random()));
         let watched = driver.watched().clone();
         let started = driver.lease().round().started();
-        let slot = Arc::new_cyclic(|slot: &Weak<Slot>| {
-            driver.register(slot.clone());
-            Slot {
-                id,
-                is_renewed: schedule.is_some(),
-                renewal: self.clone(),
-                driver: Mutex::new(Some(driver)),
-            }
-        });
+        driver.register();
+        let driver = Mutex::new(Some(driver));
+        let slot = Arc::new(Slot { id, is_renewed: schedule.is_some(), renewal: self.clone(), driver });
+        self.slots().insert(id, Arc::downgrade(&slot));
         if let Some(schedule) = schedule {
             self.order(Order::Renew { slot: slot.clone(), schedule });
         }
-        // `check_all` stores its time before it reads `held`, so either it finds this lease or the lease sees that time.
+        // `check_all` stores its time before it reads `slots`, so either it finds this lease or the lease sees that time.
         if started < self.data_loss_seen() {
             self.check(&slot);
         }
@@ -108,17 +109,16 @@ impl Renewal {
     pub(super) fn check_all(&self, now: Instant) {
         // A round that started at the same clock reading may have come first.
         self.data_loss_seen.store(now.after(Duration::from_nanos(1)).as_nanos(), Ordering::SeqCst);
-        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut slots: Vec<Arc<Slot>> =
-            held.values().filter_map(|lock| lock.slot.upgrade()?.downcast().ok()).collect();
-        drop(held);
-        // Leases of other epochs are on other nodes.
-        slots.retain(|slot| std::ptr::eq(&*slot.renewal, self));
+        let slots = self.slots().values().filter_map(Weak::upgrade).collect();
         self.order(Order::Check { slots, seen: self.data_loss_seen() });
     }
 
     fn check(&self, slot: &Arc<Slot>) {
         self.order(Order::Check { slots: vec![slot.clone()], seen: self.data_loss_seen() });
+    }
+
+    fn slots(&self) -> MutexGuard<'_, BTreeMap<LeaseId, Weak<Slot>>> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn data_loss_seen(&self) -> Instant {
@@ -196,6 +196,7 @@ impl LeaseHandle {
 
 impl Drop for LeaseHandle {
     fn drop(&mut self) {
+        self.slot.renewal.slots().remove(&self.slot.id);
         // Release here if possible, because the runtime may end before the renewal task runs again.
         let driver = self.slot.try_lock().map(|mut locked| locked.take());
         if self.slot.is_renewed || driver.is_none() {
