@@ -286,7 +286,7 @@ impl LockGuard {
     }
 
     /// Releases the lock by deleting this holder's key on every node that may have it. Returns once a quorum has
-    /// confirmed; the other deletions finish in the background.
+    /// confirmed that the key is gone; the other deletions finish in the background.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {

@@ -184,7 +184,7 @@ pub enum NotExtended {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Released {
-    /// Q nodes deleted the key.
+    /// Q nodes deleted the key. For a lock that was still valid, a node that never had it counts too.
     Confirmed,
     /// The key had already expired or been lost.
     Gone,
@@ -280,6 +280,8 @@ pub struct Lease {
     /// Whether a waiter's claim has failed and [`Lease::surrender`] has not been called yet. The queue node's
     /// reservation then still belongs to this lease.
     can_surrender: bool,
+    /// Whether the lock was still valid when its release began.
+    was_valid_at_release: bool,
     /// The nodes that were sent a release and have not replied to it.
     releasing: NodeSet,
     retry_budget: Option<Box<RetryBudget>>,
@@ -332,6 +334,7 @@ impl Lease {
             has_left_queue: false,
             unanswered_polls,
             can_surrender: false,
+            was_valid_at_release: false,
             releasing: NodeSet::EMPTY,
             reader: None,
             hold_until: Instant::default(),

@@ -91,6 +91,7 @@ impl Lease {
     }
 
     fn start_release(&mut self, now: Instant) {
+        self.was_valid_at_release = self.validity().is_some_and(|validity| validity.holds_at(now));
         self.phase = Phase::Over(match self.phase {
             Phase::Acquiring => End::NotAcquired,
             Phase::Held(_) => End::Released,
@@ -130,7 +131,7 @@ impl Lease {
     ///
     /// If no waiters are known, the release only deletes the key and checks for waiters, so that it can join a batch. If
     /// the check finds a waiter, the release's cleanup stays pending and sends the hand-over. Outside a batch, the node's
-    /// pipeline sends [`Cleanup::hand_over_for`] in place of a release script.
+    /// pipeline sends [`Cleanup::hand_over_for`] in its place.
     pub(super) fn hands_over_at_once(&self) -> bool {
         self.contended || self.end() != Some(End::Released)
     }
@@ -152,9 +153,20 @@ impl Lease {
             Released::Confirmed
         } else if self.is_denied() {
             if self.looks_taken_over() { Released::TakenOver } else { Released::Gone }
+        } else if self.was_valid_at_release && self.is_free_on_a_quorum() {
+            Released::Confirmed
         } else {
             Released::Unconfirmed
         }
+    }
+
+    /// Whether a quorum has replied to the release, each node having deleted the key or never had it.
+    ///
+    /// A contended lock is often held on a bare quorum. Its release must not fail because one of those nodes is slower
+    /// than the nodes that refused it.
+    fn is_free_on_a_quorum(&self) -> bool {
+        let never_set = self.round.denied().filter(|node| self.doubts[node.index()].is_clear()).collect();
+        self.params.quorum.is_reached_by(self.round.granted() | never_set)
     }
 
     /// Whether too few nodes still have this owner. With two lists, losing the majority of either list is enough,

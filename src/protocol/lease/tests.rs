@@ -327,6 +327,29 @@ fn a_release_reports_confirmed_expired_taken_over_or_unconfirmed() {
     }
 }
 
+/// Two nodes delete the key, two do not have it, and one is slow. That is a failure only if the lock may have been lost.
+#[test]
+fn nodes_that_never_had_the_key_confirm_the_release_of_a_valid_lock() {
+    for (last_two, released_at, expected) in [
+        (held(), 100, Released::Confirmed),
+        (held(), 10_000, Released::Unconfirmed),
+        (Reply::Granted, 100, Released::Unconfirmed),
+    ] {
+        let mut lease = lease(5);
+        let sets = drain(&mut lease, at(0));
+        answer_all(&mut lease, &sets[..3], &Reply::Granted, at(1));
+        answer_all(&mut lease, &sets[3..], &last_two, at(1));
+
+        lease.release(at(released_at));
+        let releases = drain(&mut lease, at(released_at));
+        answer_all(&mut lease, &releases[..2], &Reply::Granted, at(released_at + 1));
+        answer_all(&mut lease, &releases[3..], &Reply::Absent, at(released_at + 1));
+        lease.handle_timeout(at(released_at + 200));
+
+        assert_eq!(lease.poll_event(), Some(Event::Released(expected)), "{last_two:?} {released_at}");
+    }
+}
+
 /// In any state, a dropped acquire undoes its writes exactly once.
 #[test]
 fn a_dropped_lease_sends_its_release_once() {
