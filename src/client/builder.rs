@@ -350,6 +350,14 @@ impl RedlockBuilder {
         self
     }
 
+    /// Batches sets however often their keys are held, for tests of refused batches. Not part of the stable API.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn always_batch_sets(mut self) -> Self {
+        self.config.connection.free_sets_before_batching = 0;
+        self
+    }
+
     /// The name under which the client appears in the servers' `CLIENT LIST`, in printable ASCII without spaces.
     /// Default: `redquorum-` and a random UUID. The client [appends digests](Redlock::client_name) of its node lists
     /// and prefix.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::credentials::CredentialsProvider;
 use crate::protocol::restart::PROBE_INTERVAL;
+use crate::protocol::set_batching::FREE_SETS_BEFORE_BATCHING;
 
 /// Shared by the connections to all nodes.
 #[derive(Clone, Debug)]
@@ -11,6 +12,8 @@ pub(crate) struct ConnectionOptions {
     pub(crate) credentials: Option<CredentialsProvider>,
     /// The time between two probes of a node that gets no requests.
     pub(crate) probe_interval: Duration,
+    /// See [`FREE_SETS_BEFORE_BATCHING`]. Only tests change it.
+    pub(crate) free_sets_before_batching: u32,
     #[cfg(feature = "tls-no-provider")]
     pub(crate) tls: super::tls::TlsOptions,
 }
@@ -24,6 +27,7 @@ impl Default for ConnectionOptions {
         Self {
             credentials: None,
             probe_interval: PROBE_INTERVAL,
+            free_sets_before_batching: FREE_SETS_BEFORE_BATCHING,
             #[cfg(feature = "tls-no-provider")]
             tls: super::tls::TlsOptions::default(),
         }

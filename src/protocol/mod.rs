@@ -27,6 +27,7 @@ pub mod renewal;
 pub mod request;
 pub mod restart;
 pub mod round;
+pub mod set_batching;
 pub mod time;
 pub mod timeout;
 pub mod validity;

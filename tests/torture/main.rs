@@ -103,6 +103,7 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
         planned.sort_by_key(|kind| Kind::NOTICED.iter().position(|other| other == kind));
     }
     let first = if long || changing { &[] } else { &planned[..] };
+    let batches_sets = nodes.have_multi_set();
     let aftermath = storm::blow(nodes, length, seed, first, changing, folder.path());
     let requests = history::read(folder.path());
     let findings = check(
@@ -112,7 +113,8 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
         if changing { &reconfiguration::LISTS } else { &[&[0, 1, 2, 3, 4]] },
     );
 
-    let figures = figures(&aftermath, &requests, &findings, &planned, length, long);
+    let mut figures = figures(&aftermath, &requests, &findings, &planned, length, long);
+    figures.extend(batches_sets.then(|| batches(&requests, folder.path())));
     for figure in &figures {
         let mark = if figure.met { "" } else { "   <- missed" };
         println!("{:<60} {:>24}   {}{mark}", figure.what, figure.value, figure.bar);
@@ -255,6 +257,17 @@ fn figures(
         );
     }
     figures
+}
+
+/// How many batches of sets were granted, and how many found a key held.
+fn batches(requests: &[Request], folder: &std::path::Path) -> Figure {
+    let processes: std::collections::BTreeSet<_> = requests.iter().map(|request| request.process).collect();
+    let remarks: Vec<_> =
+        processes.into_iter().flat_map(|process| history::remarks(folder, process, 0, u64::MAX)).collect();
+    let [granted, refused] = ["batch of sets: AllSet", "batch of sets: NoneSet"]
+        .map(|outcome| remarks.iter().filter(|(_, what)| what == outcome).count());
+    let value = format!("{granted}, {refused}");
+    Figure { what: "batches of sets: granted, refused", value, bar: "some", met: granted > 0 && refused > 0 }
 }
 
 /// By how many bytes the median of the last quarter is above that of the second.

@@ -86,6 +86,11 @@ impl Nodes {
             .all(|info| info.as_deref().and_then(server).is_some_and(|seconds| seconds > age.as_secs()))
     }
 
+    /// Whether the servers can set several keys with a TTL in one command.
+    pub fn have_multi_set(&self) -> bool {
+        self.each(|url| ask::<u8>(url, &["MSETEX", "1", "absent", "", "XX"])).iter().all(Option::is_some)
+    }
+
     /// The keys of locks that the nodes have.
     pub fn lock_keys(&self) -> Vec<String> {
         let keys = self.each(|url| ask::<Vec<String>>(url, &["KEYS", "*"]));

@@ -17,7 +17,7 @@ use super::time::{Nanos, Time};
 use super::{REPLY_TIMEOUT, TTL, ms};
 
 /// Tasks of one client.
-pub const TASKS: usize = 11;
+pub const TASKS: usize = 12;
 
 /// Runs until a file says that the storm is over.
 pub async fn run(nodes: Vec<String>, folder: &Path) {
@@ -32,6 +32,7 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
         .ttl(TTL)
         .max_ttl(TTL)
         .reply_timeout(REPLY_TIMEOUT)
+        .always_batch_sets()
         .lazy();
     // The restart delay is on, since nodes forget in a storm. It can be switched off, to show that the checker then finds
     // violations.
@@ -154,6 +155,7 @@ impl Client {
                 }
                 sleep(between(0, 30)).await;
             }
+            11 => self.lock_several().await,
             9 | READER => self.use_a_primitive().await,
             // A new lock each time, which no other client wants. Only the nodes decide whether it is granted.
             _ => {

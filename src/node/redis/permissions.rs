@@ -22,6 +22,7 @@ pub(super) struct Permissions {
     pub(super) runs_scripts: bool,
     no_time: bool,
     batches: bool,
+    conditional_expire: bool,
     /// Whether `SET IFEQ`, and a native compare-and-delete, worked when tested. `None` means untested, so that the
     /// server's version decides.
     set_ifeq: Option<bool>,
@@ -66,7 +67,16 @@ impl Permissions {
         let no_time =
             matches!(time, Ok(Value::Int(0))) || (text.is_ok() && time.as_ref().is_err_and(is_withheld));
         let runs_scripts = digest.is_ok() && text.is_ok();
-        Ok(Self { missing, no_scripts, runs_scripts, no_time, batches, ..Self::default() })
+        let conditional_expire = matches!(compare, Ok(Value::Int(0)));
+        Ok(Self {
+            missing,
+            no_scripts,
+            runs_scripts,
+            no_time,
+            batches,
+            conditional_expire,
+            ..Self::default()
+        })
     }
 
     /// Tests which native compare-and-set and compare-and-delete commands work, in one round trip.
@@ -107,6 +117,7 @@ impl Permissions {
             no_scripts: self.no_scripts,
             no_time: self.no_time,
             batches: self.batches,
+            conditional_expire: self.conditional_expire,
             set_ifeq: self.set_ifeq.unwrap_or(by_version.set_ifeq),
             delete: self.delete.unwrap_or(by_version.delete),
             ..by_version

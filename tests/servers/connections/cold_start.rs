@@ -84,14 +84,10 @@ fn a_release_at_exit_works_after_a_script_flush() {
     }
 }
 
-/// A holder that never waited wakes the first waiter without waiting for any reply, if it releases by script.
+/// A holder that never waited wakes the first waiter without waiting for any reply.
 #[tokio::test]
 async fn the_first_hand_over_wakes_the_waiter_without_a_reply_to_the_holder() {
     let server = Server::start();
-    for native in ["-delex", "-delifeq"] {
-        // Fails on a server that lacks the command.
-        let _ = server.try_command(&["ACL", "SETUSER", "default", native]);
-    }
     let proxy = Proxy::start(&server);
     let holder = client([proxy.url()]).await;
     let waiter = client([server.url()]).await;

@@ -46,6 +46,53 @@ async fn each_extension_in_a_batch_has_its_own_outcome() {
     assert!((2..=4).contains(&sent), "{sent} scripts for one batch, k2 alone, and the releases of k0 and k1");
 }
 
+/// The script for locks without a token skips `PTTL` where it can, and still shortens no TTL.
+#[tokio::test]
+async fn each_plain_extension_has_its_own_outcome() {
+    let server = Server::start();
+    let redlock = connect(server.url()).await;
+    let mut guards = lock_many(&redlock, false).await;
+    server.command(&["DEL", "k0", "k2"]);
+    server.command(&["SET", "k1", "another's", "PX", "7000"]);
+    server.command(&["LPUSH", "k2", "no lock"]);
+    server.command(&["PEXPIRE", "k3", "900000"]);
+    server.command(&["PERSIST", "k4"]);
+    (5..LOCKS).for_each(|key| _ = server.command(&["PEXPIRE", &format!("k{key}"), "7000"]));
+    let ttl_reads = server.commandstats("pttl");
+
+    let results = extend_all(&mut guards).await;
+
+    assert!(results[..3].iter().all(|it| matches!(it, Err(ExtendError::Lost { .. }))), "{results:?}");
+    assert!(results[3..].iter().all(Result::is_ok), "{results:?}");
+    if server.version().at_least((7, 0), (0, 0)) {
+        assert_eq!(server.commandstats("pttl") - ttl_reads, 2, "only for k3 and k4");
+    }
+    let left = |key: usize| server.pttl(format!("k{key}"));
+    assert!(
+        left(1) <= Some(ms(7_000))
+            && left(2) == Some(std::time::Duration::MAX)
+            && left(3) > Some(ms(800_000))
+    );
+    assert!((4..LOCKS).all(|key| (Some(ms(7_001))..=Some(clients::TTL)).contains(&left(key))));
+}
+
+/// The counter has its TTL even if the client never reads the reply.
+#[tokio::test]
+async fn a_single_fenced_set_gives_a_new_counter_its_ttl() {
+    let cluster = Cluster::start(1);
+    if !cluster[0].version().at_least((7, 0), (0, 0)) {
+        return harness::skip("needs PEXPIRE NX");
+    }
+    let proxies = cluster.proxies();
+    let redlock = connect(proxies[0].url()).await;
+    proxies[0].replies(Mode::Hold);
+
+    tokio::select! {
+        result = redlock.lock("k").fenced().into_future() => panic!("{result:?}"),
+        () = eventually(ms(3_000), "a TTL", || cluster[0].pttl("{k}:redquorum:fence").is_some()) => {}
+    }
+}
+
 #[tokio::test]
 async fn each_release_in_a_batch_has_its_own_outcome() {
     let server = Server::start();
@@ -119,8 +166,11 @@ async fn a_refused_batch_falls_back_to_single_commands() {
         release_all(guards).await;
         cluster[0].command(fault);
 
-        for redlock in [&earlier, &earlier, &connect(cluster[0].url()).await] {
-            let mut guards = lock_many(redlock, true).await;
+        let later = connect(cluster[0].url()).await;
+        for (redlock, fenced) in
+            [(&earlier, fault[0] == "SCRIPT"), (&earlier, true), (&earlier, false), (&later, true)]
+        {
+            let mut guards = lock_many(redlock, fenced).await;
             assert!(extend_all(&mut guards).await.iter().all(Result::is_ok), "{fault:?}");
             let results = release_all(guards).await;
             assert!(results.iter().all(Result::is_ok) && keys_left(&cluster) == 0, "{fault:?}: {results:?}");

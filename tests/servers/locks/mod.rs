@@ -7,6 +7,7 @@ mod fencing;
 mod input;
 mod key_ttls;
 mod keys;
+mod multi_set;
 mod outcomes;
 mod primitives;
 mod quorum;

@@ -160,6 +160,18 @@ async fn release_works_without_access_to_the_queue() {
     eventually(SOON, "nothing is owed", || redlock.pending_cleanups() + others.pending_cleanups() == 0).await;
 }
 
+/// The release on the queue node names the queue's keys, which such an ACL refuses.
+#[tokio::test]
+async fn release_works_with_access_to_the_key_alone() {
+    let cluster = Cluster::start(1);
+    user(&cluster, &["~k", "~redquorum:*", "&*", "+@all"]);
+    let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("a node");
+
+    redlock.try_acquire("k").await.expect("free").release().await.expect("released");
+
+    assert!(!cluster[0].exists("k"));
+}
+
 /// Whether a server knows the command that an access rule forbids.
 fn knows(server: &Server, rule: &str) -> bool {
     let Some(command) = rule.strip_prefix('-') else { return true };

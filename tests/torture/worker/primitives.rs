@@ -1,7 +1,7 @@
 //! Tasks that mix every primitive with plain locks, on the same two keys.
 
 use redquorum::{AcquireError, Guard, OnceStart};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{Client, TASKS, between};
 use crate::history::READER;
@@ -37,6 +37,17 @@ impl Client {
             }
             _ => self.work(redlock.lock(key).wait(TTL)).await,
         }
+    }
+
+    /// Locks four of sixteen keys at once. Servers with `MSETEX` get them as a batch, in which some key is often held.
+    pub(super) async fn lock_several(&self) {
+        sleep(between(10, 150)).await;
+        let keys: Vec<_> =
+            (0..4).map(|group| format!("several-{group}-{}", rand::random_range(0..4))).collect();
+        let request = self.redlock.lock_all(keys).wait(TTL).into_future();
+        // Some requests are dropped while their batch is in flight.
+        let limit = if rand::random_bool(0.2) { between(0, 2) } else { 2 * TTL };
+        self.work(async { timeout(limit, request).await.unwrap_or(Err(AcquireError::Closed)) }).await;
     }
 
     /// Holds the guard for a while. The history has each of its keys as the hold of a separate task.

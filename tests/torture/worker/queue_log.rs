@@ -1,4 +1,4 @@
-//! Records which nodes queued a request. The API does not tell, so this reads the library's trace events.
+//! Records which nodes queued a request, and how batches of sets ended. The API does not tell, so this reads the library's trace events.
 
 use std::fmt::Debug;
 
@@ -18,7 +18,8 @@ pub struct QueueLog(pub Pen);
 
 impl Subscriber for QueueLog {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.fields().iter().map(|field| field.name()).eq(["message", "node", "reply"])
+        let fields = || metadata.fields().iter().map(|field| field.name());
+        ["reply", "outcome"].into_iter().any(|last| fields().eq(["message", "node", last]))
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -30,6 +31,11 @@ impl Subscriber for QueueLog {
             && let Ok(task) = TASK.try_with(|task| *task)
         {
             self.0.queued(task, node);
+        }
+        if let [message, _, outcome] = &values[..]
+            && message == "batch of sets"
+        {
+            self.0.remark(&format!("{message}: {outcome}"));
         }
     }
 

@@ -20,8 +20,13 @@ pub(crate) struct Capabilities {
     pub(crate) set_ifeq: bool,
     /// Whether scripts are unable to call `TIME`.
     pub(crate) no_time: bool,
-    /// Whether the scripts that batch releases and fencing counters can be used.
+    /// Whether the scripts in `scripts/batch` can be used. They need `MGET`.
     pub(crate) batches: bool,
+    /// `PEXPIRE … NX` and `PEXPIRE … GT`: Redis 7.0 and newer, and Valkey.
+    pub(crate) conditional_expire: bool,
+    /// Whether the server's version has `MSETEX`: Redis 8.4 and newer, Valkey 9.1 and newer. The
+    /// pipeline tests the command before its first use.
+    pub(crate) multi_set: bool,
 }
 
 impl Capabilities {

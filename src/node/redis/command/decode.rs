@@ -16,11 +16,10 @@ use crate::protocol::primitives::slots::Semaphore;
 /// Decodes the reply to an operation that was sent in `form`.
 pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply {
     match (form, value) {
-        (Form::Set, Value::Okay)
-        | (Form::SetGet, Value::Nil)
-        | (Form::Delete(_) | Form::DeleteAndAsk(_), Value::Int(1)) => Reply::Granted,
-        (Form::DeleteAndAsk(_), Value::Int(2)) => Reply::Awaited,
-        (Form::SetAndCount { get }, Value::Array(parts)) => {
+        (Form::Set, Value::Okay) | (Form::SetGet, Value::Nil) | (Form::Delete(_), Value::Int(1)) => {
+            Reply::Granted
+        }
+        (Form::SetAndCount { get, .. }, Value::Array(parts)) => {
             let set = if get { Form::SetGet } else { Form::Set };
             match (operation, parts.as_slice()) {
                 (
@@ -47,7 +46,7 @@ pub(crate) fn decode(operation: &Operation, form: Form, value: &Value) -> Reply 
             HolderValue::Owner(found) if Some(found) == operation.owner() => Reply::Granted,
             value => Reply::Held(Holder { value, remaining: None }),
         },
-        (Form::Delete(_) | Form::DeleteAndAsk(_), Value::Int(0)) => Reply::NotOurs,
+        (Form::Delete(_), Value::Int(0)) => Reply::NotOurs,
         (Form::SetIfEq, Value::Nil) if operation.creates() => Reply::Held(Holder::UNNAMED),
         (Form::SetIfEq, Value::Nil) => Reply::Absent,
         (Form::Get, Value::Nil) => Reply::Found(Found { holder: None, waiting: 0 }),
@@ -134,20 +133,15 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
     }
 }
 
-/// Combines the replies of a multi-command form into one value.
-///
-/// A native delete and its waiter check become the number that `release.lua` would return; a failed
-/// check counts as no waiters. A set and its counter commands become an array. An error from those
-/// counts as "not raised", and the script that follows reports the cause.
-pub(crate) fn joined(form: Form, first: Value, rest: &[Value]) -> Value {
-    match (form, rest) {
-        (Form::SetAndCount { .. }, [Value::Int(raised), Value::Int(left)]) => {
-            Value::Array(vec![first, Value::Int(*raised), Value::Int(*left)])
-        }
-        (Form::SetAndCount { .. }, _) => Value::Array(vec![first, Value::Int(0), Value::Int(0)]),
-        (_, [Value::Int(1)]) if first == Value::Int(1) => Value::Int(2),
-        _ => first,
-    }
+/// Combines the replies to a fenced set into one array: the `SET`'s reply, whether the counter rose,
+/// and its TTL. An error from a counter command counts as "not raised", and the script that follows
+/// reports the cause.
+pub(crate) fn joined(set: Value, counter: &[Value]) -> Value {
+    let (raised, left) = match counter {
+        [Value::Int(raised), .., Value::Int(left)] => (*raised, *left),
+        _ => (0, 0),
+    };
+    Value::Array(vec![set, Value::Int(raised), Value::Int(left)])
 }
 
 /// The follow-up form, if this reply leaves the operation incomplete. A scriptless claim that finds
@@ -193,12 +187,7 @@ const REFUSALS: [&str; 17] = [
 /// Decodes an error reply for which no fallback form is left (rule 5).
 pub(crate) fn decode_error(form: Form, error: &ServerError) -> Reply {
     match form {
-        Form::Set
-        | Form::SetGet
-        | Form::SetAndCount { .. }
-        | Form::SetIfEq
-        | Form::Delete(_)
-        | Form::DeleteAndAsk(_)
+        Form::Set | Form::SetGet | Form::SetAndCount { .. } | Form::SetIfEq | Form::Delete(_)
             if error.is_of_wrong_type() =>
         {
             Reply::Held(Holder { value: HolderValue::NotALock, remaining: None })
@@ -215,8 +204,7 @@ pub(crate) fn decode_error(form: Form, error: &ServerError) -> Reply {
         | Form::SetIfEq
         | Form::Get
         | Form::Record
-        | Form::Delete(_)
-        | Form::DeleteAndAsk(_) => {
+        | Form::Delete(_) => {
             let known = ["unknown command", "syntax error", "wrong number of arguments", "invalid expire"];
             let faulty = error.code == "ERR" && known.iter().any(|text| error.detail.contains(text));
             refused(error, faulty, false)

@@ -39,7 +39,7 @@ pub(crate) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &
             }
             cmd.arg("PX").arg(ttl(operation));
         }
-        Form::Delete(native) | Form::DeleteAndAsk(native) => encode_delete(cmd, native, key, &owner),
+        Form::Delete(native) => encode_delete(cmd, native, key, &owner),
         Form::SetIfEq => {
             cmd.arg("SET").arg(key).arg(&owner[..]).arg("IFEQ").arg(&owner[..]).arg("GET");
             cmd.arg("PX").arg(ttl(operation).unwrap_or(1));
@@ -59,35 +59,34 @@ pub(crate) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &
     }
 }
 
-/// Appends the remaining commands of a multi-command form.
+/// Appends the counter commands that follow the `SET` of a fenced set. Other forms have only one
+/// command.
 pub(crate) fn add_rest(pipeline: &mut Pipeline, operation: &Operation, form: Form, prefix: &[u8]) {
-    match operation {
-        Operation::SetFenced { key, candidate, .. } if !form.is_script() => {
-            let counter = names::counter(key.as_bytes(), prefix);
-            let mut raise = Cmd::with_capacity(6, SHORT_KEY);
-            let mut read_ttl = Cmd::with_capacity(2, SHORT_KEY);
-            raise.arg("ZADD").arg(&counter[..]).arg("GT").arg("CH").arg(candidate).arg(COUNTER_MEMBER);
-            read_ttl.arg("PTTL").arg(&counter[..]);
-            pipeline.add_command(raise).add_command(read_ttl);
-        }
-        _ if form.commands() > 1 => drop(pipeline.add_command(waiter_check(operation, prefix))),
-        _ => {}
+    let (Operation::SetFenced { key, candidate, retention, .. }, Form::SetAndCount { expire, .. }) =
+        (operation, form)
+    else {
+        return;
+    };
+    let counter = names::counter(key.as_bytes(), prefix);
+    let on_counter = |name: &str| {
+        let mut cmd = Cmd::with_capacity(6, 2 * SHORT_KEY);
+        cmd.arg(name).arg(&counter[..]);
+        cmd
+    };
+    let mut raise = on_counter("ZADD");
+    raise.arg("GT").arg("CH").arg(candidate).arg(COUNTER_MEMBER);
+    pipeline.add_command(raise);
+    if expire {
+        let mut set_ttl = on_counter("PEXPIRE");
+        set_ttl.arg(retention.given_millis()).arg("NX");
+        pipeline.add_command(set_ttl);
     }
+    pipeline.add_command(on_counter("PTTL"));
 }
 
 /// The member of a fencing counter's sorted set whose score is the counter's value. The scripts use
 /// the same name.
 const COUNTER_MEMBER: &str = "n";
-
-/// The command that checks for waiters. The queue's hash of polls exists as long as any client
-/// waits.
-pub(super) fn waiter_check(operation: &Operation, prefix: &[u8]) -> Cmd {
-    let mut cmd = Cmd::new();
-    names::with_queue(operation.key().as_bytes(), prefix, |_, hash| {
-        cmd.arg("EXISTS").arg(hash);
-    });
-    cmd
-}
 
 /// The `PEXPIRE` for a fencing counter that a fenced set has just created without a TTL. It is
 /// needed even if the `SET` itself failed.

@@ -18,13 +18,12 @@ pub(crate) enum Form {
     SetAndCount {
         /// Whether the `SET` has the `GET` option.
         get: bool,
+        /// Whether a `PEXPIRE … NX` follows the `ZADD`. Otherwise a new counter gets its TTL in a
+        /// later write.
+        expire: bool,
     },
     /// A native compare-and-delete.
     Delete(NativeDelete),
-    /// A native compare-and-delete, followed in the same write by a check for waiters. The order
-    /// matters: a waiter that enqueues before the delete is seen, and one that enqueues later finds
-    /// the key free.
-    DeleteAndAsk(NativeDelete),
     /// `SET … IFEQ … GET PX`. A release uses it with a TTL of 1 ms.
     SetIfEq,
     /// `GET`.
@@ -45,8 +44,7 @@ impl Form {
     /// The number of commands, and so of replies.
     pub(crate) fn commands(self) -> usize {
         match self {
-            Self::DeleteAndAsk(_) => 2,
-            Self::SetAndCount { .. } => 3,
+            Self::SetAndCount { expire, .. } => 3 + usize::from(expire),
             _ => 1,
         }
     }
@@ -54,7 +52,7 @@ impl Form {
     /// Whether the reply includes the key's current value. Some servers close the connection
     /// instead of sending a long one.
     pub(crate) fn asks_for_holder(self) -> bool {
-        matches!(self, Self::SetGet | Self::SetAndCount { get: true })
+        matches!(self, Self::SetGet | Self::SetAndCount { get: true, .. })
     }
 
     /// Whether the command can create a key but never changes an existing one.
@@ -82,8 +80,9 @@ pub(crate) fn form(operation: &Operation, capabilities: Capabilities) -> Form {
         }
         Operation::Set { .. } if capabilities.set_get => Form::SetGet,
         Operation::Set { .. } => Form::Set,
-        Operation::SetFenced { .. } => Form::SetAndCount { get: capabilities.set_get },
-        Operation::Release { asks: true, .. } => capabilities.delete.map_or(Form::Digest, Form::DeleteAndAsk),
+        Operation::SetFenced { .. } => {
+            Form::SetAndCount { get: capabilities.set_get, expire: capabilities.conditional_expire }
+        }
         Operation::Release { asks: false, .. } => capabilities.delete.map_or(Form::Digest, Form::Delete),
         Operation::Auxiliary { request, .. } if primitives::source(request).is_none() => Form::Record,
         Operation::Claim { .. }
@@ -91,6 +90,7 @@ pub(crate) fn form(operation: &Operation, capabilities: Capabilities) -> Form {
         | Operation::Auxiliary { .. }
         | Operation::Extend { .. }
         | Operation::Raise { .. }
+        | Operation::Release { asks: true, .. }
         | Operation::HandOver { .. }
         | Operation::Queue { .. } => Form::Digest,
     }
@@ -107,15 +107,17 @@ pub(crate) fn other_form(form: Form, error: &ServerError, capabilities: &mut Cap
             capabilities.set_get = false;
             Some(Form::Set)
         }
-        Form::SetAndCount { get: true } if error.detail.contains("syntax error") => {
+        Form::SetAndCount { get: true, expire } if error.detail.contains("syntax error") => {
             capabilities.set_get = false;
-            Some(Form::SetAndCount { get: false })
+            Some(Form::SetAndCount { get: false, expire })
         }
         // The ACL may allow writing this key but not reading it. Other keys may differ, so keep
         // `set_get`.
         Form::SetGet if error.code == "NOPERM" => Some(Form::Set),
-        Form::SetAndCount { get: true } if error.code == "NOPERM" => Some(Form::SetAndCount { get: false }),
-        Form::Delete(native) | Form::DeleteAndAsk(native) if unknown || error.forbids(native.name()) => {
+        Form::SetAndCount { get: true, expire } if error.code == "NOPERM" => {
+            Some(Form::SetAndCount { get: false, expire })
+        }
+        Form::Delete(native) if unknown || error.forbids(native.name()) => {
             capabilities.delete = None;
             Some(if capabilities.no_scripts.is_some() && capabilities.set_ifeq {
                 Form::SetIfEq
@@ -131,18 +133,19 @@ pub(crate) fn other_form(form: Form, error: &ServerError, capabilities: &mut Cap
     }
 }
 
-/// The fallback for a release that failed with `CROSSSLOT`: release the key without touching its
-/// queue. In cluster mode, the queue of a key such as `a}b` has a different slot. Such a queue is
-/// always empty, since enqueuing fails in the same way.
+/// The fallback for a release that was refused for naming the key's queue: release the key alone.
+/// An ACL may cover the key but not its queue, and in cluster mode the queue of a key such as `a}b`
+/// has a different slot.
 pub(crate) fn release_alone(
     operation: &Operation,
     form: Form,
     error: &ServerError,
     capabilities: &Capabilities,
 ) -> Option<Form> {
-    let names_queue = matches!(form, Form::Digest | Form::Text | Form::DeleteAndAsk(_));
+    let names_queue = matches!(form, Form::Digest | Form::Text);
     let is_exclusive = !matches!(operation, Operation::Reader { .. });
-    (operation.releases() && is_exclusive && names_queue && error.code == "CROSSSLOT")
+    let is_about_keys = error.is_about_keys() && !error.forbids("eval") && !error.is_from_script();
+    (operation.releases() && is_exclusive && names_queue && is_about_keys)
         .then(|| capabilities.delete.map_or(Form::ReleaseAlone, Form::Delete))
 }
 

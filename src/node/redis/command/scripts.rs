@@ -28,6 +28,8 @@ pub(super) static QUEUE: LazyLock<Source> =
     script!("read_holder", "extend_ttl", "leave", "queue", "enter", "turn");
 pub(super) static INSPECT: LazyLock<Source> = script!("read_holder", "inspect");
 pub(super) static RELEASE_MANY: LazyLock<Source> = script!("read_holder", "check_owner", "batch/release");
+pub(super) static EXTEND_MANY: LazyLock<Source> =
+    script!("read_holder", "check_owner", "extend_ttl", "batch/extend");
 pub(super) static COUNT_MANY: LazyLock<Source> = script!("batch/count");
 pub(super) static READER: LazyLock<Source> = script!("read_holder", "extend_ttl", "primitives/reader");
 pub(super) static SLOT_QUEUE: LazyLock<Source> = script!(

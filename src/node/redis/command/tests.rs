@@ -3,7 +3,6 @@
 use redis::{Cmd, Pipeline, Value};
 
 use super::batch::Batch;
-use super::encode::waiter_check;
 use super::*;
 use crate::node::redis::server_error::ServerError;
 use crate::protocol::fencing::*;
@@ -48,12 +47,8 @@ fn set_uses_the_standard_redlock_command() {
         packed(&release, Form::Delete(NativeDelete::Delifeq)),
         format!("*3 $7 DELIFEQ $1 k $32 {owner} ")
     );
-    let asks =
-        form(&release, Capabilities { delete: Some(NativeDelete::Delifeq), ..Capabilities::default() });
-    assert_eq!((asks, asks.commands()), (Form::DeleteAndAsk(NativeDelete::Delifeq), 2));
-    assert_eq!(packed(&release, asks), packed(&release, Form::Delete(NativeDelete::Delifeq)));
-    let waiter_check = waiter_check(&release, b"app:").get_packed_command();
-    assert_eq!(waiter_check, b"*2\r\n$6\r\nEXISTS\r\n$23\r\napp:{k}:redquorum:lives\r\n");
+    let native = Capabilities { delete: Some(NativeDelete::Delifeq), ..Capabilities::default() };
+    assert_eq!(form(&release, native), Form::Digest, "only a script can hand the key over");
     assert_eq!(
         packed(&release, Form::Delete(NativeDelete::Delex)),
         format!("*4 $5 DELEX $1 k $4 IFEQ $32 {owner} ")
@@ -139,22 +134,9 @@ fn poll_replies_decode_to_a_reservation_or_a_queue_position() {
     assert_eq!(decode(&extend, Form::Digest, &Value::Int(1)), Reply::Granted);
 }
 
-/// A native release with a waiter check decodes like the script. Waiters count only if the key was
-/// deleted, and a failed check means no waiters.
 #[test]
-fn a_native_release_and_its_waiter_check_decode_as_one_reply() {
+fn only_a_release_that_checks_for_waiters_can_find_one() {
     let [.., release] = operations();
-    let refused = Value::Nil;
-    for (deleted, awaited, reply) in [
-        (1, Value::Int(1), Reply::Awaited),
-        (1, Value::Int(0), Reply::Granted),
-        (1, refused, Reply::Granted),
-        (0, Value::Int(1), Reply::NotOurs),
-    ] {
-        let native = Form::DeleteAndAsk(NativeDelete::Delex);
-        let value = joined(native, Value::Int(deleted), &[awaited]);
-        assert_eq!(decode(&release, native, &value), reply);
-    }
     assert_eq!(decode(&release, Form::Digest, &Value::Int(2)), Reply::Awaited);
     let Operation::Release { key, owner, .. } = release else { panic!("a release") };
     let silent = decode(&Operation::Release { key, owner, asks: false }, Form::Digest, &Value::Int(2));
@@ -195,21 +177,27 @@ fn a_fenced_set_falls_back_to_a_script_if_its_token_is_rejected() {
     let retention = Retention::new(std::time::Duration::from_secs(60));
     let set = Operation::SetFenced { key, owner, ttl, candidate: 4711, retention };
     let get = form(&set, Capabilities { set_get: true, ..Capabilities::default() });
-    assert_eq!((get, get.commands()), (Form::SetAndCount { get: true }, 3));
+    assert_eq!((get, get.commands()), (Form::SetAndCount { get: true, expire: false }, 3));
     let mut pipeline = Pipeline::new();
     add_rest(&mut pipeline, &set, get, b"app:");
     let rest = String::from_utf8(pipeline.get_packed_pipeline()).unwrap().replace("\r\n", " ");
     let counter = "$23 app:{k}:redquorum:fence";
     assert_eq!(rest, format!("*6 $4 ZADD {counter} $2 GT $2 CH $4 4711 $1 n *2 $4 PTTL {counter} "));
+    let expiring = form(&set, Capabilities { conditional_expire: true, ..Capabilities::default() });
+    add_rest(&mut pipeline, &set, expiring, b"app:");
+    let rest = String::from_utf8(pipeline.get_packed_pipeline()).unwrap().replace("\r\n", " ");
+    let expire =
+        format!("$1 n *4 $7 PEXPIRE {counter} $5 {} $2 NX *2 $4 PTTL {counter} ", retention.given_millis());
+    assert!(expiring.commands() == 4 && rest.ends_with(&expire), "{rest}");
 
-    let reply = |set, raised, left| joined(get, set, &[Value::Int(raised), Value::Int(left)]);
+    let reply = |set, raised, left| joined(set, &[Value::Int(raised), Value::Int(left)]);
     let fenced = Reply::Fenced(FencingToken::new(4711));
     for (value, reply, follows) in [
         (reply(Value::Nil, 1, 61_000), &fenced, None),
         (reply(Value::Nil, 1, -1), &fenced, None),
         (reply(Value::Nil, 1, 60_999), &Reply::Granted, Some(Form::Digest)),
         (reply(Value::Nil, 0, 61_000), &Reply::Granted, Some(Form::Digest)),
-        (joined(get, Value::Nil, &[Value::Nil, Value::Int(61_000)]), &Reply::Granted, Some(Form::Digest)),
+        (joined(Value::Nil, &[Value::Nil, Value::Int(61_000)]), &Reply::Granted, Some(Form::Digest)),
     ] {
         assert_eq!(decode(&set, get, &value), *reply, "{value:?}");
         assert_eq!(next_form(&set, get, &value, Capabilities::default()), follows, "{value:?}");

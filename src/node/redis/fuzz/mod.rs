@@ -237,7 +237,7 @@ fn expected_meaning(operation: &Operation, form: Form, value: &Value) -> Meaning
         Form::SetGet if *value == Value::BulkString(OWN.into()) => Meaning::Granted,
         Form::SetIfEq if *value == Value::BulkString(OWN.into()) => Meaning::Granted,
         Form::SetIfEq if *value == Value::Nil && !operation.creates() => Meaning::Absent,
-        Form::SetAndCount { get } => match value {
+        Form::SetAndCount { get, .. } => match value {
             Value::Array(parts) => match parts.as_slice() {
                 [set, Value::Int(raised), Value::Int(left)] => {
                     let first = if get { Form::SetGet } else { Form::Set };
@@ -258,12 +258,6 @@ fn expected_meaning(operation: &Operation, form: Form, value: &Value) -> Meaning
             Meaning::Nothing
         }
         Form::Delete(_) => match number {
-            Some(1) => Meaning::Granted,
-            Some(0) => Meaning::NotOurs,
-            _ => Meaning::Nothing,
-        },
-        Form::DeleteAndAsk(_) => match number {
-            Some(2) => Meaning::Awaited,
             Some(1) => Meaning::Granted,
             Some(0) => Meaning::NotOurs,
             _ => Meaning::Nothing,

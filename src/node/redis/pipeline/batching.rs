@@ -1,4 +1,4 @@
-//! Combines releases, extensions or fencing counter updates into one script call when several are
+//! Combines sets, releases, extensions or fencing counter updates into one command when several are
 //! ready at once.
 //!
 //! A batch is sent after the unbatched calls of the same write. To keep each key's commands in
@@ -16,18 +16,18 @@ use crate::node::redis::connect::bounds::TRUNCATED_LEN;
 use crate::protocol::message::Operation;
 use crate::protocol::time::Instant;
 
-/// The smallest batch for which the script is cheaper than separate commands.
+/// The smallest batch for which one command is cheaper than separate commands.
 const MIN_BATCH: usize = 3;
 
 /// The calls collected for the next batch of each kind.
 #[derive(Default)]
 pub(super) struct Batches {
     /// Indexed by [`Batch`].
-    calls: [Vec<Call>; 3],
+    calls: [Vec<Call>; Batch::ALL.len()],
     /// The hashes of the collected calls' keys.
     keys: Vec<u64>,
     /// Whether each kind's script has been sent as text, so that `EVALSHA` can be used.
-    is_loaded: [bool; 3],
+    is_loaded: [bool; Batch::ALL.len()],
 }
 
 impl Pipeline<'_> {
@@ -42,8 +42,14 @@ impl Pipeline<'_> {
             // too long to read in a batch.
             Operation::Release { .. } if can_batch => request.cleanup.as_ref().map(|_| Batch::Releases),
             Operation::SetFenced { .. } if can_batch && !self.capabilities.no_time => Some(Batch::Counters),
+            Operation::Extend { carry: None, .. } if can_batch && self.capabilities.conditional_expire => {
+                Some(Batch::PlainExtensions)
+            }
             Operation::Extend { .. } => Some(Batch::Extensions),
-            Operation::Set { .. } => None,
+            Operation::Set { .. } => {
+                let first = self.batches.calls[Batch::Sets as usize].first().and_then(Call::operation);
+                self.set_batching.may_join(&request.operation, first).then_some(Batch::Sets)
+            }
             _ => {
                 self.send_batches();
                 return None;
@@ -68,7 +74,7 @@ impl Pipeline<'_> {
             return;
         }
         self.batches.keys.clear();
-        for batch in [Batch::Releases, Batch::Extensions, Batch::Counters] {
+        for batch in Batch::ALL {
             let mut calls = std::mem::take(&mut self.batches.calls[batch as usize]);
             if calls.len() < MIN_BATCH {
                 calls.drain(..).for_each(|call| self.send(call));
@@ -88,7 +94,7 @@ impl Pipeline<'_> {
             }
         }
         let prefix = &self.settings.prefix;
-        let mut form = Form::Digest;
+        let mut form = if batch == Batch::Sets { Form::Set } else { Form::Digest };
         let operations: SmallVec<[_; MAX_BATCH]> = calls.iter().filter_map(Call::operation).collect();
         for operation in operations.iter().filter(|_| batch == Batch::Counters) {
             form = command::form(operation, self.capabilities);
@@ -103,7 +109,7 @@ impl Pipeline<'_> {
         self.pending.extend(calls.drain(..).map(|call| Pending::Call(call, form)));
     }
 
-    /// Consumes a batch's replies, and handles the outcome of each of its calls.
+    /// Consumes the replies of a batch script, and handles the outcome of each of its calls.
     pub(super) fn handle_batch(
         &mut self,
         (batch, count): (Batch, usize),
@@ -140,9 +146,10 @@ impl Pipeline<'_> {
                     _ => return Err(OutOfSync),
                 },
                 (None, Some(reply)) => {
-                    // The batch script's `MGET` reads whole values, so stop batching once a long
+                    // These scripts read whole values with `MGET`, so stop using them once a long
                     // value has been seen.
-                    self.capabilities.batches &= batch != Batch::Releases || !is_truncated_value(&reply);
+                    let reads_values = matches!(batch, Batch::Releases | Batch::PlainExtensions);
+                    self.capabilities.batches &= !(reads_values && is_truncated_value(&reply));
                     self.handle_reply(reply, address, at)?;
                 }
             }

@@ -6,6 +6,7 @@ mod batching;
 mod checks;
 pub(super) mod late_extensions;
 pub(super) mod long_values;
+mod multi_set;
 mod wire;
 
 use std::collections::VecDeque;
@@ -31,6 +32,7 @@ use super::settings::Settings;
 use crate::node::Call;
 use crate::protocol::message::{Operation, Reply, ServerMessage, Unknown};
 use crate::protocol::restart::Eligibility;
+use crate::protocol::set_batching::SetBatching;
 use crate::protocol::time::Instant;
 
 /// The maximum number of commands in one write. Larger writes save no more CPU time, and delay the
@@ -47,7 +49,7 @@ pub(super) struct OutOfSync;
 )]
 enum Pending {
     Call(Call, Form),
-    /// A batch script that covers the next this many `Call` entries.
+    /// A batch command that covers the next this many `Call` entries.
     Batch(Batch, usize),
     /// A `PING` with the number that its reply must echo.
     Ping(u64),
@@ -56,6 +58,8 @@ enum Pending {
     /// A read of the recorded node lists, with the node's last known time in microseconds.
     Lists(u64),
     Check(Check),
+    /// A test of `MSETEX`, before its first use.
+    MultiSetProbe,
 }
 
 /// What to do with a call after its reply.
@@ -76,6 +80,7 @@ pub(super) struct Pipeline<'a> {
     wire: Wire,
     pending: VecDeque<Pending>,
     batches: Batches,
+    set_batching: SetBatching,
 }
 
 impl<'a> Pipeline<'a> {
@@ -97,6 +102,10 @@ impl<'a> Pipeline<'a> {
             wire,
             pending,
             batches,
+            set_batching: SetBatching::new(
+                capabilities.multi_set,
+                settings.connection.free_sets_before_batching,
+            ),
         }
     }
 
@@ -131,6 +140,7 @@ impl<'a> Pipeline<'a> {
     /// Sends the collected batches and commands.
     pub(super) fn flush(&mut self) {
         self.send_batches();
+        self.probe_multi_set();
         self.wire.flush();
     }
 
@@ -139,7 +149,8 @@ impl<'a> Pipeline<'a> {
         match (self.capabilities.refuses(operation), command::form(operation, self.capabilities)) {
             (Some(why), _) => self.finish(&mut call, Reply::Forbidden(why), self.settings.clock.now()),
             (None, Form::Digest) => {
-                // A release is a script here, and the hand-over script costs no more if nobody waits.
+                // A release that checks for waiters is a script anyway. The hand-over script costs no more if
+                // nobody waits, and otherwise saves the waiter a round trip.
                 call.hand_over_at_once();
                 self.send_as(call, Form::Digest);
             }
@@ -184,14 +195,18 @@ impl<'a> Pipeline<'a> {
         while let Some(reply) = replies.next() {
             match self.pending.front() {
                 Some(&Pending::Call(_, form)) if form.commands() > 1 => {
-                    let rest: SmallVec<[Value; 2]> = replies.by_ref().take(form.commands() - 1).collect();
+                    let rest: SmallVec<[Value; 3]> = replies.by_ref().take(form.commands() - 1).collect();
                     if !rest.iter().all(is_count) {
                         return Err(OutOfSync);
                     }
-                    self.handle_reply(command::joined(form, reply, &rest), address, at)?;
+                    self.handle_reply(command::joined(reply, &rest), address, at)?;
                 }
                 Some(Pending::Call(..)) => self.handle_reply(reply, address, at)?,
                 _ => match self.pending.pop_front() {
+                    Some(Pending::Batch(Batch::Sets, count)) => {
+                        self.handle_sets(count, reply, address, at)?
+                    }
+                    Some(Pending::MultiSetProbe) => self.handle_multi_set_probe(reply, address),
                     Some(Pending::Batch(batch, count)) => {
                         self.handle_batch(
                             (batch, count),
@@ -287,6 +302,7 @@ impl<'a> Pipeline<'a> {
     fn finish(&mut self, call: &mut Call, reply: Reply, at: Instant) {
         let Settings { node, node_table, .. } = self.settings;
         if let Some(operation) = call.operation() {
+            self.set_batching.handle_reply(operation, &reply);
             // A replica rejects writes, so a grant suggests that it has been promoted.
             self.wants_probe |= operation.creates()
                 && reply.is_granted()

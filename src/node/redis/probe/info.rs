@@ -149,7 +149,10 @@ impl Info {
         // Every Valkey reports a Redis version of 7.2 or newer here.
         let set_ifeq =
             if self.valkey.is_some() { at_least(self.valkey, (8, 1)) } else { at_least(self.redis, (8, 4)) };
+        let multi_set =
+            if self.valkey.is_some() { at_least(self.valkey, (9, 1)) } else { at_least(self.redis, (8, 4)) };
         Capabilities {
+            multi_set,
             set_get: at_least(self.redis, (7, 0)),
             delete,
             one_slot: self.cluster,
@@ -250,12 +253,14 @@ mod tests {
             ("redis_version:8.4.0\r\n", true, Some(NativeDelete::Delex), true),
             ("redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.0.3\r\n", true, None, false),
             ("redis_version:7.2.4\r\nserver_name:valkey\r\nvalkey_version:8.1.3\r\n", true, None, true),
+            ("redis_version:7.2.4\r\nvalkey_version:9.0.1\r\n", true, Some(NativeDelete::Delifeq), true),
             ("redis_version:7.2.4\r\nvalkey_version:9.1.0\r\n", true, Some(NativeDelete::Delifeq), true),
             ("", false, None, false),
             ("redis_version:nonsense\r\n", false, None, false),
         ];
         for (text, set_get, delete, set_ifeq) in cases {
-            let expected = Capabilities { set_get, delete, set_ifeq, ..Capabilities::default() };
+            let multi_set = text.contains(":8.4.") || text.contains(":9.1.");
+            let expected = Capabilities { set_get, delete, set_ifeq, multi_set, ..Capabilities::default() };
             assert_eq!(info(text).capabilities(), expected, "{text}");
         }
         assert!(info("redis_version:7.0.15\r\nredis_mode:cluster\r\n").capabilities().one_slot);
