@@ -6,6 +6,7 @@ use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use harness::Cluster;
 use redquorum::Redlock;
+use redquorum_bench::goal::Goal;
 use redquorum_bench::memory::resident;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
@@ -17,8 +18,9 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     let (cluster, many) = (Cluster::start(5), if settings.quick { 1_000 } else { 10_000 });
     let redlock = Redlock::builder().nodes(cluster.urls()).wait_forever().build().await?;
     let mut table = Table::new(["measure", "result", "goal"]);
-    let mut row =
-        |measure: &str, result: String, goal: &str| table.push([measure, &result, goal].map(str::to_owned));
+    let mut row = |measure: &str, result: f64, decimals: usize, most: f64| {
+        table.push([measure.to_owned(), format!("{result:.decimals$}"), Goal::AtMost(most).judge(&[result])]);
+    };
 
     // The locks stay held, or the waiters would reuse their memory.
     let before = resident();
@@ -26,24 +28,16 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
         stream::iter(0..2 * many).map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future());
     let guards: Vec<_> = renewed.buffer_unordered(64).try_collect().await?;
     tokio::time::sleep(Duration::from_secs(if settings.quick { 1 } else { 10 })).await;
-    row(
-        "bytes per auto-renewed lock",
-        format!("{:.0}", (resident() - before) / guards.len() as f64),
-        "≤ 1024",
-    );
+    row("bytes per auto-renewed lock", (resident() - before) / guards.len() as f64, 0, 1024.0);
     let (each, turns) = queue(&redlock, "long", many).await?;
-    row("bytes per waiter", format!("{each:.0}"), "≤ 4096");
+    row("bytes per waiter", each, 0, 4096.0);
     stream::iter(guards).map(|guard| guard.release()).buffer_unordered(64).try_collect::<()>().await?;
 
     let long = hand_over(turns).await?;
     let short = hand_over(queue(&redlock, "short", 100).await?.1).await?;
-    row(
-        &format!("hand-over p50, {many} waiters over 100"),
-        format!("{:.2}", long.div_duration_f64(short)),
-        "≤ 2",
-    );
+    row(&format!("hand-over p50, {many} waiters over 100"), long.div_duration_f64(short), 2, 2.0);
     let first = first_grant(&cluster, many / 50).await?;
-    row("first grant p99, 32 tasks at the same instant", format!("{first:.1?}"), "≤ 50 ms");
+    row("first grant p99 in ms, 32 tasks at the same instant", first.as_secs_f64() * 1e3, 1, 50.0);
     println!("{table}");
     Ok(())
 }

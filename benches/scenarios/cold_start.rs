@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use harness::{Cluster, Server};
+use redquorum_bench::goal::Goal::{self, AtMost};
 use redquorum_bench::nodes::N;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
@@ -97,22 +98,23 @@ fn measure(cli: &Path, runs: usize) -> crate::Outcome {
     };
     let mut table =
         Table::new(["client", "round trips to the lock", "KB to a node by then", "by the exit", "goals"]);
-    let mut row = |name: &str, goals: &str, client: &dyn Fn() -> io::Result<Cost>| -> io::Result<()> {
+    let mut row = |name: &str, goals: &[Goal], client: &dyn Fn() -> io::Result<Cost>| -> io::Result<()> {
         let mut costs = (0..runs).map(|_| client()).collect::<io::Result<Vec<_>>>()?;
         costs.sort_by_key(|cost| cost.time);
         let Cost { time, bytes, bytes_until_exit } = costs[runs / 2];
         let figures = [time.div_duration_f64(ROUND_TRIP), bytes as f64 / 1e3, bytes_until_exit as f64 / 1e3];
+        let goals: Vec<_> = goals.iter().zip(figures).map(|(goal, figure)| goal.judge(&[figure])).collect();
         let [round_trips, bytes, bytes_until_exit] = figures.map(|figure| format!("{figure:.1}"));
-        table.push([name.to_owned(), round_trips, bytes, bytes_until_exit, goals.to_owned()]);
+        table.push([name.to_owned(), round_trips, bytes, bytes_until_exit, goals.join("; ")]);
         Ok(())
     };
 
     // The first client of new nodes gives them their markers and scripts.
     lock()?;
-    row("bare SET", "", &bare)?;
-    row("redquorum run", "≤ 5; ≤ 8", &lock)?;
+    row("bare SET", &[], &bare)?;
+    row("redquorum run", &[AtMost(5.0), AtMost(8.0)], &lock)?;
     cluster[N - 1].freeze();
-    row("the same with one node hung", "≤ 7; ≤ 8", &lock)?;
+    row("the same with one node hung", &[AtMost(7.0), AtMost(8.0)], &lock)?;
     println!("{table}");
     // This closes its standard input.
     delay.wait()?;

@@ -8,11 +8,13 @@ mod confirm;
 mod contention;
 mod crowd;
 mod faults;
+mod held_keys;
 mod idle;
 mod latency;
 mod open_loop;
 mod options;
 mod primitives;
+mod renewal;
 mod scaling;
 mod scheduled;
 mod wide_area;
@@ -31,6 +33,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("crowd", crowd::run),
     ("capacity", capacity::run),
     ("latency", latency::run),
+    ("held-keys", held_keys::run),
+    ("renewal", renewal::run),
     ("open-loop", open_loop::run),
     ("idle", idle::run),
     ("faults", faults::run),
@@ -86,7 +90,7 @@ fn run(arguments: Vec<String>) -> Result<(), String> {
             continue;
         }
         println!("\n{name}, on {}", nodes::version()?);
-        scenario(&settings).map_err(|error| format!("{name}: {error}"))?;
+        scenario(&settings).map_err(|error| format!("{name}: {error:#}"))?;
     }
     if names.is_empty() {
         println!("More with `cargo bench -- NAME`: {}", known[1..].join(", "));

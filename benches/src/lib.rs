@@ -10,6 +10,7 @@
 
 pub mod baseline;
 pub mod contention;
+pub mod goal;
 pub mod locker;
 pub mod measure;
 pub mod memory;

@@ -20,6 +20,8 @@ pub enum How {
     FencedAgain,
     /// Kept alive until it is released.
     Kept,
+    /// `acquire`, mixed with refused attempts on [`held_key`]s. These are this share of all attempts, in percent.
+    AmongHeld(u32),
 }
 
 /// A client of this library.
@@ -75,6 +77,13 @@ impl Locker for Ours {
             How::Fenced => self.redlock.lock(key).fenced().await,
             How::FencedAgain => self.redlock.lock(met_again(key)).fenced().await,
             How::Kept => self.redlock.lock(key).keep_alive().await,
+            How::AmongHeld(percent) => {
+                while rand::random_ratio(percent, 100) {
+                    let held = held_key(rand::random_range(0..HELD_KEYS));
+                    assert!(self.redlock.try_acquire(held).await.is_err(), "the scenario holds these keys");
+                }
+                self.redlock.acquire(key).await
+            }
         };
         acquired.ok()
     }
@@ -83,6 +92,14 @@ impl Locker for Ours {
         // Counted as a cycle, however the release ended: only its time matters.
         let _ = held.release().await;
     }
+}
+
+/// How many keys [`How::AmongHeld`] expects to be held.
+pub const HELD_KEYS: usize = 10_000;
+
+/// The name of one of those keys.
+pub fn held_key(number: usize) -> String {
+    format!("bench:held:{number}")
 }
 
 /// One of a few names of a task, in place of a new one: `bench:SECTION:TASK:NUMBER`.

@@ -20,7 +20,7 @@ pub use turns::turns;
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
 /// What is measured, the result, and the goal.
-type Figure = (&'static str, String, &'static str);
+type Figure<G = &'static str> = (&'static str, String, G);
 
 /// The TTL where the time to its end is measured.
 const SHORT_TTL: Duration = Duration::from_secs(3);
@@ -30,11 +30,13 @@ const fn ms(millis: u64) -> Duration {
 }
 
 /// Runs a scenario on new servers.
-fn report(scenario: impl AsyncFnOnce(&Cluster) -> Fallible<Vec<Figure>>) -> crate::Outcome {
+fn report<G: Into<String>>(
+    scenario: impl AsyncFnOnce(&Cluster) -> Fallible<Vec<Figure<G>>>,
+) -> crate::Outcome {
     let cluster = Cluster::start(N);
     let mut table = Table::new(["measure", "result", "goal"]);
     for (measure, result, goal) in tokio::runtime::Runtime::new()?.block_on(scenario(&cluster))? {
-        table.push([measure.to_owned(), result, goal.to_owned()]);
+        table.push([measure.to_owned(), result, goal.into()]);
     }
     println!("{table}");
     Ok(())

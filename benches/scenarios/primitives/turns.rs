@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures::future::try_join_all;
 use harness::{Cluster, Proxy};
 use redquorum::{Guard, LockRequest, Redlock};
+use redquorum_bench::goal::Goal::{self, AtLeast, AtMost};
 use redquorum_bench::settings::Settings;
 use tokio::time::sleep;
 
@@ -29,7 +30,7 @@ pub fn turns(settings: &Settings) -> crate::Outcome {
             free.push(latency(twelve[0].lock("free")).await?);
         }
         let round_trip = percentile(free, 50);
-        let in_trips = |time: Duration| format!("{:.2}", time.div_duration_f64(round_trip));
+        let in_trips = |time: Duration| time.div_duration_f64(round_trip);
 
         let none = Duration::ZERO;
         let plain = turn(twelve, time, none, |_, it| it.lock("plain")).await?;
@@ -50,15 +51,19 @@ pub fn turns(settings: &Settings) -> crate::Outcome {
         let rates = [permits_to_locks(twelve, 8, time).await?, permits_to_locks(twelve, 100, time).await?];
         drop(clients);
         let idle = idle_commands(cluster, time).await?;
+        let row = |measure, figures: &[f64], goal: Goal| {
+            let shown: Vec<_> = figures.iter().map(|figure| format!("{figure:.2}")).collect();
+            (measure, shown.join("; "), goal.judge(figures))
+        };
         Ok(vec![
-            ("round trips for a turn: plain lock", in_trips(plain), "≤ 2.1"),
-            ("a holder that did not wait", in_trips(percentile(first, 50)), "≤ 2.2"),
-            ("twelve tasks of one client", in_trips(within), "≤ 1.2"),
-            ("one of three permits", in_trips(3 * permit), "≤ 2.3"),
-            ("a writer; two keys", format!("{}; {}", in_trips(writer), in_trips(pair)), "≤ 2.3"),
-            ("round trips from a writer's release until 12; 100 clients read", readers.join("; "), "≤ 4"),
-            ("rate of 8; 100 permits to as many locks", format!("{:.2}; {:.2}", rates[0], rates[1]), "≥ 0.9"),
-            ("commands/s on the busiest node, 1,000 waiters on 256 permits", format!("{idle:.0}"), "≤ 500"),
+            row("round trips for a turn: plain lock", &[in_trips(plain)], AtMost(2.1)),
+            row("a holder that did not wait", &[in_trips(percentile(first, 50))], AtMost(2.2)),
+            row("twelve tasks of one client", &[in_trips(within)], AtMost(1.2)),
+            row("one of three permits", &[in_trips(3 * permit)], AtMost(2.3)),
+            row("a writer; two keys", &[writer, pair].map(in_trips), AtMost(2.3)),
+            row("round trips from a writer's release until 12; 100 clients read", &readers, AtMost(4.0)),
+            row("rate of 8; 100 permits to as many locks", &rates, AtLeast(0.9)),
+            row("commands/s on the busiest node, 1,000 waiters on 256 permits", &[idle], AtMost(500.0)),
         ])
     })
 }
