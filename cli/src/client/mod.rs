@@ -3,6 +3,7 @@
 pub mod errors;
 pub mod history;
 pub mod identity;
+pub mod latest_period;
 pub mod lock_view;
 pub mod nested;
 pub mod nodes;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use redquorum::{JobRun, NodeInspection, Redlock};
 
-use crate::client::history::{self, LatestPeriod};
+use crate::client::history;
+use crate::client::latest_period::LatestPeriod;
 use crate::client::lock_view::{Expiry, LockView, State};
 use crate::client::nodes::{connect_observer, try_all_nodes};
 use crate::client::permits::Permits;
@@ -32,7 +33,7 @@ pub struct Args {
     pub free: bool,
 
     /// For monitoring a scheduled job: prints one line, and exits with 0 if its latest period succeeded at most this long ago,
-    /// else with 80. A period that is running now is passed over
+    /// else with 80. A period whose first attempt is running now is passed over
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "free")]
     pub succeeded_within: Option<Duration>,
 

@@ -140,7 +140,7 @@ fn a_retention_shorter_than_a_named_month_causes_a_warning() {
 }
 
 #[test]
-fn timestamp_periods_get_a_yearly_retention_until_the_history_is_full() {
+fn rare_timestamp_periods_are_kept_for_three_years() {
     let cluster = Cluster::start(1);
     // A mistyped year is no gap.
     run_once(&cluster, "job", "2999-01-01T00:00:00Z", "false");
@@ -152,7 +152,27 @@ fn timestamp_periods_get_a_yearly_retention_until_the_history_is_full() {
     let mut days: Vec<_> =
         records.map(|key| cluster[0].pttl(&key).unwrap().as_secs().div_ceil(86_400)).collect();
     days.sort();
-    assert_eq!(days, [&[3 * 31][..], &[3 * 366; 9]].concat());
+    assert_eq!(days, [3 * 366; 10]);
+}
+
+/// Ten consecutive days do not show that the schedule pauses for the rest of the month.
+#[test]
+fn timestamp_periods_are_kept_for_a_hundred_of_the_known_gaps() {
+    let cluster = Cluster::start(1);
+    (6..=15).for_each(|day| run_once(&cluster, "job", &format!("2020-01-{day:02}T09:00:00Z"), "true"));
+
+    let records = cluster[0].keys().into_iter().filter(|key| key.ends_with(":done"));
+    let days = records.map(|key| cluster[0].pttl(&key).unwrap().as_secs().div_ceil(86_400));
+    assert_eq!(days.min(), Some(100));
+}
+
+#[test]
+fn another_spelling_of_a_recorded_time_causes_a_warning() {
+    let cluster = Cluster::start(1);
+    let run = |id| err(&run_to_end(cli(&cluster, &["run", "-q", "--once", id, "job", "--", "true"])));
+    assert_eq!(run("2020-01-01T00:00:00Z"), "");
+    assert!(run("2020-01-01T01:00+01:00").contains("--once 2020-01-01T00:00:00Z"));
+    assert_eq!(run("2020-01-01T01:00Z"), "");
 }
 
 /// Runs a command for one period of `job`.
@@ -174,6 +194,8 @@ fn monitoring_is_not_misled_by_a_repeat_of_an_earlier_period() {
         ["2020-01-01", "2020-01-02"],
         ["2020-W53", "2021-W01"],
         ["2020-12", "2021-01"],
+        ["v2-report-2020-01-01", "v2-report-2020-01-02"],
+        ["2020/01/01", "2020/01/02"],
     ] {
         for (command, repeat, expected) in [("false", "true", 80), ("true", "false", 0)] {
             let job = format!("{latest}-{command}");
@@ -200,6 +222,63 @@ fn monitoring_is_not_misled_by_a_backfill_longer_than_the_history() {
         let output = monitor(&cluster, command);
         assert!(code(&output) == expected && out(&output).contains("2020-02-01"), "{output:?}");
     }
+}
+
+/// The job last ran on time six days ago. Catching up on the day after that leaves it overdue.
+#[test]
+fn monitoring_dates_a_backfill_by_its_period() {
+    let cluster = Cluster::start(1);
+    let today = Timestamp::now().as_second() / 86_400;
+    let day = |ago: i64| Timestamp::from_second((today - ago) * 86_400).unwrap();
+    run_once(&cluster, "job", &day(6).to_string(), "true");
+    let history = cluster[0].keys().into_iter().find(|key| key.ends_with(":history")).unwrap();
+    let stored = cluster[0].get(&history).unwrap();
+    let mut fields: Vec<_> = stored.split('\t').map(str::to_owned).collect();
+    fields[3..5].fill(day(6).as_millisecond().to_string());
+    cluster[0].command(&["SET", &history, &fields.join("\t")]);
+    let monitor = || run_to_end(cli(&cluster, &["status", "--succeeded-within", "26h", "job"]));
+
+    run_once(&cluster, "job", &day(5).to_string(), "true");
+    let output = monitor();
+    assert!(code(&output) == 80 && out(&output).contains("late"), "{output:?}");
+
+    run_once(&cluster, "job", &day(0).to_string(), "true");
+    assert_eq!(code(&monitor()), 0);
+}
+
+#[test]
+fn monitoring_of_a_schedule_ignores_foreign_and_future_period_ids() {
+    let cluster = Cluster::start(1);
+    let soon = format!("{:.0}", Timestamp::now() + SignedDuration::from_hours(1));
+    for (command, other, expected) in [("false", "true", 80), ("true", "false", 0)] {
+        run_to_end(cli(&cluster, &["run", "--schedule", "@daily", "--zone", "UTC", command, "--", command]));
+        for id in ["test", "2020-01-01", &soon] {
+            run_once(&cluster, command, id, other);
+            assert_eq!(code(&monitor(&cluster, command)), expected, "{id}");
+        }
+    }
+}
+
+#[test]
+fn monitoring_keeps_failing_while_a_failed_period_is_retried() {
+    let cluster = Cluster::start(1);
+    run_once(&cluster, "job", "a", "true");
+    let check = [
+        "--pass-nodes",
+        "job",
+        "--",
+        env!("CARGO_BIN_EXE_redquorum"),
+        "status",
+        "--succeeded-within",
+        "1h",
+        "job",
+    ];
+    let check_while_running =
+        |period| code(&run_to_end(cli(&cluster, &[&["run", "--once", period], &check[..]].concat())));
+
+    assert_eq!(check_while_running("b"), 0, "a first attempt is passed over");
+    run_once(&cluster, "job", "c", "false");
+    assert_eq!(check_while_running("c"), 80);
 }
 
 #[test]

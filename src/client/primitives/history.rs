@@ -82,7 +82,7 @@ impl fmt::Display for JobRun {
 impl Redlock {
     /// The last attempt of up to ten periods of the job under the lock `key`, newest first.
     ///
-    /// They are the periods that ran last. If IDs are ISO 8601 dates or times, the five latest of those are always included.
+    /// They are the periods that ran last. If IDs contain ISO 8601 dates or times, the five latest of those are always included.
     ///
     /// The history expires one retention after the job's last run. It is informational, and may lack a run.
     /// Dropping the future changes nothing.

@@ -122,10 +122,11 @@ impl Job<'_> {
             },
             &format!("lock \"{}\" acquired after {}{fenced}", self.args.key, time(after)),
         );
-        let (code, (), ()) = tokio::join!(
+        let (code, ..) = tokio::join!(
             self.hold(&redlock, guard, watchdog, &mut signals),
             self.warn_of_namesake(&redlock),
-            self.warn_of_other_times(&redlock)
+            self.warn_of_other_times(&redlock),
+            self.warn_of_other_spelling(&redlock)
         );
         self.report_failed_attempt();
         if code.as_ref().is_err_and(|failure| failure.kind == "goes_on") {

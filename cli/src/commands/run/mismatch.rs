@@ -77,6 +77,20 @@ impl Job<'_> {
         }
     }
 
+    /// Warns if the ID of `--once` is a time that the job's history has in another spelling.
+    pub async fn warn_of_other_spelling(&self, redlock: &Redlock) {
+        let Some(id) = &self.args.once else { return };
+        let Ok(instant) = id.parse::<Timestamp>() else { return };
+        let history = redlock.history(&self.args.key).await.unwrap_or_default();
+        let is_other_spelling = |run: &&JobRun| run.period != *id && run.period.parse().ok() == Some(instant);
+        if let Some(JobRun { period, .. }) = history.iter().find(is_other_spelling) {
+            self.warn(&format!(
+                "\"{id}\" is the same time as the recorded period \"{period}\", but IDs are compared as text, so the job runs \
+                 for both: write --once {period}"
+            ));
+        }
+    }
+
     /// Warns if this run is skipped because of a success that is almost a whole period old. That success was probably
     /// meant for the previous period.
     pub fn warn_of_old_success(&self, period: &Period, success: &JobRun) {

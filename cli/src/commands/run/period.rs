@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 
 use super::crontab::Crontab;
 use super::schedule::{EARLY_START, Schedule};
-use crate::client::period_id::{Form, period_start};
+use crate::client::period_id::{Form, PeriodId};
 use crate::config::duration::parse_duration;
 use crate::exit::Failure;
 
@@ -22,6 +22,10 @@ const YEAR: Duration = Duration::from_secs(366 * DAY);
 
 /// How many scheduled times are needed to estimate a schedule's longest gap. A full history has that many.
 const MIN_KNOWN_TIMES: usize = 10;
+
+/// An estimated retention covers this many of the longest known gap, because a schedule can pause for much longer, as
+/// `0 9 1-15 * *` does.
+const KNOWN_GAPS_KEPT: u32 = 100;
 
 /// A unit of the calendar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -115,7 +119,7 @@ impl Period {
 
 /// The maximum length of the period, if `id` names a week or a month.
 pub fn named_length(id: &str) -> Option<Duration> {
-    match period_start(id)?.0 {
+    match PeriodId::parse(id)?.form {
         Form::Week => Some(Every::Week.lengths()[1]),
         Form::Month => Some(Every::Month.lengths()[1]),
         Form::Instant | Form::Day => None,
@@ -129,7 +133,8 @@ pub fn retention_from_gaps(mut times: Vec<Timestamp>) -> Duration {
     times.dedup();
     let gaps = times.windows(2).map(|pair| pair[0].duration_until(pair[1]).unsigned_abs());
     let longest = gaps.max().filter(|_| times.len() >= MIN_KNOWN_TIMES);
-    default_retention(longest.unwrap_or(YEAR).min(YEAR))
+    let longest = longest.unwrap_or(YEAR);
+    longest.saturating_mul(KNOWN_GAPS_KEPT).clamp(DEFAULT_RETENTION, default_retention(YEAR))
 }
 
 fn default_retention(longest_period: Duration) -> Duration {
@@ -252,6 +257,9 @@ mod tests {
     #[test]
     fn week_and_month_ids_get_a_retention_of_three_periods() {
         let days = |id| Period::named(id, None).retention.as_secs() / DAY;
-        assert_eq!(["2026-12", "2026-W53", "2026-12-01", "2026-13", "x"].map(days), [93, 21, 7, 7, 7]);
+        assert_eq!(
+            ["2026-12", "bill-2026-12", "2026-W53", "2026-12-01", "2026-13", "x"].map(days),
+            [93, 93, 21, 7, 7, 7]
+        );
     }
 }

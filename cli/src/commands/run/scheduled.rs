@@ -58,7 +58,7 @@ impl Job<'_> {
         let of_limit =
             limit.filter(|limit| attempt <= *limit).map_or_else(String::new, |limit| format!(" of {limit}"));
         let next = if self.args.again {
-            "an earlier success still counts"
+            "if the period had succeeded before, it remains done"
         } else if limit.is_some_and(|limit| attempt >= limit) {
             "no attempt is left, so it runs again only with --again"
         } else {

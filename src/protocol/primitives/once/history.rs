@@ -96,10 +96,9 @@ impl History {
         let mut seen = BTreeSet::new();
         runs.retain(|run| seen.insert(run.period.clone()));
 
-        // Dates sort as text if they have the same form, which their length tells.
-        let newest_date = runs.iter().map(|run| &run.period).find(|period| is_date(period));
-        let has_same_form =
-            |period: &&Vec<u8>| is_date(period) && Some(period.len()) == newest_date.map(Vec::len);
+        // Dates sort as text if they have the same form.
+        let form = runs.iter().find_map(|run| date_form(&run.period));
+        let has_same_form = |period: &&Vec<u8>| form.is_some() && date_form(period) == form;
         let mut kept: Vec<_> = seen.iter().rev().filter(has_same_form).take(KEPT_BY_DATE).cloned().collect();
         for run in &runs {
             if kept.len() < MAX_HISTORY && !kept.contains(&run.period) {
@@ -125,9 +124,10 @@ impl History {
     }
 }
 
-/// Whether a period's ID begins with a year, as ISO 8601 dates, weeks and times do.
-fn is_date(period: &[u8]) -> bool {
-    period.get(4) == Some(&b'-') && period[..4].iter().all(u8::is_ascii_digit)
+/// A period's ID with each digit replaced by zero, if the ID contains a year as dates, weeks and times do.
+fn date_form(period: &[u8]) -> Option<Vec<u8>> {
+    let form: Vec<_> = period.iter().map(|byte| if byte.is_ascii_digit() { b'0' } else { *byte }).collect();
+    form.windows(5).any(|part| part == b"0000-" || part == b"0000/").then_some(form)
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {
@@ -212,6 +212,9 @@ mod tests {
 
         let backfill: Vec<_> = days.iter().rev().cloned().collect();
         assert_eq!(kept(&backfill), [&backfill[..5], &backfill[15..]].concat());
+
+        let prefixed: Vec<_> = backfill.iter().map(|day| format!("report-{day}")).collect();
+        assert_eq!(kept(&prefixed), [&prefixed[..5], &prefixed[15..]].concat());
 
         let names: Vec<_> = (10..30).rev().map(|number| format!("batch-{number}")).collect();
         assert_eq!(kept(&names), names[10..]);
