@@ -31,3 +31,16 @@ fn utc(name: &str) -> Option<TimeZone> {
     let name = name.trim_start_matches(':').trim_start_matches("Etc/");
     ["UTC", "GMT"].iter().any(|utc| utc.eq_ignore_ascii_case(name)).then_some(TimeZone::UTC)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn utc_is_recognised_without_a_time_zone_database() {
+        for name in ["UTC", "utc", ":UTC", "Etc/UTC", "GMT"] {
+            assert_eq!(utc(name), Some(TimeZone::UTC), "{name}");
+        }
+        assert_eq!(["Etc/GMT+1", "Europe/London"].map(utc), [None, None]);
+    }
+}
