@@ -434,7 +434,7 @@ mod tests {
     /// A fenced set never lowers a counter. It yields a token only if it raised the counter, and the counter's TTL
     /// covers the retention.
     #[test]
-    fn a_fenced_set_needs_a_raised_counter_with_enough_ttl() {
+    fn a_fenced_set_yields_a_token_only_if_it_raises_a_counter_with_enough_ttl() {
         let met = |stored, candidate| Counter::after_fenced_set(stored, candidate, WEEK, NOW);
         let lives = |number, life| Some(Counter { number, expires: NOW / 1_000 + life });
         let (new, taken) = met(None, NOW);

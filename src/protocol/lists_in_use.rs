@@ -467,7 +467,7 @@ mod tests {
     /// A client is rejected only if three conditions hold: it conflicts with the last client to start, a conflicting
     /// client is running, and no compatible client is running.
     #[test]
-    fn a_new_client_is_rejected_only_if_its_node_list_conflicts_with_all_running_clients() {
+    fn a_new_client_is_rejected_only_if_it_conflicts_with_every_running_client() {
         let old = lists("abc", "");
         let both = lists("abc", "abd");
         let new = lists("abd", "");
@@ -522,7 +522,7 @@ mod tests {
     /// After all clients have migrated to other nodes, the record on an old node still shows the migration: its last
     /// client had two node lists.
     #[test]
-    fn a_completed_move_to_other_nodes_is_detected_on_the_old_nodes() {
+    fn a_client_that_missed_a_migration_detects_it_on_the_old_nodes() {
         let old = lists("abc", "");
         let both = lists("abc", "def");
         let new = lists("def", "");

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_node_has_one_element() {
+    fn per_node_storage_has_exactly_one_element_for_each_node() {
         for nodes in [1, INLINE_NODES, INLINE_NODES + 1, 64] {
             let mut places = PerNode::<usize>::new(nodes);
             places.iter_mut().enumerate().for_each(|(node, place)| *place = node);

@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_in_one_list_or_both() {
+    fn lists_of_reports_which_node_lists_contain_a_node() {
         let quorum = Quorum::joint(set(&[0, 1, 2]), set(&[2, 3, 4])).unwrap();
         let lists = [0, 2, 4, 5].map(|node| quorum.lists_of(NodeId::new(node)));
         assert_eq!(lists, [(true, false), (true, true), (false, true), (false, false)]);

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn renewal_on_a_single_group_is_less_frequent_with_more_leases() {
+    fn the_renewal_interval_on_a_single_group_grows_with_the_number_of_leases() {
         for (leases, due) in [(1, 250), (16, 250), (17, 1_000), (1_000, 1_000), (1_001, 3_333)] {
             let mut schedule = Schedule::new(ttl(10_000), at(0), 0);
             schedule.hasten(at(0), leases, 0);

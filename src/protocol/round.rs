@@ -555,7 +555,7 @@ mod tests {
     /// Another client is assumed to hold the lock if the nodes that name it, plus the pending nodes, form a quorum. The
     /// node that reserved the key for this waiter is not counted.
     #[test]
-    fn a_lock_counts_as_held_if_the_holders_and_pending_nodes_form_a_quorum() {
+    fn a_holder_is_assumed_if_its_nodes_and_the_pending_nodes_form_a_quorum() {
         let ours = 4;
         let granted = Reply::Granted;
         let cases: [(&[Reply], bool); 6] = [
@@ -576,7 +576,7 @@ mod tests {
     /// With two node lists, pending nodes are not assumed to have the holder's key. Otherwise two waiters at the front
     /// of different queues would each take the other for the holder forever.
     #[test]
-    fn with_two_node_lists_one_refusal_does_not_imply_a_holder() {
+    fn with_two_node_lists_pending_nodes_do_not_count_towards_a_holder() {
         let list = |nodes: &[usize]| nodes.iter().copied().map(NodeId::new).collect();
         let quorum = Quorum::joint(list(&[0, 1]), list(&[2, 3, 4])).unwrap();
         let mut round = Round::new(quorum, Instant::default());
@@ -623,7 +623,7 @@ mod tests {
 
     /// Two delayed nodes of three decide the round before the third replies. Its vote may make the longer delay irrelevant.
     #[test]
-    fn the_end_of_a_delay_assumes_that_pending_nodes_grant() {
+    fn the_reported_end_of_the_restart_delay_assumes_that_pending_nodes_grant() {
         let young = |until| Reply::Uncounted(Uncounted::TooYoung { until: at(until) });
         let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
         round.record(NodeId::new(0), young(9_000), at(1));

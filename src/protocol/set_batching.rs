@@ -150,7 +150,7 @@ mod tests {
     /// Rules 2 and 5: a set is repeated only if nothing was written and its owner is not released. Otherwise its reply
     /// leaves a cleanup exactly if the key may exist.
     #[test]
-    fn each_outcome_is_sound_for_each_set() {
+    fn a_batched_set_is_retried_or_cleaned_up_according_to_the_batch_outcome() {
         for (outcome, may_have_written) in [
             (Outcome::AllSet, true),
             (unknown(), true),
@@ -187,14 +187,14 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_has_one_ttl() {
+    fn only_sets_with_the_same_ttl_share_a_batch() {
         let mut batching = SetBatching::new(true, 1);
         assert!(batches_after(&mut batching, 1));
         assert!(batching.may_join(&set(1), Some(&set(1))) && !batching.may_join(&set(2), Some(&set(1))));
     }
 
     #[test]
-    fn a_command_that_does_not_work_is_given_up() {
+    fn batching_is_disabled_if_the_server_does_not_support_it_correctly() {
         assert!(!batches_after(&mut SetBatching::new(false, 0), 1));
         for (outcome, is_tried_again) in [
             (Outcome::Refused, true),

@@ -59,7 +59,7 @@ mod tests {
 
     /// Rule 9: no arithmetic on moments wraps.
     #[test]
-    fn arithmetic_saturates_at_both_ends() {
+    fn instant_arithmetic_saturates_instead_of_wrapping() {
         let now = Instant::from_nanos(5);
 
         assert_eq!(now.after(Duration::MAX), Instant::FAR_FUTURE);

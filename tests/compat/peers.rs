@@ -101,7 +101,7 @@ async fn all_lock_kinds_exclude_each_other_and_hand_over_across_versions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
-async fn permits_are_shared_and_a_waiting_writer_stops_new_readers() {
+async fn semaphores_and_waiting_writers_are_respected_across_versions() {
     for (cluster, mut one, mut other) in fleets(&[1]) {
         one.expect("try permit-of-two", "held");
         other.expect("try permit-of-two", "held");

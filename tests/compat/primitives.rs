@@ -72,7 +72,7 @@ impl Rival {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
-async fn the_second_release_shares_keys_with_every_primitive() {
+async fn locks_of_the_second_version_exclude_every_primitive_on_the_same_key() {
     let cluster = Cluster::start(5);
     Rival::Release { nodes: cluster.urls().join(","), folder: TempDir::new().unwrap() }
         .meets_every_primitive(&cluster)
@@ -81,7 +81,7 @@ async fn the_second_release_shares_keys_with_every_primitive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
-async fn redis_py_shares_keys_with_every_primitive() {
+async fn redis_py_locks_exclude_every_primitive_on_the_same_key() {
     let (cluster, packages) = (Cluster::start(1), python::packages().expect("run scripts/languages.sh"));
     Rival::RedisPy(Python::start(&packages, "lock", KEY, TTL, &cluster.urls()).await)
         .meets_every_primitive(&cluster)

@@ -56,19 +56,19 @@ fn run_examples(release: &str, except: &[&str]) -> usize {
 
 #[test]
 #[ignore = "make compat"]
-fn examples_of_the_second_release_run_unchanged() {
+fn examples_of_the_second_version_run_unchanged() {
     assert_eq!(run_examples(SECOND, &[]), 11);
 }
 
 #[test]
 #[ignore = "make compat"]
-fn examples_of_the_third_release_run_unchanged() {
+fn examples_of_the_third_version_run_unchanged() {
     assert_eq!(run_examples(THIRD, &[]), 14);
 }
 
 #[test]
 #[ignore = "make compat"]
-fn examples_of_the_fourth_release_run_unchanged() {
+fn examples_of_the_fourth_version_run_unchanged() {
     assert_eq!(run_examples(FOURTH, &[]), 14);
 }
 
@@ -111,7 +111,7 @@ fn the_readme_program_runs_on_a_sentinel_group() {
 /// The exception matches on renamed struct variants, which cannot have an alias.
 #[test]
 #[ignore = "make compat"]
-fn examples_of_the_first_release_run_unchanged() {
+fn examples_of_the_first_version_run_unchanged() {
     assert_eq!(run_examples(FIRST, &["axum.rs"]), 10);
 }
 

@@ -40,7 +40,7 @@ fn scripts_and_deletes(cluster: &Cluster) -> u64 {
 /// Wake-ups that name a key and its value delete nothing, neither outside the prefix nor under it, and cause no command
 /// at all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wake_ups_delete_no_keys() {
+async fn forged_wake_ups_delete_no_keys() {
     let cluster = Cluster::start(3);
     let redlock = client(&cluster).await;
     let mut random = StdRng::seed_from_u64(19);

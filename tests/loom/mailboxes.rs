@@ -110,7 +110,7 @@ fn an_unconsumed_reply_wakes_the_driver() {
 
 /// A node gives its vote to a waiter while the waiter leaves. Either the waiter hears of it, or the vote is passed on.
 #[test]
-fn a_reservation_reaches_a_leaving_waiter_or_is_passed_on() {
+fn a_reservation_for_a_leaving_waiter_is_either_delivered_or_passed_on() {
     crate::every_order(|| {
         let (cleanups, mut notices) = CleanupChannel::channel();
         let wakeups = Wakeups::new(ClientId::default(), Clock, cleanups);

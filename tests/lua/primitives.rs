@@ -142,7 +142,7 @@ fn a_full_or_evicted_reader_set_admits_no_readers() {
 }
 
 #[test]
-fn a_count_and_its_ttl_never_decrease() {
+fn raise_count_never_lowers_the_count_or_its_ttl() {
     let (server, mut store) = (Server::start(), Store::default());
     let call = |request| Operation::Auxiliary { key: Key::new(*b"count"), request };
     for (count, hours, highest, longest) in [(2, 1, "2", 1), (1, 3, "2", 3), (10, 0, "10", 3)] {

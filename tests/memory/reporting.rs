@@ -73,7 +73,7 @@ async fn revoke_reaches_a_lock_on_the_old_nodes_during_reconfiguration() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_release_by_its_own_holder_frees_a_revoked_lock() {
+async fn only_its_own_holder_can_release_a_revoked_lock() {
     let (_cluster, redlock) = start().await;
     let stale = redlock.acquire("report").await.unwrap().into_parts().await.unwrap();
     sleep(2 * TTL).await;
@@ -108,7 +108,7 @@ async fn errors_name_the_nodes_that_are_missing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn impl_from_errors_converts_every_error_into_an_application_error() {
+async fn the_impl_from_errors_macro_converts_every_error_type() {
     struct AppError(Error);
     impl From<Error> for AppError {
         fn from(error: Error) -> Self {
@@ -128,7 +128,7 @@ async fn impl_from_errors_converts_every_error_into_an_application_error() {
 }
 
 #[tokio::test]
-async fn the_builder_takes_lists_as_text() {
+async fn the_builder_parses_node_lists_from_strings() {
     let text = Redlock::builder().node_list(String::from("a:1, b:2")).next_node_list("c:3\n");
     assert_eq!(
         format!("{text:?}"),

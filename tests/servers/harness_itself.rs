@@ -308,7 +308,7 @@ fn child_process_holds_servers_until_killed() {
 
 /// `no_key` waits for the last node. If a key stays, the error names it.
 #[tokio::test]
-async fn the_no_key_assertion_waits_and_names_a_remaining_key() {
+async fn no_key_helper_waits_for_deletion_and_shows_leftover_values() {
     let cluster = Cluster::just_started(3);
     cluster[2].command(&["SET", "key", "owner", "PX", "100"]);
     cluster[0].kill9();
@@ -471,7 +471,7 @@ async fn commands_execute_although_the_proxy_drops_their_replies() {
 /// A black hole accepts connections and does not answer, on old connections and on new ones. When it ends, all held bytes
 /// arrive.
 #[tokio::test]
-async fn a_black_hole_holds_traffic_until_it_ends() {
+async fn a_black_hole_proxy_buffers_traffic_until_it_is_lifted() {
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut old = established(&proxy);
@@ -496,7 +496,7 @@ async fn a_black_hole_holds_traffic_until_it_ends() {
 
 /// Held replies belong to executed commands and arrive late.
 #[tokio::test]
-async fn held_replies_arrive_late() {
+async fn a_proxy_can_hold_back_replies_and_deliver_them_later() {
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = dial(proxy.port());
@@ -527,7 +527,7 @@ async fn a_reset_closes_all_connections() {
 
 /// A refusing proxy refuses new connections, keeps old ones, and accepts again on the same port.
 #[test]
-fn a_proxy_refuses_and_accepts_again() {
+fn a_proxy_can_refuse_new_connections_and_accept_them_again() {
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut old = established(&proxy);

@@ -334,7 +334,7 @@ mod tests {
 
     /// Holds one after the other break no law.
     #[test]
-    fn good_histories_pass() {
+    fn consecutive_holds_violate_no_invariant() {
         let asked = 10_000 * MS;
         let findings =
             found(&[held(asked, asked + 10, asked + 20, 7), held(asked + 5, asked + 20, asked + 30, 8)]);
@@ -344,7 +344,7 @@ mod tests {
 
     /// A hold that begins within another is found, also if a short hold lies between the two.
     #[test]
-    fn overlaps_are_found() {
+    fn overlapping_holds_are_detected() {
         assert_eq!(found(&[held(0, 10, 20, 0), held(0, 19, 30, 0)]).overlaps.len(), 1);
         assert_eq!(found(&[held(0, 10, 90, 0), held(0, 11, 12, 0), held(0, 80, 95, 0)]).overlaps.len(), 2);
     }
@@ -358,13 +358,13 @@ mod tests {
 
     /// A token that is equal or smaller than an earlier one is found, also if others came in between.
     #[test]
-    fn token_inversions_are_found() {
+    fn decreasing_fencing_tokens_are_detected() {
         assert_eq!(found(&[held(0, 10, 20, 7), held(0, 30, 40, 7)]).inversions.len(), 1);
         assert_eq!(found(&[held(0, 10, 20, 7), held(0, 30, 40, 0), held(0, 50, 60, 6)]).inversions.len(), 1);
     }
 
     #[test]
-    fn overtaking_is_found_only_within_one_queue() {
+    fn overtaking_is_detected_only_within_one_queue() {
         let queued = |request, at: &[(Nanos, &str)]| Request {
             queued: at.iter().map(|(at, node)| (*at, node.to_string())).collect(),
             ..request
@@ -389,7 +389,7 @@ mod tests {
 
     /// A free lock that is not granted within a second while a quorum is well is counted; with a majority away it is not.
     #[test]
-    fn unavailability_is_found() {
+    fn a_late_grant_is_a_violation_only_while_a_quorum_is_healthy() {
         let asked = 10_000 * MS;
         let slow =
             Request { key: "free-1".to_owned(), ..held(asked, asked + 1_500 * MS, asked + 1_600 * MS, 0) };

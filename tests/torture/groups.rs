@@ -70,7 +70,9 @@ fn torture(nodes: usize, length: Duration) {
     ];
     let start = |place: usize| {
         let mut command = Command::new(std::env::current_exe().expect("this program"));
-        command.args(["--exact", "client", "--ignored", "--nocapture"]).stdout(Stdio::null());
+        command
+            .args(["--exact", "child_process_runs_a_torture_client", "--ignored", "--nocapture"])
+            .stdout(Stdio::null());
         command
             .env("REDQUORUM_CHILD_NODES", urls[place % 3].join(","))
             .env("REDQUORUM_CHILD_FOLDER", folder.path());

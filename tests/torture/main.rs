@@ -75,7 +75,7 @@ fn seconds(usual: u64) -> Duration {
 /// Not a test, but the program of each client of a storm, which runs it in a process of its own.
 #[test]
 #[ignore = "the child process of another test"]
-fn client() {
+fn child_process_runs_a_torture_client() {
     let Ok(nodes) = std::env::var("REDQUORUM_CHILD_NODES") else { return };
     let folder = PathBuf::from(std::env::var_os("REDQUORUM_CHILD_FOLDER").expect("a folder"));
     let nodes = nodes.split(',').map(str::to_owned).collect();

@@ -167,7 +167,9 @@ impl Storm {
     fn start(&mut self, place: usize) {
         let urls: Vec<_> = self.proxies[place % 2].iter().map(Proxy::url).collect();
         let mut command = Command::new(std::env::current_exe().expect("this program"));
-        command.args(["--exact", "client", "--ignored", "--nocapture"]).stdout(Stdio::null());
+        command
+            .args(["--exact", "child_process_runs_a_torture_client", "--ignored", "--nocapture"])
+            .stdout(Stdio::null());
         command.env("REDQUORUM_CHILD_NODES", urls.join(",")).env("REDQUORUM_CHILD_FOLDER", &self.folder);
         command.env("REDQUORUM_CHILD_PLACE", place.to_string());
         let errors =

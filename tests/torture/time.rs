@@ -95,7 +95,7 @@ mod tests {
     /// The true time goes on by the time that the clock missed. Requests under way are in doubt until clients must have
     /// noticed the standstill.
     #[test]
-    fn true_time_includes_a_clock_pause() {
+    fn reference_time_advances_while_the_clock_is_paused() {
         let folder = tempfile::tempdir().expect("a folder");
         let (time, other) = (Time::of(folder.path()), Time::of(folder.path()));
         let before = time.now();

@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uptimes_are_whole_seconds() {
+    fn uptime_is_formatted_in_whole_seconds_or_minutes() {
         let shown = |millis| seconds(Duration::from_millis(millis));
         assert_eq!((shown(2), shown(29_999)), ("0 s".to_owned(), "29 s".to_owned()));
         assert_eq!((shown(119_999), shown(120_000)), ("119 s".to_owned(), "2 min".to_owned()));

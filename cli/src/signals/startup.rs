@@ -124,7 +124,7 @@ mod tests {
 
     /// Invariant: a termination signal interrupts the work, except after `ignore_termination`.
     #[test]
-    fn ignore_termination_lets_the_work_finish_despite_sigterm() {
+    fn sigterm_interrupts_the_work_unless_termination_is_ignored() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let code = |is_irreversible: bool| {
             let work = async move {

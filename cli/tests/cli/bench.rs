@@ -71,7 +71,7 @@ fn bench_measures_every_phase_and_leaves_no_keys() {
 
 /// If every lock needs the slow node, that part ends after some seconds, and tells how many locks it measured.
 #[test]
-fn slow_node_phase_is_time_limited() {
+fn bench_limits_the_time_it_spends_measuring_a_slow_node() {
     let cluster = Cluster::start(2);
 
     let output = run_to_end(cli(&cluster, &["bench", "--count", "300", "--contenders", "2"]));
@@ -266,7 +266,7 @@ fn ctrl_c_during_an_outage_reports_pending_latency_and_suggests_no_ttl() {
 }
 
 #[test]
-fn what_if_reports_the_requests_that_it_excludes() {
+fn what_if_reports_how_many_requests_it_excludes() {
     let cluster = Cluster::start(3);
     let assert_says = |bench: Running, pattern: &str| {
         let shown = out(&bench.end()).replace('\n', " ");

@@ -375,7 +375,7 @@ fn nodes_that_are_loading_data_are_reported() {
 
 /// What `nodes` says of a node that is down, the doctor says, too: hints about TLS for instance.
 #[test]
-fn doctor_and_nodes_give_the_same_cause_for_an_outage() {
+fn doctor_and_the_nodes_subcommand_give_the_same_cause_for_an_outage() {
     if !cfg!(feature = "tls") || !Server::supports_tls() {
         return harness::skip("no TLS here");
     }
@@ -600,7 +600,7 @@ fn clock_offset_and_drift_are_reported() {
 
 /// The list names every kind, for people and machines.
 #[test]
-fn list_shows_every_check() {
+fn the_list_flag_shows_every_check() {
     let shown = out(&run_to_end(cli_without_nodes(&["doctor", "--list"])));
     let listed: Value =
         serde_json::from_str(&out(&run_to_end(cli_without_nodes(&["--json", "doctor", "--list"]))))
@@ -705,7 +705,7 @@ fn clients_at_other_reconfiguration_steps_are_reported() {
 
 /// Invariant: the doctor says of no fault that it looked for it if it did not.
 #[test]
-fn only_completed_checks_are_counted() {
+fn the_summary_counts_only_checks_that_were_completed() {
     let cluster = Cluster::start(3);
     for (flags, expected) in [
         (&["--only", "versions-differ"][..], 1),

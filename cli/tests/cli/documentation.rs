@@ -123,7 +123,7 @@ impl Home {
 
 /// A command under a lock finds its key and token. If another client has the lock, that is said, with a code.
 #[test]
-fn run_matches_the_manual() {
+fn run_output_matches_the_manual() {
     let home = Home::new();
     let (calls, printed) = console("redquorum run");
     let (first, second) = calls.split_once('\n').expect("two calls");
@@ -136,7 +136,7 @@ fn run_matches_the_manual() {
 
 /// Who has a lock, and who waits.
 #[test]
-fn status_matches_the_manual() {
+fn status_output_matches_the_manual() {
     let home = Home::new();
     let holder = home.held();
     let waiter = spawn(cli(&home.cluster, &["run", "nightly-report", "--", "true"]));
@@ -150,7 +150,7 @@ fn status_matches_the_manual() {
 
 /// How the nodes are.
 #[test]
-fn nodes_matches_the_manual() {
+fn output_of_the_nodes_subcommand_matches_the_manual() {
     let home = Home::with(Cluster::just_started(5));
     let (calls, printed) = console("redquorum nodes");
     assert_alike(&out(&home.shell(&calls)), &printed);
@@ -158,7 +158,7 @@ fn nodes_matches_the_manual() {
 
 /// What is wrong with two of them.
 #[test]
-fn doctor_matches_the_manual() {
+fn doctor_output_matches_the_manual() {
     let home = Home::with(Cluster::start_with(5, |_| {
         Server::builder().config_file().aof().args(["--aof-load-truncated", "no"])
     }));
@@ -175,7 +175,7 @@ fn doctor_matches_the_manual() {
 
 /// How fast they are, also drawn, as the README calls it.
 #[test]
-fn bench_matches_the_manual() {
+fn bench_output_matches_the_manual() {
     let home = Home::new();
     let (calls, printed) = console("redquorum bench");
     assert_eq!(calls, "redquorum bench\n");

@@ -297,7 +297,7 @@ fn pipes_get_plain_text() {
 
 /// Nothing is wider than 80 columns, with addresses and troubles of usual length.
 #[test]
-fn everything_fits_into_80_columns() {
+fn subcommand_output_fits_into_80_columns() {
     let cluster = Cluster::start(3);
     cluster[2].kill9();
     let holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
@@ -416,7 +416,7 @@ fn the_metrics_file_has_no_control_characters() {
 }
 
 #[test]
-fn a_long_restart_delay_is_explained_in_hours() {
+fn a_day_long_restart_delay_is_shown_in_hours() {
     let server = Server::builder().just_started().start();
     let output =
         run_to_end(cli_without_nodes(&["-n", &server.url(), "run", "--ttl", "1d", "job", "--", "true"]));

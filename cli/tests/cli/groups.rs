@@ -17,7 +17,7 @@ fn finding<'a>(diagnosis: &'a Value, name: &str) -> &'a Value {
 }
 
 #[test]
-fn nodes_and_doctor_explain_a_sentinel_group() {
+fn doctor_and_the_nodes_subcommand_describe_a_sentinel_group() {
     let group = Group::start(3, 1);
     let (urls, primary) = ([group.url()], format!("127.0.0.1:{}", group[0].port()));
     let run = |args: &[&str]| run_to_end(cli_with(&urls, args));
@@ -60,7 +60,7 @@ fn a_job_says_that_it_waits_for_a_missing_replica() {
 }
 
 #[test]
-fn a_cluster_slot_is_a_healthy_node() {
+fn run_and_doctor_accept_a_cluster_shard_as_a_node() {
     let Some(cluster) = Sharded::start() else { return };
     let urls = [format!("{}?confirm=1", cluster.url())];
 

@@ -60,7 +60,7 @@ fn quiet_flag_does_not_hide_the_rerun_warning() {
 }
 
 #[test]
-fn a_job_with_an_attempt_limit_reports_a_signal_before_its_start() {
+fn a_signal_before_the_command_starts_is_reported_despite_an_attempt_limit() {
     let cluster = Cluster::start(1);
     let _holder = holding(&cluster, "job");
     let mut waiter = spawn(cli(&cluster, &["run", "--once", "1", "--attempts", "1", "job", "--", "true"]));
@@ -79,7 +79,7 @@ fn exhausted_attempts_are_an_error_even_while_the_lock_is_held() {
 }
 
 #[test]
-fn again_flag_keeps_the_longer_retention() {
+fn rerunning_with_the_again_flag_does_not_shorten_the_retention() {
     let cluster = Cluster::start(1);
     call(&cluster, "run --once 1 --retention 90d job -- true", 0);
     call(&cluster, "run --once 1 --again job -- true", 0);
@@ -208,7 +208,7 @@ fn a_success_record_from_an_older_version_is_honoured_and_keeps_its_ttl() {
 }
 
 #[test]
-fn hold_at_least_suggests_nonblock_after_waiting() {
+fn hold_at_least_prints_a_nonblock_hint_if_it_had_to_wait() {
     let cluster = Cluster::start(3);
     let holder = holding(&cluster, "job");
     let mut waiter = spawn(cli(&cluster, &["run", "--hold-at-least", "1s", "job", "--", "true"]));
@@ -231,7 +231,7 @@ fn settings_that_would_silently_repeat_a_job_cause_a_warning() {
 }
 
 #[test]
-fn a_month_named_with_once_gets_a_monthly_retention() {
+fn a_period_id_that_names_a_month_is_retained_for_three_months() {
     let cluster = Cluster::start(1);
     call(&cluster, "run --once 2026-12 job -- true", 0);
     let record = cluster[0].keys().into_iter().find(|key| key.ends_with("done"));
@@ -259,7 +259,7 @@ fn a_failed_attempt_reports_whether_it_will_be_retried() {
 }
 
 #[test]
-fn monitoring_learns_whether_the_latest_period_succeeded() {
+fn status_reports_whether_the_latest_period_succeeded() {
     let cluster = Cluster::start(3);
     let check =
         |limit, expected| out(&call(&cluster, &format!("status --succeeded-within {limit} job"), expected));

@@ -117,7 +117,7 @@ fn a_full_disk_during_extend_keeps_the_lock_and_its_file() {
 /// Invariant: a limit for the size of files is an error like a full disk. It ends no process, so that no lock is left.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_file_size_limit_is_an_error_and_leaves_no_lock() {
+fn exceeding_the_file_size_limit_is_an_error_and_leaves_no_lock() {
     let steps = Steps::new();
     let limited = |args: &[&str]| {
         let inner = cli(&steps.cluster, args);

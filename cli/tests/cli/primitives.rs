@@ -213,7 +213,7 @@ fn run_warns_about_a_wrong_password_on_one_node() {
 }
 
 #[test]
-fn a_held_error_mentions_readers_on_kvrocks() {
+fn a_contention_error_on_kvrocks_says_that_readers_hold_the_lock() {
     let Some(server) = harness::Kvrocks::start() else {
         return harness::skip("needs Kvrocks (REDQUORUM_KVROCKS)");
     };

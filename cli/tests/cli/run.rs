@@ -230,7 +230,7 @@ fn ctrl_c_while_releasing_keeps_the_exit_code() {
 
 /// What the command leaves behind is said, and with --wait-for-all the lock is kept for it.
 #[test]
-fn wait_for_all_holds_the_lock_for_background_processes() {
+fn wait_for_all_flag_holds_the_lock_until_background_processes_exit() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let (go, trace) = (scratch.path("go"), scratch.path("trace"));
     let script = "(setsid sh -c 'echo up >> $1; while [ -e $1 -a ! -e $0 ]; do sleep 0.01; done' $0 $1 >/dev/null 2>&1 &); exit 4";
@@ -254,7 +254,7 @@ fn wait_for_all_holds_the_lock_for_background_processes() {
 /// Invariant: once only a daemon is left to wait for, it gets the requests to end.
 #[test]
 #[cfg(target_os = "linux")]
-fn wait_for_all_forwards_termination_signals_to_daemons() {
+fn wait_for_all_flag_forwards_termination_signals_to_daemons() {
     let (cluster, scratch) = (Cluster::start(1), Scratch::new());
     let daemon = "trap 'echo asked >> $0; exit' TERM; while [ -d /proc/$1 ]; do sleep 0.01; done; \
                   echo up >> $0; while :; do sleep 0.01; done";
@@ -349,7 +349,7 @@ fn a_daemon_that_overwrites_its_environment_is_still_tracked() {
 
 /// Invariant: addresses, which hold passwords, are not the command's to know, unless it is told to pass them on.
 #[test]
-fn node_addresses_reach_the_command_only_with_pass_nodes() {
+fn node_addresses_reach_the_command_only_with_the_pass_nodes_flag() {
     let cluster = Cluster::start(1);
     let script = "echo [$REDQUORUM_NODES]; env | grep -c ^REDQUORUM_RUN=";
     let run = |flags: &[&str]| {
@@ -597,7 +597,7 @@ fn a_restart_delay_error_also_names_failed_nodes() {
 
 /// A longer TTL helps against outages. It does not help if another client deletes or overwrites the key.
 #[test]
-fn advice_after_a_lost_lock_depends_on_the_cause() {
+fn no_longer_ttl_is_suggested_when_another_client_removes_the_key() {
     let cluster = Cluster::start(3);
     for (spoil, expected) in [(&["SET", "job", "thief"][..], "prefix"), (&["DEL", "job"], "deleted")] {
         let run = spawn(cli(&cluster, &["run", "--ttl", "3s", "job", "--", "sleep", "60"]));

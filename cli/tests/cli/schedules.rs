@@ -65,7 +65,7 @@ fn a_late_catch_up_run_does_not_suppress_the_next_scheduled_run() {
 }
 
 #[test]
-fn the_every_flag_warns_of_suspicious_skips_and_clock_offsets() {
+fn the_every_flag_warns_of_a_clock_offset_or_a_skip_long_after_the_last_run() {
     let Some(hosts) = Hosts::start() else { return };
     let run = |now| err(&hosts.run("UTC", now, &["-q", "--every", "month"]));
     assert!(run("2099-03-01T00:00Z").contains("ahead of the nodes'"));
@@ -120,7 +120,7 @@ fn cron_tz_without_the_zone_flag_causes_a_warning() {
 }
 
 #[test]
-fn skipping_a_day_that_only_kubernetes_schedules_causes_a_warning() {
+fn a_schedule_that_kubernetes_interprets_differently_causes_a_warning() {
     let Some(hosts) = Hosts::start() else { return };
     let warns =
         |now| err(&hosts.run("UTC", now, &["-q", "--schedule", "0 3 */2 * mon"])).contains("Kubernetes");
@@ -129,7 +129,7 @@ fn skipping_a_day_that_only_kubernetes_schedules_causes_a_warning() {
 }
 
 #[test]
-fn a_retention_shorter_than_a_named_month_causes_a_warning() {
+fn a_retention_under_a_month_causes_a_warning_if_the_period_id_is_a_month() {
     let cluster = Cluster::start(1);
     let run = |retention| {
         let words = ["run", "-q", "--once", "2026-12", "--retention", retention, "job", "--", "true"];
@@ -140,7 +140,7 @@ fn a_retention_shorter_than_a_named_month_causes_a_warning() {
 }
 
 #[test]
-fn rare_timestamp_periods_are_kept_for_three_years() {
+fn monthly_periods_with_timestamp_ids_are_retained_for_three_years() {
     let cluster = Cluster::start(1);
     // A mistyped year is no gap.
     run_once(&cluster, "job", "2999-01-01T00:00:00Z", "false");
@@ -157,7 +157,7 @@ fn rare_timestamp_periods_are_kept_for_three_years() {
 
 /// Ten consecutive days do not show that the schedule pauses for the rest of the month.
 #[test]
-fn timestamp_periods_are_kept_for_a_hundred_of_the_known_gaps() {
+fn periods_with_timestamp_ids_are_retained_for_a_hundred_times_their_interval() {
     let cluster = Cluster::start(1);
     (6..=15).for_each(|day| run_once(&cluster, "job", &format!("2020-01-{day:02}T09:00:00Z"), "true"));
 
@@ -167,7 +167,7 @@ fn timestamp_periods_are_kept_for_a_hundred_of_the_known_gaps() {
 }
 
 #[test]
-fn another_spelling_of_a_recorded_time_causes_a_warning() {
+fn the_same_time_in_another_period_id_format_causes_a_warning() {
     let cluster = Cluster::start(1);
     let run = |id| err(&run_to_end(cli(&cluster, &["run", "-q", "--once", id, "job", "--", "true"])));
     assert_eq!(run("2020-01-01T00:00:00Z"), "");
@@ -226,7 +226,7 @@ fn monitoring_is_not_misled_by_a_backfill_longer_than_the_history() {
 
 /// The job last ran on time six days ago. Catching up on the day after that leaves it overdue.
 #[test]
-fn monitoring_dates_a_backfill_by_its_period() {
+fn backfilling_an_old_period_leaves_a_job_overdue() {
     let cluster = Cluster::start(1);
     let today = Timestamp::now().as_second() / 86_400;
     let day = |ago: i64| Timestamp::from_second((today - ago) * 86_400).unwrap();
@@ -247,7 +247,7 @@ fn monitoring_dates_a_backfill_by_its_period() {
 }
 
 #[test]
-fn monitoring_of_a_schedule_ignores_foreign_and_future_period_ids() {
+fn monitoring_ignores_period_ids_that_are_off_schedule_or_in_the_future() {
     let cluster = Cluster::start(1);
     let soon = format!("{:.0}", Timestamp::now() + SignedDuration::from_hours(1));
     for (command, other, expected) in [("false", "true", 80), ("true", "false", 0)] {
@@ -292,7 +292,7 @@ fn monitoring_uses_the_last_run_if_period_ids_are_not_comparable() {
 }
 
 #[test]
-fn monitoring_counts_a_success_while_its_period_runs_again() {
+fn monitoring_still_reports_success_while_a_successful_period_is_rerun() {
     let cluster = Cluster::start(1);
     run_once(&cluster, "job", "a", "false");
     run_once(&cluster, "job", "b", "true");

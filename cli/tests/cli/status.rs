@@ -179,7 +179,7 @@ fn a_duplicate_server_is_reported() {
 
 /// Servers tell for how many whole seconds they have been up, and no more is shown.
 #[test]
-fn uptimes_are_whole_seconds() {
+fn the_nodes_subcommand_shows_uptime_in_whole_seconds() {
     let cluster = Cluster::just_started(1);
     let shown = out(&run_to_end(cli(&cluster, &["nodes"])));
     let row = Regex::new(r"(?m)^n1 .* [0-9]+ s +[0-9.]+ (µs|ms)$").expect("a pattern");

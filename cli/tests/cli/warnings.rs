@@ -22,7 +22,7 @@ fn run_and_acquire_warn_about_eviction() {
 }
 
 #[test]
-fn a_refusal_after_an_evicted_marker_names_eviction() {
+fn the_error_names_eviction_as_the_cause_after_the_marker_is_evicted() {
     let server = Server::builder().args(["--maxmemory-policy", "allkeys-lru"]).start();
     let run = |args: &[&str]| {
         run_to_end(cli_without_nodes(
@@ -70,14 +70,14 @@ fn an_outdated_node_list_is_refused_in_a_fleet_of_short_jobs() {
 
 /// `nodes` takes a lock on each node alone. If that were recorded, other clients would warn about it.
 #[test]
-fn a_health_check_records_no_node_list() {
+fn nodes_check_flag_does_not_record_a_node_list() {
     let cluster = Cluster::start(3);
     assert_eq!(code(&run_to_end(cli(&cluster, &["nodes", "--check"]))), 0);
     assert!(cluster.iter().all(|server| !server.exists("redquorum:lists")));
 }
 
 #[test]
-fn node_lists_that_overlap_in_a_minority_are_reported_before_a_short_job() {
+fn node_lists_that_share_only_a_minority_cause_a_warning_before_the_job_starts() {
     let cluster = Cluster::start(5);
     let urls = cluster.urls();
     let run = |urls: &[String]| {
@@ -94,7 +94,7 @@ fn node_lists_that_overlap_in_a_minority_are_reported_before_a_short_job() {
 }
 
 #[test]
-fn migrating_nodes_via_the_joint_list_causes_no_warning() {
+fn migrating_with_the_next_nodes_flag_causes_no_warning() {
     let cluster = Cluster::start(5);
     let urls = cluster.urls();
     let next = urls[2..].join(",");

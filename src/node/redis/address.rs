@@ -259,7 +259,7 @@ mod tests {
 
     /// Rule 10: passwords never show, whatever is wrong with the URL.
     #[test]
-    fn no_password_in_any_output() {
+    fn addresses_and_their_errors_never_show_the_password() {
         let good = address("redis://user:S3ntinel@127.0.0.1:7000/3");
         assert_eq!(&**good.name(), "127.0.0.1:7000/3");
         assert!(!format!("{good:?}").contains("S3ntinel"));
@@ -311,7 +311,7 @@ mod tests {
 
     /// Addresses that differ only in database, user or letter case name the same server.
     #[test]
-    fn same_server_is_recognised() {
+    fn addresses_that_differ_in_database_user_or_case_are_the_same_server() {
         let one = address("redis://LOCALHOST:7000/1");
         assert!(one.is_same_server(&address("redis://me:pw@localhost:7000/2")));
         assert!(!one.is_same_server(&address("redis://localhost:7001/1")));

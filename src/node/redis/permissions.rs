@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn an_oom_error_does_not_show_whether_a_command_exists() {
+    fn oom_and_readonly_errors_leave_command_support_unknown() {
         let support_shown_by = |text: &str| {
             let reply = redis::parse_redis_value(format!("{text}\r\n").as_bytes());
             is_known(&reply.and_then(Value::extract_error), &Value::Int(0))

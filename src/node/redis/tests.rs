@@ -68,7 +68,7 @@ async fn mark(reply: fn(&str) -> &'static str, replaces: Option<&str>) -> (Probe
 /// A marker is dated, by the server's clock, to when the node last lost data. A replacement is
 /// dated slightly later, so that other clients do not replace it again.
 #[tokio::test]
-async fn a_new_markers_timestamp_is_the_start_of_the_nodes_data() {
+async fn a_new_marker_is_dated_to_the_nodes_last_data_loss() {
     let reply = |command: &str| match command {
         "TIME" => "*2\r\n$2\r\n10\r\n$1\r\n5",
         "GET redquorum:node" => "$3\r\na:1",

@@ -550,7 +550,7 @@ mod tests {
     /// If a client lets a reservation expire, its other queue entries are dropped. A poll restores an entry at its old
     /// position.
     #[test]
-    fn a_client_that_misses_a_hand_over_loses_its_queue_entries() {
+    fn a_client_that_lets_a_reservation_expire_loses_its_other_queue_entries() {
         let mut store = held();
         queue(&mut store, 10, 5, at(1));
         let Reply::Queued(place) = queue(&mut store, 11, 5, at(1)) else { panic!("not in the queue") };
@@ -582,7 +582,7 @@ mod tests {
 
     /// A silent client is skipped, and a client that polls is given the key without being woken.
     #[test]
-    fn hand_over_skips_silent_clients_and_sends_no_wake_up_to_polling_ones() {
+    fn a_hand_over_skips_silent_clients_and_does_not_wake_polling_clients() {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
         let request = PollRequest { polls: true, ..plain_request(2, 77) };
@@ -596,7 +596,7 @@ mod tests {
     /// A release that checks for waiters deletes the key and reports them. The hand-over that
     /// follows gives the key to the first waiter, or clears an unclaimed earlier hand-over.
     #[test]
-    fn a_release_that_finds_waiters_is_followed_by_a_hand_over() {
+    fn a_release_reports_waiters_and_the_following_hand_over_reserves_the_key() {
         let mut store = held();
         queue(&mut store, 1, 1, at(0));
         let asking = |owner| Operation::Release { key: Key::new(*b"k"), owner, asks: true };

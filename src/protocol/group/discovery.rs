@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_or_foreign_seed_votes_count_only_as_a_majority() {
+    fn stale_or_foreign_seeds_choose_a_primary_only_if_they_are_a_majority() {
         let last = choice('a', 5, true);
         for suspect in [vote('x', 4), Vote { is_foreign: true, ..vote('x', None) }] {
             let votes = [suspect.clone(), suspect];

@@ -72,7 +72,7 @@ fn confirmation_deadlines_derive_from_the_send_time_and_the_term_start() {
 }
 
 #[test]
-fn a_primarys_replies_count_only_while_it_is_confirmed_and_old_enough() {
+fn grants_count_only_while_the_primary_is_confirmed_and_past_its_delay() {
     let confirmation = Confirmation { until: at(30), grants_from: at(20), extends_from: at(10) };
     let eligibility = confirmation.apply(Eligibility::COUNTS, at(29));
     let early = |until| Reply::Uncounted(Uncounted::TooYoung { until: at(until) });
@@ -177,7 +177,7 @@ fn a_partial_synchronisation_keeps_the_term_unless_the_replica_has_restarted() {
 }
 
 #[test]
-fn a_term_record_of_the_previous_release_keeps_its_start_time() {
+fn a_term_record_written_by_the_previous_version_keeps_its_start_time() {
     let released = Reading { record: Some(Term { verified: None, ..term(2, 7_000) }), ..reading() };
     assert_eq!(recorded(confirmer(1), &released, &[]), (7, 2));
 }

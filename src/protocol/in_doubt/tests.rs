@@ -35,7 +35,7 @@ fn cleanup(doubt: Doubt, owner: u8) -> Cleanup {
 /// Rule 4: on the connection of an unanswered set, "deleted" and "absent" both settle the cleanup. On a later
 /// connection only "deleted" does.
 #[test]
-fn an_unanswered_set_stays_pending_after_an_absent_reply_on_another_connection() {
+fn an_absent_reply_on_another_connection_does_not_end_a_cleanup() {
     let doubt = unanswered_set();
 
     assert!(doubt.is_settled_by(C1, &Reply::Absent));
@@ -73,7 +73,7 @@ fn writes_on_a_closed_connection_are_no_longer_in_flight() {
 
 /// A cleanup reports whether all sets have had a reply, and whether any release has.
 #[test]
-fn a_cleanup_tracks_replies_to_sets_and_to_releases() {
+fn a_cleanup_reports_whether_its_sets_and_releases_were_answered() {
     assert!(
         !cleanup(unanswered_set(), 1).is_answered() && cleanup(Doubt::known(at(0), ttl()), 1).is_answered()
     );
@@ -171,7 +171,7 @@ fn an_unanswered_set_stays_pending_while_its_node_is_silent() {
 /// Rule 4: the first reply to a release determines when the cleanup ends, and later replies do not postpone that.
 /// Without any reply, the cleanup ends after `LONGEST_SILENCE`.
 #[test]
-fn only_the_first_reply_moves_the_deadline_of_a_cleanup() {
+fn only_the_first_release_reply_moves_a_cleanups_deadline() {
     let mut queue = CleanupQueue::default();
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
     let id = queue.poll_send(at(60_000)).unwrap().cleanup;
@@ -206,7 +206,7 @@ fn a_cleanup_covers_the_longest_ttl_requested() {
 /// Once the server has closed the connection of an unanswered set, the next reply settles the cleanup. If no reply
 /// comes, the cleanup ends when the key must have expired.
 #[test]
-fn the_next_reply_ends_a_cleanup_once_the_sets_connection_is_closed() {
+fn once_the_server_closes_the_old_connection_any_reply_ends_the_cleanup() {
     let mut queue = CleanupQueue::default();
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
     let id = queue.poll_send(at(60_000)).unwrap().cleanup;
@@ -257,7 +257,7 @@ fn closing_a_connection_does_not_end_cleanups_of_newer_connections() {
 
 /// If nothing listens at the address, no set can be executed late, so the cleanup ends with the key's TTL.
 #[test]
-fn a_cleanup_lasts_one_ttl_once_the_server_process_is_gone() {
+fn a_cleanup_ends_after_one_ttl_if_nothing_listens_at_the_address() {
     let mut queue = CleanupQueue::default();
     let node = NodeId::new(0);
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
@@ -377,7 +377,7 @@ fn the_cleanup_of_a_key_known_to_exist_lasts_one_ttl() {
 
 /// The process that transferred an owner may still have a write in flight. Only a "deleted" reply settles that write.
 #[test]
-fn the_cleanup_of_a_transferred_lock_assumes_a_write_in_flight() {
+fn an_absent_reply_does_not_end_the_cleanup_of_a_transferred_lock() {
     let doubt = Doubt::transferred(at(7), ttl());
 
     assert!(doubt.is_written() && !doubt.is_answered() && !doubt.is_clear());

@@ -329,7 +329,7 @@ fn a_release_reports_confirmed_expired_taken_over_or_unconfirmed() {
 
 /// Two nodes delete the key, two do not have it, and one is slow. That is a failure only if the lock may have been lost.
 #[test]
-fn nodes_that_never_had_the_key_confirm_the_release_of_a_valid_lock() {
+fn absent_replies_confirm_a_release_only_while_the_lock_is_valid() {
     for (last_two, released_at, expected) in [
         (held(), 100, Released::Confirmed),
         (held(), 10_000, Released::Unconfirmed),
@@ -491,7 +491,7 @@ fn a_late_rejected_or_unconfirmed_resume_fails() {
 /// A client with two node lists cannot resume a lock that was acquired on only one of them. It must not report the lock
 /// as lost either, because a client with that one list can still resume it.
 #[test]
-fn resuming_with_an_extra_node_list_does_not_report_the_lock_as_lost() {
+fn a_resume_with_an_extra_node_list_fails_as_unavailable_instead_of_lost() {
     let lists = Quorum::joint(NodeSet::first(3), NodeSet::first(6) - NodeSet::first(3)).unwrap();
     let params = Params { quorum: lists, ..params(3) };
     let resumed = Resumed {
@@ -582,7 +582,7 @@ fn extensions_count_each_server_once() {
 
 /// A transfer does not turn a key that was set during its node's restart delay into a vote.
 #[test]
-fn a_resume_does_not_count_a_key_from_the_restart_delay() {
+fn a_key_set_during_the_restart_delay_is_no_vote_after_a_resume() {
     let young = Eligibility::CountsFrom(at(5_000));
     for (granted_as, counts) in [(young, false), (Eligibility::COUNTS, true)] {
         let mut giver = lease_with(3, Options::default());
@@ -636,7 +636,7 @@ fn a_restored_key_confirms_extensions_only_after_the_restart_delay() {
 
 /// A reply to a release counts even if the node is not eligible to vote. A late grant from that node does not count.
 #[test]
-fn an_ineligible_nodes_releases_count_but_its_grants_do_not() {
+fn an_ineligible_node_can_confirm_a_release_but_not_grant_a_lock() {
     let young = Eligibility::CountsFrom(at(5_000));
     let mut lease = lease(3);
     let set = drain(&mut lease, at(0)).remove(0);
@@ -743,7 +743,7 @@ fn a_release_completes_at_once_if_no_set_was_sent() {
 /// After a confirmed extension, a late reply triggers a write only if it reports the key missing. After an unconfirmed
 /// extension, one late "absent" reply does not prove that the lock is lost.
 #[test]
-fn one_late_absent_reply_restores_the_key_but_proves_no_loss() {
+fn one_late_absent_reply_triggers_a_restore_but_does_not_end_the_lock() {
     let (mut lease, sends) = extending(5, at(2));
     answer_all(&mut lease, &sends[..3], &Reply::Granted, at(3));
     assert!(matches!(lease.poll_event(), Some(Event::Extended(_))));

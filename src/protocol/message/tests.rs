@@ -7,7 +7,7 @@ use super::*;
 
 /// A key compares equal to strings, slices and arrays with the same bytes.
 #[test]
-fn a_key_compares_with_bytes_and_texts() {
+fn a_key_equals_strings_and_slices_with_the_same_bytes() {
     let key = Key::new(*b"k:1");
     assert!(key == *"k:1" && key == "k:1" && key == *b"k:1" && key == b"k:1"[..]);
     assert!(!(key == *"k:2" || key == "k:2" || key == *b"k:2" || key == b"k:2"[..]));
@@ -33,7 +33,7 @@ fn an_owner_round_trips_as_upper_case_hex() {
 }
 
 #[test]
-fn foreign_values_are_cut_and_escaped() {
+fn foreign_values_are_truncated_and_escaped() {
     let HolderValue::Foreign(kept) = HolderValue::read(&[b'x'; 500]) else { panic!("foreign") };
     assert_eq!(kept.len(), 64);
     assert_eq!(HolderValue::read(b"a\x00\n").to_string(), r#""a\x00\n""#);
@@ -44,7 +44,7 @@ fn ttl() -> Ttl {
 }
 
 #[test]
-fn keys_and_client_ids_keep_their_bytes() {
+fn keys_keep_their_bytes_and_client_ids_print_as_hex() {
     assert_eq!(Key::new(*b"a\xffb").as_bytes(), b"a\xffb");
     assert_eq!(&ClientId::from_bytes([0xab; 16]).to_hex(), b"ABABABABABABABABABABABABABABABAB");
 }

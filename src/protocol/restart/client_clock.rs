@@ -201,7 +201,7 @@ mod tests {
     /// With only one node, it is unknown whose clock caused a jump. So the client assumes both: it shortens its leases,
     /// and starts the node's restart delay.
     #[test]
-    fn with_one_node_a_clock_jump_counts_as_both_node_step_and_client_pause() {
+    fn a_clock_jump_on_the_only_node_shortens_leases_and_starts_its_restart_delay() {
         let mut clock = clock(1);
         assert_eq!(handle(&mut clock, 0, jump(60_000, 10, 15)), Some(Duration::from_secs(60)));
         let pause = clock.paused().unwrap();

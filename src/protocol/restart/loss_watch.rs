@@ -72,7 +72,7 @@ mod tests {
     use crate::protocol::fixtures::at;
 
     #[test]
-    fn a_restart_delay_triggers_one_check_of_held_leases_per_connection() {
+    fn held_leases_are_rechecked_once_each_time_a_restart_delay_starts() {
         let mut watch = LossWatch::default();
         let delayed = |until| Eligibility::CountsFrom(at(until));
         for settled in [delayed(900), Eligibility::UNSEEN, Eligibility::Unconfirmed, Eligibility::Replica] {

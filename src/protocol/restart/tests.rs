@@ -326,7 +326,7 @@ fn servers_that_alternate_behind_one_address_do_not_vote() {
 
 /// If a marker disappears and is back after a restart, the restart still counts as data loss.
 #[test]
-fn a_marker_that_disappears_and_returns_is_not_trusted() {
+fn a_restart_counts_as_data_loss_even_if_a_missing_marker_reappears() {
     let mut memory = known(true);
     let gone = Reading { marker: MarkerSeen::Absent, ..probe(5_000) };
     assert_eq!(memory.handle_reading(&gone), Some(Evidence::MarkerLost));
@@ -565,7 +565,7 @@ fn each_data_loss_requires_one_new_marker() {
 /// A forward step of the node's clock makes the marker look older than it is, which would shorten new clients' restart
 /// delay. So the marker is replaced, once a pause of the client has been ruled out.
 #[test]
-fn a_confirmed_clock_step_requires_a_new_marker() {
+fn the_marker_is_replaced_after_a_forward_step_of_the_nodes_clock() {
     let ahead = |millis| Reading { time: probe(millis + 20_000).time, ..probe(millis) };
     let mut memory = known(true);
     memory.handle_reading(&ahead(5_000));

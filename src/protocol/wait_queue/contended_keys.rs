@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_not_ours_reply_implies_waiters_only_for_a_release_of_a_held_lock() {
+    fn a_not_ours_reply_hints_at_waiters_unless_it_answers_an_undo() {
         assert_eq!(as_hint(CallId(1), &Reply::NotOurs), &Reply::Awaited);
         assert_eq!(as_hint(UNDO, &Reply::NotOurs), &Reply::NotOurs);
         assert_eq!(as_hint(CallId(1), &Reply::Absent), &Reply::Absent);

@@ -261,7 +261,7 @@ mod tests {
 
     /// For any number of nodes, a release is sent first to a quorum whose last member is the top-ranked queue node.
     #[test]
-    fn a_release_goes_first_to_a_quorum_that_ends_with_the_queue_node() {
+    fn a_release_is_sent_to_the_queue_node_last_among_the_first_quorum() {
         for nodes in 1..=7 {
             let quorum = Quorum::of(nodes).unwrap();
             let ranks = rank(b"k", &names(nodes), quorum);

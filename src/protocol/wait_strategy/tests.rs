@@ -96,7 +96,7 @@ fn a_contended_acquire_enters_the_queue() {
 
 /// If a key is known to be contended, the acquisition enters the queue directly, unless it may not wait or queue.
 #[test]
-fn a_key_known_to_be_contended_is_queued_for_without_an_attempt() {
+fn an_acquire_of_a_contended_key_enters_the_queue_directly() {
     let hinted = Rules { contended: true, ..rules() };
     assert_eq!(begun(hinted).step(), QUEUE);
     for barging in [
@@ -190,7 +190,7 @@ fn a_failure_at_the_deadline_ends_the_wait() {
 
 /// `Wait::No` reports the attempt's own failure, whereas a wait limit of zero reports a timeout.
 #[test]
-fn without_waiting_makes_one_attempt() {
+fn an_acquire_without_a_wait_makes_one_attempt_and_reports_its_failure() {
     let mut acquisition = begun(Rules { wait: Wait::No, ..rules() });
     acquisition.handle_failure(contended(), 0, at(1_000));
     assert_eq!(acquisition.step(), Step::Fail);
@@ -294,7 +294,7 @@ fn missing_permissions_on_a_majority_are_not_retried() {
 
 /// If queueing fails before any attempt was made, the backoff is that for a held lock with an unknown TTL.
 #[test]
-fn backoff_assumes_a_held_lock_if_the_queue_fails_before_any_attempt() {
+fn a_queue_failure_before_the_first_attempt_backs_off_as_for_a_held_lock() {
     let mut acquisition = begun(Rules { contended: true, ..rules() });
     acquisition.handle_unable(&lost(), u64::MAX, at(1_200));
     let pause = slept(&acquisition, at(1_200));
@@ -399,7 +399,7 @@ fn availability_is_rechecked_during_the_restart_delay() {
 
 /// If the wait limit is reached during the restart delay, the acquisition makes one last attempt.
 #[test]
-fn a_wait_in_the_restart_delay_ends_with_an_attempt() {
+fn a_wait_that_expires_during_the_restart_delay_makes_one_last_attempt() {
     let mut acquisition = looking();
     acquisition.handle_availability(Availability::Perhaps, 0, at(5_900));
     assert_eq!(acquisition.step(), Step::Sleep(at(6_000)));

@@ -59,7 +59,7 @@ fn a_promoted_replica_does_not_vote_until_it_has_its_own_marker() {
 
 /// A probe that was already in flight does not clear an invalidation.
 #[test]
-fn a_marker_invalidation_is_cleared_only_by_a_probe_sent_after_it() {
+fn a_probe_already_in_flight_does_not_clear_a_marker_invalidation() {
     let node_table = node_table();
     let before = node_table.doubts(node(0));
     node_table.doubt(node(0));
@@ -97,7 +97,7 @@ fn a_clock_jump_wakes_every_nodes_task() {
 
 /// During a change of nodes both tables detect the same pause, which must be corrected only once.
 #[test]
-fn a_client_pause_seen_by_two_node_tables_is_corrected_once() {
+fn a_client_pause_during_a_node_change_is_corrected_only_once() {
     let earlier = node_table();
     let next = earlier.next(Quorum::of(3).unwrap(), &[]);
     let jump =

@@ -71,7 +71,7 @@ async fn concurrent_hosts_respect_a_failing_jobs_attempt_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crashed_attempt_counts_against_the_limit_until_again_is_used() {
+async fn a_crashed_attempt_counts_against_the_limit_unless_the_job_is_forced_to_rerun() {
     let (cluster, [redlock]) = start().await;
     let limited = || job(&redlock, "1").attempts(1);
     assert!(matches!(limited().begin().await, Ok(OnceStart::Due(_))));

@@ -80,7 +80,7 @@ async fn a_waiter_gets_no_slot_above_its_own_permit_count() {
 
 /// Earlier releases wait in the queues of single slots, as these plain locks do.
 #[tokio::test(start_paused = true)]
-async fn waiters_for_single_slots_and_for_any_slot_both_get_their_share() {
+async fn waiters_for_one_slot_and_waiters_for_any_slot_do_not_starve_each_other() {
     let (_cluster, clients) = start::<8>().await;
     let end = Instant::now() + ms(60_000);
     let task = async |(number, redlock): (usize, &Redlock)| {

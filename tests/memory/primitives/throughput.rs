@@ -62,7 +62,7 @@ async fn a_hand_over_within_a_client_takes_one_round_trip() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hand_overs_within_a_client_overtake_no_other_client() {
+async fn local_hand_overs_do_not_overtake_waiters_of_other_clients() {
     let (_cluster, [busy, other]) = start().await;
     let clients = [&busy, &busy, &busy, &busy, &busy, &other];
     let (round_trips, order) = turns(&clients, Duration::ZERO, |_, redlock| redlock.lock("k")).await;

@@ -293,7 +293,7 @@ fn a_runtime_without_timers_or_io_is_refused() {
 /// After close, extensions and releases end at once, and their errors say so, even before any task has noticed the
 /// close.
 #[tokio::test]
-async fn a_closed_client_extends_nothing() {
+async fn extend_and_release_fail_at_once_after_close() {
     let server = harness::Server::start();
     let redlock = client(&server).await;
     let (mut guard, mut kept) =

@@ -47,7 +47,7 @@ async fn an_extension_postpones_the_lost_signal() {
 
 /// Invariant (rule 8): `lost()` resolves before the first byte of the release leaves.
 #[tokio::test(start_paused = true)]
-async fn lost_resolves_before_the_release_is_sent() {
+async fn the_lost_future_resolves_before_the_release_is_sent() {
     let (cluster, [redlock]) = start(3).await;
     let guard = redlock.acquire(KEY).await.unwrap();
     let mut lost = std::pin::pin!(guard.lost());

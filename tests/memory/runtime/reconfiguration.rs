@@ -285,7 +285,7 @@ async fn change_nodes_waits_until_every_new_node_can_vote() {
 /// A client that goes back does not wait for locks that were acquired on the same list before. The step that was taken back
 /// does not count as taken.
 #[tokio::test(start_paused = true)]
-async fn undoing_a_reconfiguration_does_not_wait_for_locks_on_the_same_list() {
+async fn undoing_a_node_change_does_not_wait_for_locks_on_the_original_nodes() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     let held = redlock.lock(KEY).keep_alive().await.unwrap();
     let change = begun(&redlock, cluster.nodes(), fewer(&cluster)).await;

@@ -113,7 +113,7 @@ async fn a_renewed_lock_survives_an_outage_shorter_than_its_validity() {
 /// Invariant (rule 8): with all nodes hung, the loss is told by the end of the last confirmed validity, and at most 5 ms before
 /// it.
 #[tokio::test(start_paused = true)]
-async fn loss_is_reported_by_the_last_confirmed_expiry() {
+async fn loss_is_reported_no_later_than_the_last_confirmed_expiry() {
     for moment in (0..1_000).step_by(37) {
         let (cluster, [redlock]) = start_with_ttl(3).await;
         let guard = kept(&redlock).await;
@@ -271,7 +271,7 @@ async fn max_hold_ends_a_renewed_lock() {
 /// The client's maximum hold applies to every lock that is kept alive, in whatever order the request's settings were
 /// made.
 #[tokio::test(start_paused = true)]
-async fn the_clients_max_hold_applies_in_any_option_order() {
+async fn the_clients_max_hold_applies_regardless_of_the_order_of_request_options() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().ttl(TTL).keep_alive().max_hold(3 * TTL).build().await.unwrap();
 
@@ -419,7 +419,7 @@ async fn renewal_continues_after_an_extension_is_cancelled_at_any_await() {
 /// When the client closes, kept locks are kept until its deadline. Then their holders are told, and the locks are
 /// released before the connections end.
 #[tokio::test(start_paused = true)]
-async fn close_renews_until_its_deadline_then_notifies_and_releases() {
+async fn close_keeps_renewing_locks_until_its_deadline_and_then_releases_them() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let mut guard = kept(&redlock).await;
     let lost = tokio::spawn(guard.lost());
@@ -493,7 +493,7 @@ async fn dropping_the_last_guard_of_a_dropped_client_ends_its_tasks() {
 /// When its guard ends, a kept lock goes to the first in the queue, whether the next holder keeps it alive or not.
 /// Until then it is extended, also while others wait.
 #[tokio::test(start_paused = true)]
-async fn a_renewed_lock_is_handed_over() {
+async fn a_renewed_lock_passes_to_the_first_waiter_on_release() {
     for released in [false, true] {
         let (cluster, [here, there]) = start_with_ttl(5).await;
         let guard = kept(&here).await;

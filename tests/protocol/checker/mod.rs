@@ -79,7 +79,7 @@ fn every_invariant_holds_in_the_large_scopes() {
 
 /// Each injected bug that a scope can express is caught by its invariant.
 #[test]
-fn every_injected_bug_has_a_shortest_counterexample() {
+fn the_model_checker_catches_every_injected_bug() {
     let mut unnoticed = Vec::new();
     for (bug, scope) in bugs() {
         let scope = Scope { broken: Some(bug), ..scope };

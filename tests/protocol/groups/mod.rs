@@ -123,7 +123,7 @@ fn maintenance_during_a_failover_never_gives_two_holders() {
 }
 
 #[test]
-fn clients_of_two_releases_never_hold_a_lock_together() {
+fn clients_of_different_versions_never_hold_a_lock_together() {
     check([0, 1].into_iter().flat_map(|client| [RETURN, OLD_SNAPSHOT].map(|it| beside_released(client, it))));
 }
 
@@ -230,7 +230,7 @@ fn a_new_primary_in_a_quorum_confirms_no_extension_during_its_delay() {
 
 /// Another machine does not know the old deadline, so a successor's copy of the key is no proof that the lock never expired.
 #[test]
-fn a_resume_during_a_new_primarys_delay_needs_the_original_deadline() {
+fn a_resume_during_a_new_primarys_delay_counts_only_with_a_known_deadline() {
     let (now, ttl, quorum) = (Instant::default(), Ttl::unchecked(TTL), Quorum::of(1).expect("one node"));
     let params = Params {
         quorum,

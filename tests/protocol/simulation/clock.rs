@@ -66,7 +66,7 @@ pub fn draw_clock(draw: &mut super::draw::Draw) -> Clock {
 
 /// The protocol relies on this: a clock shows a reading at the computed moment, and not before.
 #[test]
-fn clock_readings_convert_back_to_true_time() {
+fn simulated_clock_readings_convert_back_to_simulation_time() {
     let mut draw = super::draw::Draw::new(1);
     for _ in 0..10_000 {
         let clock = draw_clock(&mut draw);

@@ -394,7 +394,7 @@ fn micros(local: Instant) -> u64 {
 
 /// Tame clocks differ by little. So tokens have to rise after every loss, except in the slowest rounds.
 #[test]
-fn bounded_clock_skew_stays_below_the_restart_delay() {
+fn generated_clock_skew_stays_below_the_restart_delay() {
     for seed in 0..1_000 {
         let plan = Plan::draw(&mut Draw::new(seed), None);
         let fencing = Fencing::draw(seed, &plan, None);

@@ -56,7 +56,7 @@ async fn without(proxies: &[Proxy], away: usize, redlock: &Redlock) {
 /// Tokens rise after a node lost its counters, although the clocks of all nodes that grant are a minute behind. If the
 /// client has seen one node with the right clock, the other nodes do not hold its tokens back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fencing_tokens_increase_although_the_granting_nodes_clocks_lag() {
+async fn fencing_tokens_increase_even_if_all_granting_nodes_have_lagging_clocks() {
     use clients::undelayed::client;
     let Some((_clock, cluster)) = with_late_clocks(3, 0..2) else { return };
     let offsets: Vec<_> = cluster.iter().map(ahead).collect();

@@ -156,7 +156,7 @@ async fn the_queue_works_on_every_server_version() {
 
 /// A refusal names the holder, even if some of the nodes cannot tell who holds a key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_held_error_names_the_holder_even_if_some_nodes_lack_set_get() {
+async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     let Some(lines) = lines() else { return };
     let (able, unable): (Vec<_>, Vec<_>) = lines.iter().partition(|line| line.names_holders());
     let (Some(unable), true) = (unable.first(), !able.is_empty()) else {

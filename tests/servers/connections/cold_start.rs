@@ -44,7 +44,7 @@ async fn the_handshake_without_scripts_takes_three_round_trips() {
 
 /// The checks that share a round trip with the first request still take effect.
 #[tokio::test]
-async fn the_first_request_reports_the_holder_and_increments_the_probe_counter() {
+async fn checks_pipelined_with_the_first_request_take_effect() {
     let server = Server::start();
     let holder = client([server.url()]).await;
     let guard = holder.try_acquire("k").await.expect("free");
@@ -86,7 +86,7 @@ fn a_release_at_exit_works_after_a_script_flush() {
 
 /// A holder that never waited wakes the first waiter without waiting for any reply.
 #[tokio::test]
-async fn the_first_hand_over_wakes_the_waiter_without_a_reply_to_the_holder() {
+async fn the_first_hand_over_wakes_the_waiter_without_an_extra_round_trip() {
     let server = Server::start();
     let proxy = Proxy::start(&server);
     let holder = client([proxy.url()]).await;

@@ -51,7 +51,7 @@ async fn locks_work_on_distant_nodes() {
 
 /// If a near node refuses, the round waits for the distant one.
 #[tokio::test]
-async fn a_split_vote_waits_for_the_slowest_node() {
+async fn an_acquire_waits_for_a_distant_node_if_a_near_one_refuses() {
     let cluster = Cluster::start(3);
     let proxies = distant(&cluster, &[0, 0, 300]);
     let redlock = all_up(defaults(proxies.iter().map(Proxy::url))).await;

@@ -293,7 +293,7 @@ async fn restarts_under_load_leave_no_key() {
 
 /// A runtime of one thread serves as well as many, also while it is busy with other work.
 #[tokio::test]
-async fn a_busy_single_threaded_runtime_is_enough() {
+async fn locks_work_on_a_busy_single_threaded_runtime() {
     let cluster = Cluster::start(3);
     let redlock: Redlock = client(cluster.urls()).await;
     let busy = tokio::spawn(async {

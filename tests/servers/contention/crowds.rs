@@ -100,7 +100,7 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
 /// places. Afterwards a newcomer stands behind them, and no waiter asks more often than usual. A node that
 /// was a replica gets a new marker, so the queue may be at another node from then on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_briefly_refusing_node_remains_the_queue_node() {
+async fn waiters_keep_their_order_while_the_queue_node_briefly_refuses_writes() {
     use clients::undelayed::client;
     for (code, begin, end) in REFUSALS {
         let cluster = Cluster::start(3);

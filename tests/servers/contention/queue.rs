@@ -46,7 +46,9 @@ impl Process {
     fn start(cluster: &Cluster, role: &str) -> Self {
         let this = std::env::current_exe().expect("this program");
         let mut command = Command::new(this);
-        command.args(["--exact", "contention::queue::child", "--nocapture"]).stdout(Stdio::null());
+        command
+            .args(["--exact", "contention::queue::child_process_holds_or_waits_for_the_lock", "--nocapture"])
+            .stdout(Stdio::null());
         command.env("REDQUORUM_CHILD_ROLE", role).env("REDQUORUM_CHILD_NODES", cluster.urls().join(","));
         Self(command.spawn().expect("another process"))
     }
@@ -65,7 +67,7 @@ impl Drop for Process {
 
 /// The work of another process. It does nothing in the test run itself.
 #[tokio::test]
-async fn child() {
+async fn child_process_holds_or_waits_for_the_lock() {
     let Ok(role) = std::env::var("REDQUORUM_CHILD_ROLE") else { return };
     let nodes = std::env::var("REDQUORUM_CHILD_NODES").expect("the nodes");
     let redlock = builder(nodes.split(',')).ttl(ms(2_000)).build().await.expect("a client");

@@ -107,7 +107,7 @@ async fn a_wait_outlasts_a_crashed_holder() {
 /// The last attempt begins by the limit, and no pause follows it. (There is no limit on the number of attempts, only on the
 /// time.)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_pause_after_the_last_attempt() {
+async fn a_timed_out_wait_does_not_sleep_after_its_last_attempt() {
     let cluster = Cluster::start(3);
     let redlock = connected(builder(cluster.urls()).retry_delay(HOUR, HOUR)).await;
     hold(&cluster, "k", 2 * SOON);

@@ -61,7 +61,7 @@ async fn no_lock_is_lost_in_many_planned_failovers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plain_address_reconnects_when_the_slot_moves() {
+async fn a_client_behind_a_proxy_keeps_its_lock_through_a_cluster_failover() {
     let Some(cluster) = Sharded::start() else { return };
     let proxy = Proxy::start(&cluster[0]);
     let (_redlock, guard) = holder(proxy.url()).await;

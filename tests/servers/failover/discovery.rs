@@ -199,7 +199,7 @@ async fn a_seed_whose_address_was_reused_is_ignored() {
 
 /// A client that started while only a wrong seed replied has no reason to prefer that one's cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_reported_by_a_minority_of_seeds_is_abandoned_in_a_tie() {
+async fn a_primary_chosen_from_a_minority_of_seeds_does_not_win_a_later_tie() {
     let (Some(ours), Some(theirs)) = (Sharded::start(), Sharded::start()) else { return };
     let seed = Proxy::start(&ours[3]);
     seed.replies(Mode::Delay(SOON));

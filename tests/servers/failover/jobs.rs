@@ -103,7 +103,7 @@ async fn no_job_starts_twice_in_many_planned_failovers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_on_an_isolated_primary_runs_on_the_new_one_without_losing_an_attempt() {
+async fn a_job_moves_from_an_isolated_primary_to_the_new_one_without_using_an_attempt() {
     let group = Group::start(3, 1);
     let redlock = voting_client(group.url()).await;
     let job = Job::new("job", Some(1));

@@ -49,7 +49,7 @@ async fn the_suggested_sentinel_address_keeps_the_database() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_name_port_or_permission_is_reported() {
+async fn a_wrong_group_name_port_or_acl_is_reported() {
     let group = Group::start(2, 1);
     let error = topology_error([group.url().replace(Group::NAME, "mymaster")]).await;
     assert!(error.contains("no group named mymaster, only locks"), "{error}");

@@ -35,7 +35,7 @@ async fn a_client_behind_a_proxy_leaves_a_primary_that_was_cut_off() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_that_regains_its_majority_waits_for_the_other_primarys_locks() {
+async fn a_returning_primary_grants_nothing_until_its_successors_locks_expire() {
     let group = Group::start(3, 0);
     let old = client(confirmed(group[0].url())).await;
     let _guard = old.acquire("other").await.expect("the first term is old enough");
@@ -180,7 +180,7 @@ async fn an_idle_client_confirms_the_primary_before_its_next_request() {
 }
 
 #[tokio::test]
-async fn replicas_without_confirm_give_one_warning() {
+async fn a_node_with_replicas_but_no_confirm_option_causes_one_warning() {
     let (group, alone) = (Group::start(2, 0), Server::start());
     let url = group[0].url();
     for (url, warnings) in [(format!("{url}?confirm=0"), 0), (confirmed(&url), 0), (alone.url(), 0), (url, 1)]
@@ -195,7 +195,7 @@ async fn replicas_without_confirm_give_one_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replaced_primary_does_not_report_that_an_election_has_no_leader() {
+async fn a_leader_query_on_a_replaced_primary_fails_with_no_quorum() {
     let group = Group::start(3, 0);
     let old = client(confirmed(group[0].url())).await;
     old.acquire("k").await.expect("the first term is old enough").release().await.expect("released");

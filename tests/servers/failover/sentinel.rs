@@ -179,7 +179,7 @@ async fn every_primitive_works_in_the_given_database() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sentinels_take_their_own_credentials_or_those_of_the_servers() {
+async fn sentinels_accept_their_own_password_or_that_of_the_servers() {
     let group = Group::start(2, 1);
     let sentinel = &group.sentinels()[0];
     group[0].command(&["ACL", "SETUSER", "default", ">Zebra"]);

@@ -217,7 +217,7 @@ async fn pause() {
 /// Clients of all kinds contend for one name on five servers. There are never two holders at once, no client removes
 /// another's lock, all of them get the lock, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn never_two_holders_over_five_servers() {
+async fn different_libraries_exclude_each_other_on_five_servers() {
     let counts = contend(Arc::new(Cluster::start(5)), ms(4_000)).await;
     println!("{counts:?}");
     assert!(counts.iter().all(|(_, visits)| *visits > 0), "{counts:?}");
@@ -225,7 +225,7 @@ async fn never_two_holders_over_five_servers() {
 
 /// The same with one server, which is how the lock of the `redis` package for Python is used.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn never_two_holders_on_one_server() {
+async fn different_libraries_exclude_each_other_on_one_server() {
     let counts = contend(Arc::new(Cluster::start(1)), ms(3_000)).await;
     println!("{counts:?}");
     assert!(counts.iter().all(|(_, visits)| *visits > 0), "{counts:?}");

@@ -78,7 +78,7 @@ async fn each_plain_extension_has_its_own_outcome() {
 
 /// The counter has its TTL even if the client never reads the reply.
 #[tokio::test]
-async fn a_single_fenced_set_gives_a_new_counter_its_ttl() {
+async fn a_new_fencing_counter_gets_a_ttl_even_if_the_reply_is_never_read() {
     let cluster = Cluster::start(1);
     if !cluster[0].version().at_least((7, 0), (0, 0)) {
         return harness::skip("needs PEXPIRE NX");

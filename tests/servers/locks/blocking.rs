@@ -340,7 +340,12 @@ fn a_program_that_exits_leaves_no_lock() {
     let cluster = Cluster::start(3);
 
     let ended = Command::new(std::env::current_exe().expect("this test"))
-        .args(["--exact", "locks::blocking::script", "--ignored", "--nocapture"])
+        .args([
+            "--exact",
+            "locks::blocking::child_process_takes_a_lock_and_exits",
+            "--ignored",
+            "--nocapture",
+        ])
         .env("NODES", cluster.urls().join(" "))
         .output()
         .expect("it runs");
@@ -353,7 +358,7 @@ fn a_program_that_exits_leaves_no_lock() {
 /// The script of the test above.
 #[test]
 #[ignore = "started by another test"]
-fn script() {
+fn child_process_takes_a_lock_and_exits() {
     let Ok(nodes) = std::env::var("NODES") else { return };
     let redlock = Redlock::builder().nodes(nodes.split(' ')).build_blocking().expect("three nodes");
     let guard = redlock.lock(KEY).keep_alive().acquire().expect("it is free");

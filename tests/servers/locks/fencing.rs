@@ -260,7 +260,7 @@ async fn foreign_data_in_a_counter_key_blocks_only_new_fenced_locks() {
 /// A lock that is resumed in another client keeps its own counters, whose names come from the prefix. Counters of a
 /// client with another prefix do not count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_is_resumed_under_its_own_prefix() {
+async fn a_resume_with_a_different_prefix_is_refused() {
     let cluster = Cluster::start(3);
     let here = builder(cluster.urls()).prefix("app:").build().await.expect("nodes");
     for prefix in ["", "app", "app:k", "b:"] {

@@ -220,7 +220,7 @@ fn futures_are_send_and_handles_are_sync() {
 
 /// The short way to a client, with and without async.
 #[test]
-fn a_list_in_one_string_is_enough_to_connect() -> Result<(), redquorum::Error> {
+fn connect_accepts_a_node_list_in_one_string() -> Result<(), redquorum::Error> {
     let cluster = Cluster::start(3);
     let list: String = cluster.iter().map(|server| format!("127.0.0.1:{}, ", server.port())).collect();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

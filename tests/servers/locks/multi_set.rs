@@ -50,7 +50,7 @@ async fn sets_for_many(server: &Server, redlock: &Redlock) -> [u64; 2] {
 }
 
 #[tokio::test]
-async fn free_keys_share_one_command_and_keep_their_owners_and_ttls() {
+async fn batched_sets_use_one_command_and_keep_their_own_owners_and_ttls() {
     for server in servers(&[]) {
         let redlock = connected(builder([server.url()]).reply_timeout(SOON)).await;
         assert_eq!(sets_for_many(&server, &redlock).await, [LOCKS as u64, 0], "a new client does not batch");

@@ -22,7 +22,7 @@ async fn restricted(cluster: &Cluster, more: &[&str]) -> Redlock {
 }
 
 #[tokio::test]
-async fn the_documented_acl_suffices_for_all_but_listing() {
+async fn the_documented_acl_allows_every_primitive_except_listing() {
     let cluster = Cluster::start(3);
     let redlock = restricted(&cluster, &[]).await;
     all_vote(&redlock).await;
@@ -113,7 +113,7 @@ async fn a_reader_whose_reply_was_lost_is_removed() {
 }
 
 #[tokio::test]
-async fn a_listing_has_every_lock_with_its_details_and_nothing_else() {
+async fn list_returns_exactly_the_held_locks_with_their_details() {
     let cluster = Cluster::start(3);
     let others = "for i = 1, 3000 do redis.call('SET', '[a]*cache' .. i, i) end
         redis.call('LPUSH', '[a]*list', 1) redis.call('SET', 'a-other-prefix', string.rep('A', 32))";

@@ -105,7 +105,7 @@ async fn one_node_is_a_quorum_of_one() {
 
 /// Two clients each get half of the nodes. Both fail, release their half, and are told of contention.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_vote_split_in_half_has_no_winner() {
+async fn two_clients_with_half_of_the_nodes_each_both_fail() {
     for n in [2, 4] {
         let cluster = Cluster::start(n);
         // Each client reaches its own half at once, and the other half late, when the other client has locked it. The

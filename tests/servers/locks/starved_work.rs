@@ -18,7 +18,12 @@ const STARVED: Duration = Duration::from_millis(2_500);
 /// This program again, as a process that waits for the lock.
 fn rival(cluster: &Cluster, folder: &Path) -> Child {
     let mut command = Command::new(std::env::current_exe().expect("this program"));
-    command.args(["--exact", "locks::starved_work::waits_for_the_lock", "--ignored", "--nocapture"]);
+    command.args([
+        "--exact",
+        "locks::starved_work::child_process_waits_for_the_lock",
+        "--ignored",
+        "--nocapture",
+    ]);
     command.env("REDQUORUM_CHILD_NODES", cluster.urls().join(",")).env("REDQUORUM_CHILD_FOLDER", folder);
     command.spawn().expect("another process")
 }
@@ -26,7 +31,7 @@ fn rival(cluster: &Cluster, folder: &Path) -> Child {
 /// Not a test, but the other process, which waits for the lock.
 #[tokio::test]
 #[ignore = "the child process of another test"]
-async fn waits_for_the_lock() {
+async fn child_process_waits_for_the_lock() {
     let Ok(nodes) = std::env::var("REDQUORUM_CHILD_NODES") else { return };
     let folder = PathBuf::from(std::env::var_os("REDQUORUM_CHILD_FOLDER").expect("a folder"));
     let redlock = builder(nodes.split(',')).build().await.expect("nodes");
@@ -91,7 +96,7 @@ async fn work_that_blocks_all_threads_reports_the_loss() {
 
 /// The blocking interface returns the same error. Here the lock ends at its maximum hold.
 #[test]
-fn the_blocking_api_reports_the_same_loss() {
+fn blocking_work_that_exceeds_max_hold_reports_the_loss() {
     let cluster = Cluster::start(3);
     let redlock = builder(cluster.urls()).ttl(TTL).build_blocking().expect("nodes");
 

@@ -252,7 +252,7 @@ async fn releasing_a_lost_lock_takes_one_round() {
 
 /// The same with every node silent: it takes one reply timeout, and the open requests go on in the background.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn releasing_a_lost_lock_waits_for_silent_nodes_once() {
+async fn releasing_a_lost_lock_on_silent_nodes_takes_one_reply_timeout() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.lock("k").ttl(ms(1_000)).await.expect("acquired");

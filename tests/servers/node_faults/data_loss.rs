@@ -652,7 +652,7 @@ async fn a_durable_node_restored_from_a_backup_is_detected() {
 /// A durable node refuses to count the looks, for instance because it is full. So the count that the client remembers is from an
 /// earlier time. An older state has the same count, and the client does not take that for a proof.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_probe_counter_that_stopped_increasing_does_not_prove_durability() {
+async fn a_restart_is_not_trusted_as_durable_if_the_probe_counter_had_stalled() {
     let server = Server::builder().just_started().aof().start();
     let redlock = counting(3 * SOON, || delayed([server.url()]).ttl(4 * TTL)).await;
     let copy = server.command(&["DUMP", "redquorum:beat"]);

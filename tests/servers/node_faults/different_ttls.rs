@@ -30,7 +30,7 @@ async fn take_over(rival: &Redlock, holder: &Redlock, guards: &[LockGuard]) {
 }
 
 #[test]
-fn after_a_restart_the_holder_stops_before_a_shorter_ttl_client_acquires() {
+fn after_a_restart_the_holder_stops_before_a_client_with_a_shorter_ttl_acquires() {
     let case = async |nodes: usize, (ttl, rival_ttl)| {
         let cluster = Cluster::start(nodes);
         let holder = client(cluster.urls(), ttl).await;
@@ -55,7 +55,7 @@ fn after_a_restart_the_holder_stops_before_a_shorter_ttl_client_acquires() {
 
 /// Until then the lock has no node to spare, and the first step of a rolling restart would end it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_connects_after_the_first_lock_gets_its_key_at_once() {
+async fn held_locks_are_copied_to_a_node_as_soon_as_it_connects() {
     let cluster = Cluster::start(3);
     let late = Proxy::start(&cluster[2]);
     late.refuse();

@@ -89,7 +89,7 @@ async fn a_node_keeps_its_vote_when_it_gets_its_first_replica() {
 /// If a name leads to another server of the list, only the name's own vote is lost. Clients can be built as long as the
 /// other servers are a quorum. Otherwise the error says why not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_that_resolves_to_another_node_loses_only_its_own_vote() {
+async fn a_host_name_that_resolves_to_another_listed_node_has_no_vote() {
     let cluster = Cluster::start(4);
     aged(&cluster).await;
     let mut urls = cluster.urls();

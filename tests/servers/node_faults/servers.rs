@@ -68,7 +68,7 @@ async fn refusals_are_reported_and_partial_grants_undone() {
 
 /// A server with full memory refuses new holders. Present holders extend and release as before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_memory_refuses_new_holders_only() {
+async fn a_node_at_maxmemory_refuses_acquires_but_allows_extend_and_release() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
@@ -88,7 +88,7 @@ async fn full_memory_refuses_new_holders_only() {
 /// A server whose background save fails refuses every write. The release is unconfirmed and names the cause, and another
 /// client is refused. After the repair, the same clients work again, and the open release is settled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn failed_saves_refuse_release_and_acquire() {
+async fn acquire_and_release_are_refused_while_background_saves_fail() {
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.try_acquire("k").await.expect("acquired");
@@ -141,7 +141,7 @@ async fn save_until(server: &Server, status: &str) {
 /// If one node evicts a key, the next extensions put it back. If a quorum evicts it, the lock is lost. The next extension
 /// finds that out, and the other nodes never confirm it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_eviction_is_repaired_or_detected() {
+async fn an_evicted_key_is_restored_on_a_minority_and_is_a_loss_on_a_majority() {
     use clients::fixed_timeout::undelayed::client;
     let cluster = Cluster::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
@@ -266,7 +266,7 @@ async fn a_loading_server_votes_once_it_is_ready() {
 
 /// A server that is busy with a script is silent at first, and then says so. No call waits for it, and no key is left on it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_busy_server_delays_nobody() {
+async fn a_node_busy_with_a_script_delays_no_call() {
     let cluster = Cluster::start_with(3, |_| Server::builder().args(["--lua-time-limit", "600"]));
     let redlock = client(cluster.urls()).await;
     // With only one node, every answer is in the report.

@@ -160,7 +160,7 @@ async fn locks_work_without_permission_for_the_list_record() {
 
 /// Both clients have read the record before either wrote to it, as when two hosts start the same job.
 #[tokio::test]
-async fn node_lists_that_overlap_in_a_minority_cause_a_warning_at_the_first_lock() {
+async fn node_lists_that_share_only_a_minority_cause_a_warning_at_the_first_lock() {
     let cluster = Cluster::start(5);
     let first = nodes(&cluster, [0, 1, 2]).build().await.expect("nodes");
     let second = nodes(&cluster, [2, 3, 4]).build().await.expect("nodes");

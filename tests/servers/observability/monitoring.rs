@@ -8,7 +8,7 @@ const ALERTS: &str = include_str!("../../../deploy/prometheus/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../deploy/grafana/dashboard.json");
 
 #[tokio::test]
-async fn alerts_and_dashboard_name_emitted_metrics() {
+async fn alerts_and_dashboard_use_only_metrics_that_are_emitted() {
     use clients::undelayed::builder;
     serde_json::from_str::<serde_json::Value>(DASHBOARD).expect("valid JSON");
     let recorder = PrometheusBuilder::new().set_buckets(&[1.0]).expect("a bucket").build_recorder();

@@ -160,7 +160,7 @@ async fn child_process_trusts_the_platform_root_certificates() {
 /// A node whose certificate is trusted by the platform works like any other, and its answers are limited as over plain
 /// TCP. Other roots of the platform may be broken.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_platforms_roots_are_trusted_and_replies_are_bounded() {
+async fn tls_with_platform_roots_works_and_limits_reply_size() {
     if !tls_is_there() {
         return;
     }

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn constant_latency_is_sustained_but_backlog_and_failures_are_not() {
+    fn a_rate_counts_as_sustained_only_without_growing_latency_or_failures() {
         let distant = step(|_| (300, 0, GRANTED));
         assert!(distant.is_sustained() && distant.achieved == 100.0 && distant.notes().is_empty());
 

@@ -273,14 +273,14 @@ mod tests {
     }
 
     #[test]
-    fn losing_a_second_of_three_nodes_loses_the_quorum() {
+    fn what_if_finds_no_quorum_without_one_of_the_two_responding_nodes() {
         let found = what_if(&[(0..3).collect()], &[&[1, 2, 0]]);
         let missing: Vec<_> = found.without_each.iter().map(|scenario| scenario.quorum.missing).collect();
         assert_eq!((missing, found.by_importance()), (vec![1, 1, 0], vec![1, 0, 2]));
     }
 
     #[test]
-    fn two_lists_need_a_majority_each() {
+    fn what_if_waits_for_a_majority_of_each_node_list() {
         let found = what_if(&[vec![0, 1, 2], vec![2, 3, 4]], &[&[1, 2, 3, 40, 50]]);
         assert_eq!(
             (found.all.quorum.max(), medians(&found.without_each)),

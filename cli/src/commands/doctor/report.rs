@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_wrap_outside_quotes_and_check_names_are_unique() {
+    fn printed_commands_wrap_outside_quotes_and_no_two_checks_share_a_name() {
         let lines = wrap_command("redis-cli -h a -p 1 DEL '{a long name}:x' && redis-cli CONFIG REWRITE", 30);
         let whole = ["redis-cli -h a -p 1 DEL \\", "'{a long name}:x' && \\", "redis-cli CONFIG REWRITE"];
         assert_eq!(lines, whole);

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn either_day_field_matches_unless_one_starts_with_a_star() {
+    fn day_of_month_or_weekday_may_match_unless_either_starts_with_a_star() {
         let days =
             |text| (1..=31).filter(|day| parse(text).fires_on(date(2027, 1, *day))).collect::<Vec<_>>();
         assert_eq!(days("0 0 13 * fri"), [1, 8, 13, 15, 22, 29]);

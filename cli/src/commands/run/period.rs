@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn retention_refuses_the_ambiguous_unit_capital_m() {
+    fn a_retention_in_capital_m_is_refused_as_ambiguous() {
         assert!(["1M", "1.5 M", "1M2d"].iter().all(|text| parse_retention(text).is_err()));
         assert_eq!(parse_retention("1m").unwrap().duration, Duration::from_secs(60));
         assert!(parse_retention("1Month").unwrap().duration > Duration::from_secs(30 * DAY));

@@ -64,7 +64,7 @@ fn a_default_job_survives_a_rolling_restart_of_sentinel_pods() {
 /// that is the usual case instead of a rare one.
 #[test]
 #[ignore = "takes two restart delays of 30 s"]
-fn a_long_ttl_survives_a_pod_restart_whose_hook_lets_pings_through() {
+fn a_long_ttl_lock_survives_pod_restarts_that_force_a_full_synchronisation() {
     let Some(network) = Network::enter() else { return };
     let group = Group::in_pods(&network);
     let drill = start_with_long_ttl(&group);

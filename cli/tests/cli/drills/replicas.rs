@@ -81,7 +81,7 @@ fn replacing_a_replica_does_not_pause_locks() {
 }
 
 #[test]
-fn surplus_replicas_after_a_cluster_scale_in_do_not_pause_locks() {
+fn replicas_gained_by_removing_a_shard_do_not_pause_locks() {
     let Some(mut cluster) = Sharded::start() else { return };
     cluster[0].delay_full_syncs();
     let nodes = vec![format!("{}?confirm=1", cluster.url())];

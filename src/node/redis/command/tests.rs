@@ -135,7 +135,7 @@ fn poll_replies_decode_to_a_reservation_or_a_queue_position() {
 }
 
 #[test]
-fn only_a_release_that_checks_for_waiters_can_find_one() {
+fn a_waiters_found_reply_is_valid_only_if_the_release_asked_for_it() {
     let [.., release] = operations();
     assert_eq!(decode(&release, Form::Digest, &Value::Int(2)), Reply::Awaited);
     let Operation::Release { key, owner, .. } = release else { panic!("a release") };
@@ -170,7 +170,7 @@ fn a_cross_slot_release_is_retried_once_without_the_queue() {
 /// A fenced set's candidate becomes its token only if the counter rose to it and has enough TTL.
 /// Otherwise the claim script follows, and a refusal of that script leaves the outcome unknown.
 #[test]
-fn a_fenced_set_falls_back_to_a_script_if_its_token_is_rejected() {
+fn a_fenced_set_falls_back_to_a_script_if_the_counter_rejects_its_token() {
     let key = Key::new(*b"k");
     let owner = OWNER;
     let ttl = Ttl::unchecked(std::time::Duration::from_secs(1));
@@ -231,7 +231,7 @@ fn refused_scripts_are_not_used_again() {
 
 /// The meaning of nil depends on the form that was sent.
 #[test]
-fn nil_means_granted_for_set_get_and_held_for_plain_set() {
+fn a_nil_reply_means_granted_with_the_get_option_and_held_without_it() {
     let [set, ..] = operations();
     assert_eq!(decode(&set, Form::SetGet, &Value::Nil), Reply::Granted);
     assert_eq!(decode(&set, Form::Set, &Value::Nil), Reply::Held(Holder::UNNAMED));
@@ -319,7 +319,7 @@ fn each_extension_of_a_batch_has_its_own_reply() {
 
 /// A refused form disables its capability, and has at most one fallback.
 #[test]
-fn an_unsupported_command_variant_has_one_fallback() {
+fn a_refused_command_variant_falls_back_at_most_once() {
     let delete = Some(NativeDelete::Delifeq);
     let mut capabilities = Capabilities { set_get: true, delete, ..Capabilities::default() };
     let fallen = other_form(Form::SetGet, &error("ERR syntax error"), &mut capabilities);

@@ -311,7 +311,7 @@ mod tests {
 
     /// Otherwise a node that one client finds old enough could be too young for a client that starts later.
     #[test]
-    fn uptime_includes_the_fraction_of_the_servers_current_second() {
+    fn uptime_has_subsecond_precision_if_the_server_reports_its_time() {
         let uptime = |text: &str| info(text).uptime.map(|uptime| uptime.as_millis());
         let text = "server_time_usec:1700000000750000\r\nuptime_in_seconds:3\r\n";
         assert_eq!(uptime(text), Some(3_750));

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn old_connections_count_as_closed_only_when_all_are() {
+    fn old_connections_are_forgotten_once_all_are_closed_or_the_server_restarts() {
         let mut earlier = OldConnections::default();
         assert!(
             !earlier.handle_connected(run("a").as_ref()) && !earlier.handle_closed(3),

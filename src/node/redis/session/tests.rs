@@ -106,7 +106,7 @@ async fn link() -> (Link, DuplexStream) {
 
 /// Corked calls stay in the queue, and are written as soon as the cork is dropped.
 #[tokio::test(start_paused = true)]
-async fn corked_calls_are_written_when_the_cork_is_dropped() {
+async fn buffered_calls_are_not_written_until_the_cork_is_dropped() {
     let Fixture { node, inbox, history, settings, shutdown, mailbox } = &mut Fixture::new();
     let (link, server) = link().await;
     tokio::spawn(serve(server, |_| "+OK\r\n".to_owned()));
@@ -273,7 +273,7 @@ fn extend(node: &Node, mailbox: &Arc<Mailbox>, seconds: u64) {
 /// Without scripts, an extension that was never answered may still shorten a later one. So on the next connection a longer
 /// one is not confirmed.
 #[tokio::test(start_paused = true)]
-async fn an_unanswered_extension_blocks_confirming_a_longer_one() {
+async fn a_longer_extension_is_not_confirmed_after_an_unanswered_shorter_one() {
     let mut fixture = Fixture::new();
     let node = fixture.node.clone();
     let mailbox = fixture.mailbox.clone();
@@ -312,7 +312,7 @@ async fn an_unanswered_extension_blocks_confirming_a_longer_one() {
 
 /// Rule 10: a password echoed in `INFO` is masked. A refused marker write is retried once a second.
 #[tokio::test(start_paused = true)]
-async fn probes_mask_the_password_and_retry_a_refused_marker() {
+async fn a_probe_masks_an_echoed_password_and_retries_a_refused_marker_write() {
     let mut fixture = Fixture::new();
     fixture.settings.address = Address::parse("redis://:S3ntinel@192.0.2.1").unwrap();
     fixture.settings.in_queue = true;

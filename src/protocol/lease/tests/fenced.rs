@@ -342,7 +342,7 @@ fn any_counter_is_accepted_if_there_is_only_one_node() {
 
 /// A node that is not eligible to vote can still corroborate a counter. Its own counter is checked like any other.
 #[test]
-fn an_ineligible_nodes_counter_is_checked_and_can_corroborate_another() {
+fn an_ineligible_nodes_counter_takes_part_in_the_plausibility_check() {
     let young = Eligibility::CountsFrom(at(60_000));
     let mut lease = careful(3);
     let sends = drain(&mut lease, at(0));

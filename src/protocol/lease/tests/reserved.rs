@@ -124,7 +124,7 @@ fn a_woken_waiter_retries_refusing_nodes_within_the_round() {
 
 /// If a node still refuses when the retry budget ends, its refusal counts as its vote.
 #[test]
-fn refused_claims_count_as_votes_once_the_retry_budget_is_spent() {
+fn refusals_fail_a_claim_once_its_retry_budget_is_spent() {
     let mut lease = claim(true);
     for send in &drain(&mut lease, at(0))[..3] {
         answer(&mut lease, send, other(), at(1));
@@ -215,7 +215,7 @@ fn released(options: Options, asking: Asking, granted: &[usize]) -> Vec<(usize, 
 /// If no waiters are known, a release checks for waiters on the best-ranked queue node. If that node did not grant the
 /// lock, the release checks all queue nodes. With known waiters, and in an undo, a hand-over is sent directly.
 #[test]
-fn a_release_checks_for_waiters_unless_one_is_already_known() {
+fn a_release_asks_for_waiters_unless_it_can_hand_over_directly() {
     let asking =
         |asked: &[usize]| (0..5).map(|node| (node, "release", asked.contains(&node))).collect::<Vec<_>>();
     let name = |node| if node < 3 { "hand over" } else { "release" };

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_record_waits_for_a_missing_replica_again_only_if_the_replicas_changed() {
+    fn job_record_writes_wait_for_a_missing_replica_once_per_replica_change() {
         let mut followers = Followers::new(1);
         let mut reply = |second, acks, replicas, syncs| {
             let now = Instant::default().after(Duration::from_secs(second));

@@ -101,7 +101,7 @@ fn leads(waiter: &Waiter) -> bool {
 
 /// A wake-up goes to the waiter that it names. If that waiter has left, a cleanup hands the key to the next waiter.
 #[test]
-fn a_wake_up_goes_to_its_waiter_or_is_passed_on_if_that_has_left() {
+fn a_wake_up_reaches_its_waiter_or_passes_the_key_on_if_the_waiter_has_left() {
     let mut cohorts = cohorts();
     for number in [1, 2] {
         cohorts.listen(owner(number), key());
@@ -363,7 +363,7 @@ fn members(cohorts: &mut Cohorts, count: u8) -> Vec<Waiter> {
 }
 
 #[test]
-fn checking_for_dropped_queue_entries_stops_at_the_first_intact_one() {
+fn waiters_poll_for_dropped_entries_in_order_until_one_is_intact() {
     let mut cohorts = cohorts();
     let mut waiters = members(&mut cohorts, 6);
     let mut polled = Vec::new();
@@ -452,7 +452,7 @@ fn a_recovered_node_is_signalled_only_to_polling_waiters() {
 /// Once one waiter has an entry on a higher-ranked node, the client's waiters on lower-ranked nodes are told to follow.
 /// They are told in queue order, and only once.
 #[test]
-fn waiters_move_to_a_higher_ranked_queue_node_once_one_of_them_has() {
+fn waiters_follow_the_first_one_that_moves_to_a_higher_ranked_node() {
     let best = ranks().as_slice()[0];
     let mut cohorts = cohorts();
     for (number, score) in [(4, 40), (2, 20), (3, 30), (1, 10)] {
@@ -631,7 +631,7 @@ fn signals_make_a_waiter_claim_poll_or_change_its_timer() {
 /// A cohort follows its polling waiter to the next node, even if that waiter was replaced while it waited for the
 /// unresponsive node.
 #[test]
-fn waiters_follow_a_replaced_poller_to_the_next_node() {
+fn waiters_follow_their_poller_to_the_next_node_even_after_it_was_replaced() {
     let mut cohorts = cohorts();
     for number in 1..=3 {
         let score = 10 * u64::from(number);

@@ -304,7 +304,7 @@ fn nodes_that_connect_later_are_ranked() {
 /// A waiter that does not poll for its client learns of a new ranking only when its claim fails. If the new top-ranked
 /// node replied to that claim, the waiter must move there instead of keeping its reservation forever.
 #[test]
-fn a_failed_claim_is_evaluated_with_the_current_ranking() {
+fn a_waiter_uses_the_current_node_ranking_after_a_failed_claim() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
     let ranks = rank(b"k", &names, Quorum::of(3).unwrap());
     let [best, second] = [ranks.as_slice()[0], ranks.as_slice()[1]];
@@ -374,7 +374,7 @@ fn the_poll_interval_depends_on_the_queue_position_and_the_holder() {
 /// A key without a TTL on the queue node may exist only there, so that the lock is really free. The first waiter
 /// therefore claims once a second without a reservation, and keeps its position.
 #[test]
-fn the_first_waiter_claims_despite_a_key_without_a_ttl() {
+fn the_first_waiter_keeps_claiming_while_the_key_has_no_ttl() {
     let endless = |before| Place {
         holder: Some(Holder { value: HolderValue::Owner(owner(8)), remaining: None }),
         ..place(before, None)
@@ -440,7 +440,7 @@ fn the_reservation_is_kept_while_a_key_has_no_ttl() {
 /// The reply to a poll can arrive between the wake-up and the claim. The claim's record of unanswered writes must
 /// include that reply.
 #[test]
-fn a_claim_includes_poll_replies_that_arrived_after_the_wake_up() {
+fn a_poll_answered_between_wake_up_and_claim_counts_as_answered() {
     for answered in [false, true] {
         let mut waiter = asking();
         let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
@@ -522,7 +522,7 @@ fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
 
 /// A newly created queue entry is reported as having been dropped only if the waiter already had an entry before.
 #[test]
-fn a_dropped_entry_is_reported() {
+fn a_recreated_queue_entry_is_reported_as_dropped() {
     let mut waiter = asking();
     for (entered, dropped) in [(true, false), (false, false), (true, true)] {
         let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
@@ -668,7 +668,7 @@ fn a_rate_limited_waiter_sends_nothing_until_it_is_signalled() {
 }
 
 #[test]
-fn a_queued_waiter_ignores_a_signal_to_enter_its_current_node() {
+fn a_waiter_ignores_a_signal_to_move_to_the_node_it_is_queued_on() {
     let mut waiter = queued_waiter(false, place(1, None));
     let mut signals = Signals::default();
     signals.add(Signal::Enter(waiter.node()));
@@ -750,7 +750,7 @@ fn replies_for_a_waiters_previous_owners_are_ignored() {
 /// The summary of a failed claim says whether a higher-ranked node replied, whether any node refused, and whether one
 /// holder may have a majority. It also has the shortest remaining TTL.
 #[test]
-fn a_claim_failure_summarizes_the_round() {
+fn a_claim_failure_reports_refusals_holder_and_better_ranked_nodes() {
     let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
     let waiter = at_the_second();
     let best = waiter.ranks.as_slice()[0];
@@ -773,7 +773,7 @@ fn a_claim_failure_summarizes_the_round() {
 
 /// A waiter that gives up its reservation re-enters after its retry pause, plus up to 40 ms of jitter.
 #[test]
-fn giving_up_a_reservation_backs_off() {
+fn a_waiter_backs_off_after_giving_up_its_reservation() {
     let mut waiter = voted();
     let claim_failure =
         ClaimFailure { best: false, refused: true, holder: true, remaining: None, endless: false };
