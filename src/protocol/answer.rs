@@ -21,8 +21,8 @@ pub struct Answer {
     pub read: Instant,
 }
 
-/// Tells the mailbox how many grants it may buffer without waking the lease's driver, because they cannot decide the
-/// current round.
+/// The number of grants that are too few to decide the current round. The mailbox buffers that many without waking the
+/// driver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeferrableGrants {
     /// The call ID of the current round. Grants with any other ID never need to wake the driver.

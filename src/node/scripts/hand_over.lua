@@ -2,9 +2,10 @@
 -- owner's own queue entry, so waiters use this script to leave.
 -- KEYS: key, queue, polls.
 -- ARGV: owner, client, reservation TTL in ms, wake-up channel prefix, maximum dead entries to skip.
---   At that maximum the key stays free, and the next poll skips more.
+--   If that many are skipped, the key stays free, and a waiter's next poll continues the search.
 -- Returns 1 if deleted, 2 if handed over, 0 if the key was absent, or { holder, -1 }.
--- nobody_waits.lua runs first, and sets `mine` (the key has this owner) and `exists` (the queue).
+-- nobody_waits.lua runs first, and sets `mine` (whether the key has this owner) and `exists`
+-- (the reply to EXISTS on the queue: 0, 1 or an error).
 local key, queue, polls = KEYS[1], KEYS[2], KEYS[3]
 local owner = ARGV[1]
 local held, failed = owner, nil

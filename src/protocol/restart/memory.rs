@@ -62,7 +62,7 @@ pub struct Memory {
     time: Option<(u64, Instant, Instant)>,
     /// The forward jump that the last probe showed, if any.
     jump: Option<Jump>,
-    /// The most recent forward jump of the node's clock that is not known to be a pause of the client's clock.
+    /// The most recent forward jump of the node's clock. Cleared if a pause of the client's clock explains it.
     unexplained_jump: Option<Jump>,
     /// The values that `clock_delay_until` and `pending_step` had before `unexplained_jump`. They are restored if that
     /// jump turns out to be a pause of the client's clock.

@@ -500,7 +500,7 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Suspends this process along with the command, so that the shell regains the terminal. The lock is not
-    /// renewed meanwhile, and the watchdog kills the command before it expires.
+    /// renewed meanwhile, and the watchdog kills the command before the lock expires.
     fn pause(&mut self, by: Signal) {
         let lent = self.terminal.as_mut().is_some_and(|terminal| {
             let lent = terminal.is_lent();

@@ -75,7 +75,8 @@ pub(super) struct Pipeline<'a> {
     pub(super) late: &'a mut LateExtensions,
     /// Set when a reply suggests that the server's role has changed.
     pub(super) wants_probe: bool,
-    /// `SET … NX GET` has failed its check.
+    /// Set if `SET … NX GET` on the existing marker key did not return its value. A nil reply to that command is then no
+    /// proof of a grant.
     distrusts_set_get: bool,
     wire: Wire,
     pending: VecDeque<Pending>,
