@@ -1,6 +1,6 @@
 //! The error types, one per operation.
 //!
-//! An error that involved the nodes contains a [`Report`](crate::Report) of their replies. `{}` prints one sentence
+//! An error that involved the nodes contains a [`Report`] of their replies. `{}` prints one sentence
 //! without addresses, and `{:#}` adds the report. No error shows a password.
 
 use std::fmt;

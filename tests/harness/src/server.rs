@@ -88,7 +88,7 @@ impl ServerBuilder {
         self.just_started().config_file()
     }
 
-    /// Moves the server's wall clock by what the file `clock` says, with the `library` of [`super::faketime`].
+    /// Moves the server's wall clock by what the file `clock` says, with the `library` of [`super::faketime()`].
     pub fn clock_in(mut self, library: impl Into<PathBuf>, clock: impl Into<PathBuf>) -> Self {
         self.clock = Some((library.into(), clock.into()));
         self
