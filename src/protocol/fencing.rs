@@ -108,8 +108,8 @@ impl Retention {
     }
 }
 
-/// The holder's fencing token, sent along with an extension or a key restore. If the node has the holder's key, it
-/// raises its fencing counter to at least this token and renews the counter's TTL.
+/// The holder's fencing token, sent with each command that raises the counter, extends the key or restores the key. If
+/// the node has the holder's key, it raises its fencing counter to at least this token and renews the counter's TTL.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Carry {
     pub token: FencingToken,

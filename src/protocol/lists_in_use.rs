@@ -22,8 +22,8 @@ const MAX_ENTRY_BYTES: usize = 4_096;
 /// share one entry, so another of them has just renewed it.
 const RENEWAL_SHARING_MICROS: u64 = 1_000_000;
 
-/// A running client renews its entry at every probe. An entry older than this is assumed to belong to a client that has
-/// exited.
+/// A client that takes locks renews its entry after its probes. An entry older than this is assumed to belong to no
+/// running client.
 pub const ENTRY_LIFETIME: Duration = PROBE_INTERVAL.saturating_add(Duration::from_secs(3));
 
 /// Entries older than this many microseconds are removed.

@@ -44,7 +44,8 @@ pub const RETRY_DIVISOR: u32 = 30;
 /// The resolution of timers.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 
-/// A failed manual extension returns no sooner than this, so that a caller's retry loop does not spin.
+/// A failed manual extension takes at least this long if enough validity is left, so that a caller's retry loop does
+/// not spin.
 const MIN_FAILURE_DURATION: Duration = Duration::from_millis(50);
 
 /// The renewal state of one lease. It is driven by the renewal task, by a request that holds some keys while it waits
@@ -60,7 +61,7 @@ pub struct Renewal {
     explicit: Option<Explicit>,
     /// Whether the lease is renewed automatically. If not, it is only checked after a node has lost data.
     renews: bool,
-    /// Set after a node may have lost the key. The lease is then extended until a round that started at this time or
+    /// Set after a node may have lost the key. The lease is then checked until a round that started at this time or
     /// later is confirmed.
     check_from: Option<Instant>,
 }

@@ -49,7 +49,8 @@ pub async fn refusal(redlock: &Redlock, prefix: &str, mut error: AcquireError, b
         _ => None,
     };
     let mut failure = Failure::from(error);
-    // Redis 6.2 and Kvrocks do not return the holder when they refuse a lock, so fill it in from the inspection.
+    // Redis 6.2 and Kvrocks do not return the holder when they refuse a lock, so only the inspection shows that readers
+    // hold it.
     if let Some(start) = failure.what.strip_suffix("another")
         && lock.as_ref().is_some_and(|lock| lock.details().readers.is_some())
     {

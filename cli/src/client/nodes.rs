@@ -183,8 +183,7 @@ async fn refusal(config: &Config, node: &NodeAddress) -> Option<String> {
     refusal
 }
 
-/// Connects a client for read-only commands. Returns when every node has been tried, or shortly after a quorum can
-/// vote.
+/// Connects a client that takes no locks. Returns when every node has been tried, or shortly after a quorum can vote.
 pub async fn connect_observer(config: &Config) -> Result<Redlock, BuildError> {
     let began = Instant::now();
     let redlock = config.builder().client_name(OBSERVER_NAME).lazy().build().await?;

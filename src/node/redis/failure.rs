@@ -92,8 +92,9 @@ fn is_refusal(error: &RedisError) -> bool {
     }
 }
 
-/// Infers from the error of a `HELLO` whether the server supports that command. `HELLO` carries the password, so
-/// `NOAUTH` despite a password means that the server did not recognise it.
+/// Infers from the error of a `HELLO` whether the server supports that command. Some servers reply `NOAUTH` even to an
+/// unknown command. `HELLO` carries the password, so `NOAUTH` despite a password means that the server did not
+/// recognise it.
 pub(super) fn hello_support(error: &RedisError, gave_password: bool) -> HelloSupport {
     let no = error.kind() == ErrorKind::RESP3NotSupported
         || error.code() == Some("NOPROTO")

@@ -78,8 +78,8 @@ impl Cleanup {
     }
 
     /// Extends the cleanup's deadline when it enters the cleanup queue. An unanswered set can sit in a paused node's
-    /// socket buffer indefinitely. Such a cleanup therefore lasts until the node replies to a release, but at most
-    /// [`LONGEST_SILENCE`].
+    /// socket buffer indefinitely. Such a cleanup therefore lasts for [`LONGEST_SILENCE`] or the key's lifetime,
+    /// whichever is longer, unless the node replies to a release.
     pub fn taken_on(mut self, now: Instant) -> Self {
         if !self.has_replied && !self.doubt.is_answered() {
             self.late_until = now.after(self.key_lifetime.max(LONGEST_SILENCE));

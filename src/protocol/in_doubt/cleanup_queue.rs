@@ -49,8 +49,8 @@ pub struct Settled {
 pub struct CleanupCounts {
     /// The number of pending cleanups.
     pub open: usize,
-    /// The time until which `close` should wait for pending cleanups. After that, the keys on all unresponsive nodes
-    /// have expired anyway.
+    /// The time until which `close` should wait for pending cleanups. By then, each node with a pending cleanup has
+    /// been silent for longer than the keys that it has already set can live.
     pub worth_waiting: Instant,
     pub settled: Settled,
 }

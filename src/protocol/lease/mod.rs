@@ -129,8 +129,8 @@ pub struct Resumed {
     pub has_uncounted_key: bool,
 }
 
-/// The call ID of an *undo*, the release that follows a failed acquire. Its replies are not counted in a round, so that
-/// the report still shows the failed round's votes.
+/// The call ID of an *undo*, the release that follows a failed acquire, or the expiry or loss of a lease. Its replies
+/// are not counted in a round, so that the report still shows the failed round's votes.
 pub const UNDO: CallId = CallId(u64::MAX);
 
 /// The result of an acquire, extension or release.
@@ -415,8 +415,8 @@ impl Lease {
     }
 
     /// Whether the key is probably free on this node, so that a plain `SET NX` is tried instead of the more expensive
-    /// claim script. That is the case for the first request of a waiter that a release has just woken. If the node
-    /// refuses, the retry uses the script.
+    /// claim script. That is the case for a waiter's first request to each node, just after the previous holder's
+    /// release. If the node refuses, the retry uses the script.
     fn is_expected_free(&self, node: NodeId) -> bool {
         self.retry_budget.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
     }

@@ -76,8 +76,8 @@ pub enum Data {
     Record(Arc<[u8]>),
     /// The remaining TTL of a record.
     Ttl(Duration),
-    /// A majority of the replicated group has the value, but one replica is missing and may have been promoted. The
-    /// value survives a failover if that majority still follows the primary after this duration.
+    /// A majority of the replicated group has the value, but at least one replica is missing and may have been
+    /// promoted. The value survives a failover if that majority still follows the primary after this duration.
     PartlyReplicated(Duration),
     Readers(u32),
     /// The key is revoked, and expires after this time.

@@ -35,7 +35,7 @@ impl Occupancy {
     }
 }
 
-/// Whether a writer is waiting for a read-write lock. That is so if someone holds the gate, the auxiliary lock that
+/// Whether a writer is waiting for a read-write lock. That is so if a writer holds the gate, the auxiliary lock that
 /// writers take first, while nobody holds the lock itself exclusively. `lock` and `gate` are the replies to inspections
 /// of the two keys.
 pub fn is_writer_waiting(quorum: Quorum, lock: &[Reply], gate: &[Reply]) -> bool {

@@ -232,8 +232,8 @@ impl Request {
             Part::Held { extending: true, .. } => None,
             Part::Held { renewal, .. } => match renewal.due(host.lease(index)?) {
                 Due::Extension(at) | Due::Verdict(at) => Some(at),
-                // A late reply has shown that the key is lost, but the lease emits no event for that. Return a time in
-                // the past, so that an extension starts at once and fails with an event.
+                // A late reply has shown that the key is lost. Return a time in the past, so that an extension starts
+                // at once and reports the loss as an event.
                 Due::Nothing => Some(self.started),
             },
         }

@@ -18,7 +18,7 @@ const CONFIRMATION_JITTER: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LossWatch {
     /// The end time of the last restart delay for which the held leases were checked. The same delay causes no second
-    /// check.
+    /// check, unless the node was unreachable in between.
     checked: Instant,
     /// Whether the node's eligibility has ever been known.
     was_known: bool,
@@ -34,8 +34,8 @@ impl LossWatch {
         self.has_returned = self.was_known;
     }
 
-    /// Records that the node accepts calls, and returns whether to extend all held leases now, so that the node gets
-    /// the keys that it missed.
+    /// Records that the node accepts calls, and returns whether to check all held leases now, so that the node gets the
+    /// keys that it missed.
     ///
     /// A new client starts locking as soon as a quorum is connected, and a lock on a bare quorum would not survive the
     /// restart of one node. Only a node's first connection triggers this, since a flapping node could otherwise do so
@@ -49,8 +49,8 @@ impl LossWatch {
     pub fn handle_eligibility(&mut self, eligibility: Eligibility, now: Instant) -> bool {
         let has_returned = std::mem::take(&mut self.has_returned);
         if eligibility == Eligibility::UNSEEN {
-            // The node has just reconnected and may have restarted, but its eligibility stays unknown until the next
-            // probe. Check the leases now instead of waiting for that probe.
+            // A node that has just returned may have restarted. Its eligibility then stays unknown until another probe
+            // confirms its new marker. Check the leases now instead of waiting for that probe.
             return has_returned;
         }
         self.was_known = true;

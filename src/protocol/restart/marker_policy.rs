@@ -23,7 +23,7 @@ pub fn marker_date(now: u64, age: Duration, replaces: bool) -> u64 {
 /// Decides when to write one node's marker.
 ///
 /// `shares_server` in the methods is true if another configured node is the same server or has the same marker. What
-/// looks like data loss is then an effect of that duplication, so the marker is not replaced.
+/// looks like data loss is then an effect of that duplication, so the marker is not replaced for that reason.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MarkerPolicy {
     /// Whether the marker exists; `None` if it cannot be read.

@@ -13,8 +13,8 @@ use crate::protocol::validity::Drift;
 /// A node's clock counts as stepped if it gains or loses more than this between two probes, in addition to drift.
 const CLOCK_STEP_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// A jump of one node's clock may really be a pause of the client's clock. The client waits this long for the other
-/// nodes to show the same jump before it blames the node.
+/// A jump of one node's clock may really be a pause of the client's clock. The node's restart delay starts at once, but
+/// its marker is replaced only if the other nodes have not shown the same jump within this time.
 pub const CLOCK_SETTLES: Duration = Duration::from_secs(1);
 
 /// A server that fsyncs every write may vote right after a restart, but only if it restarted within this time after the
@@ -69,8 +69,8 @@ pub struct Memory {
     before_jump: (Instant, Option<(Id, Instant)>),
     /// The last pause of the client's clock that has been applied to the times in this struct.
     applied_pause: Option<Paused>,
-    /// The ID of a marker that must be replaced, because the node has lost data since it was written. New clients could
-    /// not detect that loss in any other way.
+    /// The ID of a marker that must be replaced, because the node may have lost data since it was written. New clients
+    /// could not detect that loss in any other way.
     outdated_marker: Option<Id>,
     /// The ID of the node's marker when its clock jumped forward, and when the jump was seen. Unless the jump turns out
     /// to be a pause of the client within [`CLOCK_SETTLES`], that marker must be replaced.
@@ -141,8 +141,8 @@ impl Memory {
         later.then_some(bound.cause)
     }
 
-    /// Whether the node has lost data since its marker was written. A new client would trust that marker, and let the
-    /// node vote too early.
+    /// Whether the marker predates a possible data loss that new clients cannot detect. They would trust that marker,
+    /// and let the node vote too early.
     pub fn is_marker_outdated(&self) -> bool {
         self.marker.is_some_and(|marker| self.outdated_marker == Some(marker.id))
     }
@@ -385,7 +385,7 @@ impl Memory {
         // markers would start a restart delay for the clients that reach them directly.
         let Some(marker) = self.marker.filter(|_| !self.is_alternating) else { return };
         let (known, time) = before;
-        // If the marker was written after the previous probe, another client has already replaced it for this loss.
+        // If the marker was written after the previous probe, it already accounts for this loss.
         let renewed = known.is_none_or(|known| known.id != marker.id) && time <= Some(marker.since);
         if bound.is_hidden && !renewed {
             self.outdated_marker = Some(marker.id);
@@ -427,8 +427,8 @@ fn looks_promoted(reading: &Reading) -> bool {
         && matches!(reading.marker, MarkerSeen::Found(_))
 }
 
-/// An upper bound on how long the node has kept its data, collected during one probe. Each kind of evidence gives a
-/// bound; `age` is the smallest, and `cause` is the evidence that gave it.
+/// How long the node has certainly kept its data, according to one probe. Each kind of evidence limits that time; `age`
+/// is the smallest, and `cause` is the evidence that gave it.
 struct AgeBound {
     age: Option<Duration>,
     cause: Evidence,

@@ -610,8 +610,8 @@ impl Cohorts {
             && !state.woken_early
             && let Some(cohort) = self.cohorts.get_mut(&name)
         {
-            // The owner got the key or gave up without a wake-up, so the node may have dropped this client's queue
-            // entries. Forget the last poll, so that the next leader checks at once.
+            // The owner claims the key or gives up without a wake-up, so the node may have dropped this client's queue
+            // entries. Forget the last poll, so that the next leader does not postpone a poll that is due.
             cohort.heartbeat = None;
         }
         self.remove(&name, (score, owner), now);
@@ -676,8 +676,8 @@ impl Cohorts {
         self.overdue_from = overdue.map_or(self.overdue_from, |overdue| overdue.min(self.overdue_from));
     }
 
-    /// Handles a node that has reconnected. The polling waiters (cohort leaders) that are queued there poll at once,
-    /// since they may have missed wake-ups. Those on lower-ranked nodes move to it.
+    /// Handles a node that has reconnected or replies again. The polling waiters (cohort leaders) that are queued there
+    /// poll at once, since they may have missed wake-ups. Those on lower-ranked nodes move to it.
     pub fn handle_usable(&mut self, node: NodeId) {
         for ((at, _), cohort) in &self.cohorts {
             if *at == node || cohort.better.contains(node) {

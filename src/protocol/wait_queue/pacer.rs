@@ -32,7 +32,7 @@ const MAX_INTERVAL: Duration = Duration::from_millis(10);
 pub enum QueueRequest {
     /// The waiter enters the queue for the first time.
     Enter,
-    /// The waiter is moving to this node, because the client's first waiter for the key has moved here.
+    /// The waiter is moving to this node, to follow another of the client's waiters for the key.
     Follow,
     /// The waiter polls, because the node may have dropped its entry.
     Poll,

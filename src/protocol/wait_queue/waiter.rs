@@ -639,8 +639,8 @@ impl Waiter {
         self.release_renamed(renaming);
         if self.misses == 1 && self.had_entry {
             if loses_reservation {
-                // This poll was to move the queue entry to a new owner, and its outcome is unknown, so release both
-                // owners. That loses the reservation, but the waiter keeps its position when it re-enters.
+                // This poll was to move the queue entry to a new owner, and the node did not confirm that, so release
+                // both owners. That loses the reservation, but the waiter keeps its position when it re-enters.
                 self.leave();
                 self.state = State::BackingOff { until: now.after(FAILOVER_GRACE) };
             } else {

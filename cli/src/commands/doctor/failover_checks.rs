@@ -1,4 +1,5 @@
-//! Checks of the settings that determine how long a replicated group's failover takes, or that prevent one.
+//! Checks of the settings that determine how long a replicated group's failover takes, or that prevent a failover or
+//! stop locks.
 
 use std::time::Duration;
 

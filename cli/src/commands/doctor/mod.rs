@@ -33,8 +33,8 @@ use report::{list, show, value};
 
 /// Finds what is wrong with the nodes, why it matters, and how to fix it.
 ///
-/// It prints commands that fix the faults, for you to paste. It writes only each node's marker key, as every client
-/// does, and test locks that it releases again.
+/// It prints commands that fix the faults, for you to paste. It writes only what any client writes, and test locks that
+/// it releases again.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "Exit codes:\n  0 nothing found   1 warnings   2 locks are in danger")]
 pub struct Args {
@@ -129,7 +129,8 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         endpoints.iter().zip(&servers).map(|(endpoint, primary)| Members::examine(config, endpoint, primary));
     let members = join_all(members).await;
     let topology_error = topology_error(config, &probes).await;
-    // The library caps its adaptive reply timeout at a quarter of the TTL, so that a lock can still be renewed in time.
+    // The default reply timeout adapts to the round trip. Accept up to a quarter of the TTL, so that a lock can still
+    // be renewed in time.
     let max_adaptive_timeout = ttl / 4;
     Ok(Survey {
         endpoints,

@@ -86,8 +86,8 @@ impl Job<'_> {
 
     /// Returns the exit code of `run` and the result to record for the attempt, given the command's exit `code`.
     ///
-    /// Many programs exit with 0 when they are asked to stop. So after a `stop` signal, that code does not count as a
-    /// success.
+    /// Many programs exit with 0 when they are asked to stop. So after a `stop` signal, that code counts as a success
+    /// only with `--trust-exit-code`.
     pub fn judge(&self, code: u8, stop: Option<Signal>) -> (u8, Result<(), String>) {
         let stop = stop.filter(|_| !(code == exit::OK && self.args.trust_exit_code));
         let Some((signal, Period { id, .. })) = stop.zip(self.period.as_ref()) else {

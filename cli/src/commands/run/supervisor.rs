@@ -514,8 +514,8 @@ impl<'a> Supervisor<'a> {
         if lent && let Some(terminal) = &mut self.terminal {
             terminal.lend(self.group.id());
         }
-        // Resume the command, unless it needs the terminal and there is no job-control shell to provide it. It would
-        // then be suspended again at once.
+        // Resume the command only if the lock is still valid. Without a job-control shell, a command that needs the
+        // terminal is not resumed, because it would be suspended again at once.
         if self.lock.is_valid() && (stopped || by == Signal::SIGTSTP) {
             self.group.signal(Signal::SIGCONT);
         }

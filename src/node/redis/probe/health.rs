@@ -96,7 +96,8 @@ impl Health {
             doubts: self.node_table.doubts(self.node),
             replaces: self.server_info.marker.clone().filter(|_| self.needs_marker()),
             canary: Canary::of(settings),
-            // Check for the canary script on every probe, because `SCRIPT FLUSH` may have removed it.
+            // Keep checking for the canary script wherever it may be loaded, because `SCRIPT FLUSH` may have removed
+            // it.
             checks_canary: whole || (self.has_delay && self.may_leave_canary()),
         }
     }

@@ -38,8 +38,8 @@ impl OldConnections {
         }
     }
 
-    /// Forgets the connections to earlier server processes, which a restart has closed. Returns `true` if that leaves
-    /// none.
+    /// Forgets the connections to earlier server processes, which a restart has closed. Returns `true` if that removed
+    /// the last one.
     pub(crate) fn handle_connected(&mut self, run: Option<&Arc<str>>) -> bool {
         let before = self.abandoned.len();
         self.abandoned.retain(|abandoned| {

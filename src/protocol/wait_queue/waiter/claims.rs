@@ -14,7 +14,7 @@ use crate::protocol::validity::Ttl;
 /// only every [`NO_TTL_CLAIM_INTERVAL`], and the reservation must outlast that.
 const NO_TTL_RESERVATION: Duration = Duration::from_millis(2_500);
 
-/// After this many consecutive claims that failed although nobody holds the lock, the waiter may give up its
+/// After this many consecutive claims that failed although nobody seems to hold the lock, the waiter may give up its
 /// reservation. That reservation could be what blocks another waiter, one in a different node's queue or one that can
 /// reach more nodes.
 const MAX_CLAIMS_WITHOUT_HOLDER: u32 = 8;

@@ -58,8 +58,9 @@ impl Waiter {
         }
     }
 
-    /// Handles a node that has reconnected. The waiter moves there if that node ranks higher than its current one. If
-    /// the waiter is already queued there and polls for its client, it polls now, since it may have missed a wake-up.
+    /// Handles a node that has reconnected or replies again. The waiter moves there if that node ranks higher than its
+    /// current one. If the waiter is already queued there and polls for its client, it polls now, since it may have
+    /// missed a wake-up.
     pub(super) fn handle_usable(&mut self, node: NodeId, now: Instant) {
         let rank = self.ranks.as_slice().iter().position(|ranked| *ranked == node);
         match (rank, &self.state) {

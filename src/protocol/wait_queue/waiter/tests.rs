@@ -208,8 +208,9 @@ fn a_waiter_that_gives_up_sends_one_release() {
     assert!(claiming.poll_send().is_none());
 }
 
-/// If the first waiter's claims keep failing although nobody holds the lock, it eventually gives up its reservation but
-/// keeps its position. The choice is random, so the first waiters of two queues cannot block each other forever.
+/// If the first waiter's claims keep failing although nobody seems to hold the lock, it eventually gives up its
+/// reservation but keeps its position. The choice is random, so the first waiters of two queues cannot block each other
+/// forever.
 #[test]
 fn repeated_split_votes_make_a_waiter_give_up_its_reservation() {
     for refused in [true, false] {
@@ -544,8 +545,8 @@ fn a_waiter_retries_a_higher_ranked_node_after_two_seconds() {
     assert!(!second.wants_back(at(2_499)) && second.wants_back(at(2_500)));
 }
 
-/// When a node reconnects, waiters on lower-ranked nodes move there. Of the waiters already queued on it, only the one
-/// that polls for its client reacts, with a poll.
+/// When a node is usable again, waiters on lower-ranked nodes move there. Of the waiters already queued on it, only the
+/// one that polls for its client reacts, with a poll.
 #[test]
 fn a_waiter_moves_to_a_recovered_node_only_if_it_ranks_higher() {
     let ranks = asking().ranks;
