@@ -484,7 +484,7 @@ pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
     each(survey, |_, server| {
         let took = server.round_trip.filter(|took| *took > survey.reply_timeout)?;
         let what = format!(
-            "answers after {}, but requests time out after {}",
+            "answers after {}, but these settings need an answer within {}",
             time(took),
             time(survey.reply_timeout)
         );
