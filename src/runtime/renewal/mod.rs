@@ -34,8 +34,8 @@ use crate::protocol::validity::Ttl;
 pub(crate) struct Renewal {
     orders: mpsc::UnboundedSender<Order>,
     next: AtomicU64,
-    /// The slots of this epoch that have a guard.
-    slots: Mutex<BTreeMap<LeaseId, Weak<Slot>>>,
+    /// The guards' slots that are not renewed. The task knows the others.
+    unrenewed: Mutex<BTreeMap<LeaseId, Weak<Slot>>>,
     /// In nanoseconds: rounds that started before this time may have preceded a loss of data.
     data_loss_seen: AtomicU64,
 }
@@ -51,9 +51,14 @@ enum Order {
         ttl: Ttl,
         result_sender: oneshot::Sender<Event>,
     },
-    /// Check these leases, whether they are renewed or not.
+    /// Check this lease, whether it is renewed or not.
     Check {
-        slots: Vec<Arc<Slot>>,
+        slot: Arc<Slot>,
+        seen: Instant,
+    },
+    /// Check every renewed lease, and these others.
+    CheckAll {
+        unrenewed: Vec<Arc<Slot>>,
         seen: Instant,
     },
     /// Drop this sender while no slot is locked.
@@ -79,7 +84,7 @@ impl Renewal {
         let renewal = Self {
             orders,
             next: AtomicU64::new(0),
-            slots: Mutex::default(),
+            unrenewed: Mutex::default(),
             data_loss_seen: AtomicU64::new(0),
         };
         (Arc::new(renewal), Orders(receiver))
@@ -94,11 +99,11 @@ impl Renewal {
         driver.register();
         let driver = Mutex::new(Some(driver));
         let slot = Arc::new(Slot { id, is_renewed: schedule.is_some(), renewal: self.clone(), driver });
-        self.slots().insert(id, Arc::downgrade(&slot));
-        if let Some(schedule) = schedule {
-            self.order(Order::Renew { slot: slot.clone(), schedule });
+        match schedule {
+            Some(schedule) => self.order(Order::Renew { slot: slot.clone(), schedule }),
+            None => drop(self.unrenewed().insert(id, Arc::downgrade(&slot))),
         }
-        // `check_all` stores its time before it reads `slots`, so either it finds this lease or the lease sees that time.
+        // `check_all` stores its time first, so either its order covers this lease or the lease sees that time.
         if started < self.data_loss_seen() {
             self.check(&slot);
         }
@@ -109,16 +114,16 @@ impl Renewal {
     pub(super) fn check_all(&self, now: Instant) {
         // A round that started at the same clock reading may have come first.
         self.data_loss_seen.store(now.after(Duration::from_nanos(1)).as_nanos(), Ordering::SeqCst);
-        let slots = self.slots().values().filter_map(Weak::upgrade).collect();
-        self.order(Order::Check { slots, seen: self.data_loss_seen() });
+        let unrenewed = self.unrenewed().values().filter_map(Weak::upgrade).collect();
+        self.order(Order::CheckAll { unrenewed, seen: self.data_loss_seen() });
     }
 
     fn check(&self, slot: &Arc<Slot>) {
-        self.order(Order::Check { slots: vec![slot.clone()], seen: self.data_loss_seen() });
+        self.order(Order::Check { slot: slot.clone(), seen: self.data_loss_seen() });
     }
 
-    fn slots(&self) -> MutexGuard<'_, BTreeMap<LeaseId, Weak<Slot>>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    fn unrenewed(&self) -> MutexGuard<'_, BTreeMap<LeaseId, Weak<Slot>>> {
+        self.unrenewed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn data_loss_seen(&self) -> Instant {
@@ -196,7 +201,9 @@ impl LeaseHandle {
 
 impl Drop for LeaseHandle {
     fn drop(&mut self) {
-        self.slot.renewal.slots().remove(&self.slot.id);
+        if !self.slot.is_renewed {
+            self.slot.renewal.unrenewed().remove(&self.slot.id);
+        }
         // Release here if possible, because the runtime may end before the renewal task runs again.
         let driver = self.slot.try_lock().map(|mut locked| locked.take());
         if self.slot.is_renewed || driver.is_none() {

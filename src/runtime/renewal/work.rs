@@ -63,7 +63,8 @@ struct Work {
     clock: Clock,
     /// Where a [`ReplyWaker`] reports its lease.
     replied: mpsc::UnboundedSender<LeaseId>,
-    leases: HashMap<LeaseId, Renewing>,
+    /// Boxed, because a hash table has up to twice as many places as entries.
+    leases: HashMap<LeaseId, Box<Renewing>>,
     /// Leases that wait for their next extension, or for their end.
     due: BTreeSet<(Instant, LeaseId)>,
     /// Leases that wait for the verdict on an extension, with its deadline.
@@ -77,6 +78,12 @@ struct Renewing {
     slot: Arc<Slot>,
     schedule: Renewal,
     waits_for: Due,
+}
+
+impl Renewing {
+    fn new(slot: Arc<Slot>, schedule: Renewal) -> Box<Self> {
+        Box::new(Self { slot, schedule, waits_for: Due::Nothing })
+    }
 }
 
 /// Tells the task which lease has new replies.
@@ -124,7 +131,7 @@ impl Work {
                     schedule.hasten(driver.lease(), self.leases.len() + 1, random());
                 }
                 let id = slot.id;
-                self.leases.insert(id, Renewing { slot, schedule, waits_for: Due::Nothing });
+                self.leases.insert(id, Renewing::new(slot, schedule));
                 if self.closed {
                     return self.end(id);
                 }
@@ -137,7 +144,11 @@ impl Work {
                     self.process(id);
                 }
             }
-            Order::Check { slots, seen } => slots.into_iter().for_each(|slot| self.check(slot, seen)),
+            Order::Check { slot, seen } => self.check(slot, seen),
+            Order::CheckAll { unrenewed: mut slots, seen } => {
+                slots.extend(self.renewed().cloned());
+                slots.into_iter().for_each(|slot| self.check(slot, seen));
+            }
             Order::Ping(sender) => drop(sender),
             Order::Release { id } => {
                 self.unschedule(id);
@@ -148,17 +159,16 @@ impl Work {
             }
             Order::Close { any } => {
                 self.closed = true;
-                let ids: Vec<_> = self
-                    .leases
-                    .values()
-                    .filter(|entry| entry.slot.is_renewed)
-                    .map(|entry| entry.slot.id)
-                    .collect();
+                let ids: Vec<_> = self.renewed().map(|slot| slot.id).collect();
                 ids.iter().for_each(|id| self.end(*id));
                 // Only now, or `close` could find the nodes idle before the releases have reached them.
                 let _ = any.send(!ids.is_empty());
             }
         }
+    }
+
+    fn renewed(&self) -> impl Iterator<Item = &Arc<Slot>> {
+        self.leases.values().map(|entry| &entry.slot).filter(|slot| slot.is_renewed)
     }
 
     /// Schedules a check. A lease that is not renewed stays with the task from now on, so that late replies are handled.
@@ -168,7 +178,7 @@ impl Work {
             // If the guard is using the driver, it repeats the order afterwards.
             let Some(ttl) = slot.lock().as_ref().map(|driver| driver.lease().longest_ttl()) else { return };
             let schedule = Renewal::checks_only(ttl);
-            self.leases.entry(id).or_insert(Renewing { slot, schedule, waits_for: Due::Nothing });
+            self.leases.entry(id).or_insert_with(|| Renewing::new(slot, schedule));
         }
         if let Some(entry) = self.leases.get_mut(&id) {
             entry.schedule.handle_data_loss(seen);
@@ -232,7 +242,7 @@ impl Work {
     /// Handles a lease's replies and its event, and reschedules it.
     fn process(&mut self, id: LeaseId) {
         let leases = self.leases.len();
-        let Some(Renewing { slot, schedule, .. }) = self.leases.get_mut(&id) else { return };
+        let Some(Renewing { slot, schedule, .. }) = self.leases.get_mut(&id).map(Box::as_mut) else { return };
         let waits_for = slot.lock().as_mut().map_or(Due::Nothing, |driver| {
             let waker = Waker::from(Arc::new(ReplyWaker(id, self.replied.clone())));
             while driver.poll_replies(&mut Context::from_waker(&waker)).is_ready() {}
