@@ -20,6 +20,7 @@ if not score then
     end
     redis.call('ZADD', queue, score, member)
 end
+-- Each poll renews QUEUE_TTL (60 s).
 if redis.call('EXPIRE', queue, 60) == 0 then
     -- The queue expired during this script, and took the entry with it.
     entered = 1

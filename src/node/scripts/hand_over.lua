@@ -46,6 +46,7 @@ local function hand_over()
         if not member then break end
         local client = string.sub(member, 33)
         local poll = redis.call('HGET', polls, client)
+        -- A client is live if it has polled within SILENT_AFTER (3000 ms).
         if poll and now - tonumber(string.sub(poll, 2, 14)) <= 3000 then
             local next = string.sub(member, 1, 32)
             redis.pcall('HSET', polls, '@', member)
@@ -66,7 +67,8 @@ local function hand_over()
                 redis.pcall('ZADD', queue, first[2], member)
                 redis.pcall('HSET', polls, client, poll)
                 redis.pcall('HDEL', polls, '@')
-                -- If this was the only entry, ZADD has recreated the queue without a TTL.
+                -- If this was the only entry, ZADD has recreated the queue, which needs
+                -- QUEUE_TTL (60 s) again.
                 redis.pcall('EXPIRE', queue, 60)
                 break
             elseif receivers > 0 then

@@ -28,8 +28,8 @@ local held, failed = read_holder(key)
 if failed then return failed end
 
 if held == false then forget_last(polls) end
--- Run EXPIRE before creating anything, so that a user without this permission leaves no key without
--- a TTL.
+-- Each poll renews QUEUE_TTL (60 s). Run EXPIRE before creating anything, so that a user without
+-- this permission leaves no key without a TTL.
 local polls_existed = redis.call('EXPIRE', polls, 60)
 local poll_prefix = (ARGV[3] == '1' and 'p' or 'w') .. string.format('%.0f', now)
 

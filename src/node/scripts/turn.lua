@@ -13,6 +13,7 @@ while held == false and not refused and skipped < tonumber(ARGV[9]) do
     redis.call('ZREM', queue, other)
     local other_client = string.sub(other, 33)
     local poll = redis.call('HGET', polls, other_client)
+    -- A client is live if it has polled within SILENT_AFTER (3000 ms).
     if poll and now - tonumber(string.sub(poll, 2, 14)) <= 3000 then
         local next = string.sub(other, 1, 32)
         redis.call('SET', key, next, 'PX', hand_over)

@@ -41,6 +41,7 @@ local function offer(queue, polls, slot, number, now, ends, channels, budget, as
         else
             local client, receivers = string.sub(member, 33), 0
             local poll = redis.call('HGET', polls, client)
+            -- A client is live if it has polled within SILENT_AFTER (3000 ms).
             if poll and now - tonumber(string.sub(poll, 2, 14)) <= 3000 then
                 local skips_wake_up = member == asking or string.sub(poll, 1, 1) == 'p'
                 receivers = skips_wake_up and 1 or redis.pcall('PUBLISH', channels .. client, string.sub(member, 1, 32) .. slot)

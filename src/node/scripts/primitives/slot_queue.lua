@@ -21,6 +21,7 @@ if type(slot_queues) == 'number' and slot_queues > 0 then
     end
 end
 
+-- Each poll renews QUEUE_TTL (60 s).
 local polls_existed = redis.call('EXPIRE', polls, 60)
 local poll_prefix = (ARGV[3] == '1' and 'p' or 'w') .. string.format('%.0f', now)
 for number = 0, earlier == '' and -1 or permits - 1 do

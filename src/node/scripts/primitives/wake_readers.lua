@@ -14,8 +14,8 @@ pcall(function()
             if string.sub(member, 1, 4) ~= '7EAD' then return end
             local client = string.sub(member, 33)
             local poll = redis.call('HGET', polls, client)
-            -- Wake only clients that listen for wake-ups and have polled recently. The others stay
-            -- in the queue for hand_over.lua.
+            -- Wake only clients that listen for wake-ups and have polled within SILENT_AFTER
+            -- (3000 ms). The others stay in the queue for hand_over.lua.
             local listens = poll and string.sub(poll, 1, 1) == 'w' and now - tonumber(string.sub(poll, 2, 14)) <= 3000
             if listens and not is_first and redis.call('PUBLISH', ARGV[4] .. client, string.sub(member, 1, 32) .. gate) > 0 then
                 redis.call('ZREM', queue, member)
