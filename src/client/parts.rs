@@ -143,7 +143,7 @@ impl LockParts {
         Some(Resumed {
             longest_ttl: self.longest_ttl(),
             before,
-            owed: !self.settled,
+            has_write_in_flight: !self.settled,
             was_queued: self.queued,
             has_uncounted_key: self.uncounted,
         })

@@ -294,7 +294,7 @@ impl Admission {
 
     fn add_cleanup(&self, cleanup: Option<Cleanup>) {
         if let Some(cleanup) = cleanup {
-            self.cleanups.send(Notice::Owed(cleanup));
+            self.cleanups.send(Notice::Cleanup(cleanup));
         }
     }
 

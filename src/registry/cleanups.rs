@@ -12,7 +12,7 @@ use crate::sync::{AtomicBool, AtomicUsize, mpsc};
 #[derive(Debug)]
 pub(crate) enum Notice {
     /// A release could not be sent, or its reply did not settle it.
-    Owed(Cleanup),
+    Cleanup(Cleanup),
     /// The node accepts calls again.
     Usable(NodeId),
     /// The server has closed this client's connections older than this one.
@@ -59,7 +59,7 @@ impl CleanupChannel {
         self.under_way.fetch_add(1, Ordering::SeqCst);
         if let Err(refused) = self.notices.send(notice) {
             // The janitor has ended, so the key is left to expire.
-            if matches!(refused.0, Notice::Owed(_)) {
+            if matches!(refused.0, Notice::Cleanup(_)) {
                 self.has_discarded.store(true, Ordering::SeqCst);
             }
             self.arrived(1);

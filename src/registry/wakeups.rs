@@ -70,7 +70,7 @@ impl Wakeups {
     /// Calls [`Cohorts::handle_wake_up`]. Works from any thread, and never waits.
     pub(crate) fn heard(&self, node: NodeId, owner: Owner, key: Key) {
         let now = self.clock.now();
-        let (owed, dropped) = self.change(|cohorts| {
+        let (cleanup, dropped) = self.change(|cohorts| {
             let before = cohorts.dropped();
             (cohorts.handle_wake_up(node, owner, key, now), cohorts.dropped() - before)
         });
@@ -83,9 +83,9 @@ impl Wakeups {
                 );
             }
         }
-        if let Some(cleanup) = owed {
+        if let Some(cleanup) = cleanup {
             tracing::debug!(%node, key = %cleanup.key, %owner, "woken for a waiter that is gone: passed on");
-            self.cleanups.send(Notice::Owed(cleanup));
+            self.cleanups.send(Notice::Cleanup(cleanup));
         }
     }
 

@@ -62,7 +62,7 @@ pub(crate) async fn run(
 
 fn take(queue: &mut CleanupQueue, wakeups: &Wakeups, notice: Notice, now: Instant) {
     match notice {
-        Notice::Owed(cleanup) => {
+        Notice::Cleanup(cleanup) => {
             tracing::debug!(node = %cleanup.node, key = %cleanup.key, owner = %cleanup.owner, "a release or undo has no answer yet, it is repeated");
             queue.push(cleanup, now);
         }
@@ -146,7 +146,7 @@ mod tests {
         let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock.clone(), cleanups);
         let mut queue = CleanupQueue::default();
         let now = clock.now();
-        take(&mut queue, &wakeups, Notice::Owed(cleanup(now)), now);
+        take(&mut queue, &wakeups, Notice::Cleanup(cleanup(now)), now);
         let first = queue.poll_send(now).expect("due at once");
         let refused = Reply::NotSent(NotSent::Suspect);
         queue.handle_reply(first.cleanup, ConnectionId::default(), &refused, now);

@@ -31,7 +31,7 @@ fn connected_with(backlog: usize) -> (Node, Inbox, Arc<CleanupChannel>, mpsc::Un
     (node, inbox, cleanups, notices)
 }
 
-/// A release whose outcome is owed unless its answer settles it.
+/// A release that leaves a pending cleanup unless its reply settles it.
 fn release(mailbox: &Arc<Mailbox>) -> Outgoing {
     let (key, owner, ttl) =
         (Key::new(*b"k"), Owner::from_bytes([1; 16]), Ttl::unchecked(Duration::from_secs(9)));
@@ -47,14 +47,14 @@ fn release(mailbox: &Arc<Mailbox>) -> Outgoing {
 }
 
 /// How many cleanups have come.
-fn owed(mut notices: mpsc::UnboundedReceiver<Notice>) -> usize {
+fn count_cleanups(mut notices: mpsc::UnboundedReceiver<Notice>) -> usize {
     notices.close();
     let next = || block_on(notices.recv());
-    std::iter::from_fn(next).filter(|notice| matches!(notice, Notice::Owed(_))).count()
+    std::iter::from_fn(next).filter(|notice| matches!(notice, Notice::Cleanup(_))).count()
 }
 
 /// A call is sent while the node's task takes its last calls and ends. It is refused, or answered once. Its cleanup is
-/// settled or owed, once. Nothing is left inside.
+/// settled or queued, once. Nothing is left inside.
 #[test]
 fn each_call_gets_one_reply_when_its_node_stops() {
     crate::every_order(|| {
@@ -74,7 +74,7 @@ fn each_call_gets_one_reply_when_its_node_stops() {
 
         let settled = task.join().expect("no panic");
         assert_eq!(mailbox.take().len(), usize::from(admitted));
-        assert_eq!((settled, owed(notices)), (usize::from(admitted), usize::from(!admitted)));
+        assert_eq!((settled, count_cleanups(notices)), (usize::from(admitted), usize::from(!admitted)));
         assert!(node.is_idle());
     });
 }
@@ -91,7 +91,7 @@ fn each_call_gets_one_reply_when_its_node_is_dropped() {
 
         task.join().expect("no panic");
         assert_eq!(mailbox.take().len(), usize::from(admitted), "admitted: {admitted}");
-        assert_eq!(owed(notices), 1);
+        assert_eq!(count_cleanups(notices), 1);
         assert!(node.is_idle());
     });
 }
@@ -180,7 +180,7 @@ fn a_client_is_not_idle_while_a_cleanup_moves_between_queues() {
         let janitor = {
             let (cleanups, kept) = (cleanups.clone(), kept.clone());
             thread::spawn(move || {
-                while !matches!(block_on(notices.recv()), Some(Notice::Owed(_))) {
+                while !matches!(block_on(notices.recv()), Some(Notice::Cleanup(_))) {
                     cleanups.arrived(1);
                 }
                 kept.store(1, Ordering::SeqCst);

@@ -126,7 +126,7 @@ fn a_reservation_for_a_leaving_waiter_is_either_delivered_or_passed_on() {
         node.join().expect("no panic");
         drop(wakeups);
         let heard = block_on(poll_fn(|cx| std::task::Poll::Ready(mailbox.poll_news(cx).is_ready())));
-        let passed_on = matches!(block_on(notices.recv()), Some(Notice::Owed(_)));
+        let passed_on = matches!(block_on(notices.recv()), Some(Notice::Cleanup(_)));
         assert!(heard != passed_on, "heard: {heard}, passed on: {passed_on}");
     });
 }

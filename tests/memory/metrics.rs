@@ -62,7 +62,7 @@ async fn metrics_are_recorded_under_their_documented_names() {
     cluster.node(0).lose_replies();
     drop(redlock.acquire("other").await.expect("two nodes grant"));
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let owed = metrics.render();
+    let while_pending = metrics.render();
     cluster.node(0).heal();
     cluster.nodes().iter().for_each(|node| node.set_age(Duration::ZERO));
     let delayed = cluster.builder().ttl(ttl).restart_delay(ttl).build().await.expect("nodes");
@@ -91,7 +91,7 @@ async fn metrics_are_recorded_under_their_documented_names() {
         "{waiting}"
     );
     for expected in ["redquorum_pending_cleanups 1", "redquorum_node_up{node=\"memory-1\"} 0"] {
-        assert!(owed.contains(expected), "{expected} is not in\n{owed}");
+        assert!(while_pending.contains(expected), "{expected} is not in\n{while_pending}");
     }
     // The extensions of the renewal task count as well.
     let extended = || {

@@ -138,14 +138,14 @@ fn a_release_that_found_a_waiter_stays_pending_until_the_hand_over() {
 fn a_successful_delete_ends_the_cleanup_even_if_it_finds_a_waiter() {
     let client = ClientId::from_bytes([2; 16]);
     let hand_over = Ttl::unchecked(Duration::from_millis(500));
-    let owed = |doubt| cleanup(doubt, 1).in_queue(client, hand_over);
+    let pending = |doubt| cleanup(doubt, 1).in_queue(client, hand_over);
 
-    let left = owed(unanswered_set()).after(C2, &Reply::Awaited, at(1)).expect("a hand-over");
+    let left = pending(unanswered_set()).after(C2, &Reply::Awaited, at(1)).expect("a hand-over");
     assert_eq!(left.after(C2, &Reply::Absent, at(2)), None);
 
     let mut two = unanswered_set();
     two.wrote(C1, at(0), hand_over);
-    let left = owed(two).after(C2, &Reply::Awaited, at(1)).expect("a hand-over");
+    let left = pending(two).after(C2, &Reply::Awaited, at(1)).expect("a hand-over");
     assert!(left.after(C2, &Reply::Absent, at(2)).is_some(), "one of two sets may still come");
 }
 
@@ -157,7 +157,7 @@ fn an_unanswered_set_stays_pending_while_its_node_is_silent() {
     queue.push(cleanup(unanswered_set(), 1), at(60_000));
     let refused = Reply::NotSent(NotSent::Suspect);
     for now in (60_000..300_000).step_by(1_000).map(at) {
-        let settlement = queue.poll_send(now).expect("still owed");
+        let settlement = queue.poll_send(now).expect("still pending");
         queue.handle_reply(settlement.cleanup, ConnectionId(0), &refused, now);
     }
 
@@ -195,8 +195,9 @@ fn a_cleanup_covers_the_longest_ttl_requested() {
     let mut queue = CleanupQueue::default();
     let vote = Ttl::unchecked(Duration::from_millis(500));
     let owner = Owner::from_bytes([1; 16]);
-    let owed = Cleanup::new(NodeId::new(0), Key::new(*b"k"), owner, unanswered_set(), vote, Drift::default());
-    queue.push(owed, at(60_000));
+    let pending =
+        Cleanup::new(NodeId::new(0), Key::new(*b"k"), owner, unanswered_set(), vote, Drift::default());
+    queue.push(pending, at(60_000));
     let id = queue.poll_send(at(60_000)).unwrap().cleanup;
 
     queue.handle_reply(id, C2, &Reply::Absent, at(70_000));

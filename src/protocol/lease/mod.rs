@@ -121,7 +121,7 @@ pub struct Resumed {
     /// flight: a node that still has the owner has then had it since the acquire, with no other holder in between.
     pub before: Instant,
     /// Whether a write from the other process may still be in flight. This process will never see its reply.
-    pub owed: bool,
+    pub has_write_in_flight: bool,
     /// Whether the lock was acquired through a wait queue. A node's key may then have been written by the queue as a
     /// reservation, so deleting the key does not prove that a set in flight was executed.
     pub was_queued: bool,

@@ -152,8 +152,8 @@ fn a_failed_acquire_is_released_on_every_node_it_was_sent_to() {
     assert_eq!(lease.poll_event(), Some(Event::Failed(Failure::Contended)));
     let undo = drain(&mut lease, at(1));
     assert_eq!(names(&undo), [(0, "release"), (1, "release"), (2, "release"), (3, "release")]);
-    let owed: Vec<_> = undo.iter().map(|send| send.cleanup.is_some()).collect();
-    assert_eq!(owed, [true, false, false, true], "granted and silent nodes leave a debt");
+    let has_cleanup: Vec<_> = undo.iter().map(|send| send.cleanup.is_some()).collect();
+    assert_eq!(has_cleanup, [true, false, false, true], "granted and silent nodes need a cleanup");
     assert!(undo.iter().all(|send| send.operation.owner() == sends[0].operation.owner()));
 }
 
@@ -436,7 +436,7 @@ fn resumed(before: Instant, now: Instant) -> (Lease, Vec<ToSend>) {
     let resumed = Resumed {
         longest_ttl: ttl(20_000),
         before,
-        owed: false,
+        has_write_in_flight: false,
         was_queued: false,
         has_uncounted_key: false,
     };
@@ -497,7 +497,7 @@ fn a_resume_with_an_extra_node_list_fails_as_unavailable_instead_of_lost() {
     let resumed = Resumed {
         longest_ttl: ttl(20_000),
         before: at(1_000),
-        owed: false,
+        has_write_in_flight: false,
         was_queued: false,
         has_uncounted_key: false,
     };
@@ -566,7 +566,7 @@ fn extensions_count_each_server_once() {
         let resumed = Resumed {
             longest_ttl: ttl(10_000),
             before: at(9_898),
-            owed: false,
+            has_write_in_flight: false,
             was_queued: false,
             has_uncounted_key: false,
         };
@@ -594,7 +594,7 @@ fn a_key_set_during_the_restart_delay_is_no_vote_after_a_resume() {
         let resumed = Resumed {
             longest_ttl: ttl(10_000),
             before: at(9_898),
-            owed: false,
+            has_write_in_flight: false,
             was_queued: false,
             has_uncounted_key,
         };

@@ -60,11 +60,11 @@ impl Lease {
         options: Options,
         now: Instant,
     ) -> Self {
-        let Resumed { longest_ttl, before, owed, was_queued, has_uncounted_key } = resumed;
+        let Resumed { longest_ttl, before, has_write_in_flight, was_queued, has_uncounted_key } = resumed;
         let mut lease = Self::acquire(params, key, owner, Asking::Claim, options, now);
         lease.request = Purpose::Resume { before };
         lease.longest_ttl = longest_ttl.max(params.ttl);
-        lease.doubts.fill(match owed {
+        lease.doubts.fill(match has_write_in_flight {
             true if was_queued => Doubt::transferred(now, lease.longest_ttl).with_reservation(),
             true => Doubt::transferred(now, lease.longest_ttl),
             false => Doubt::known(now, lease.longest_ttl),

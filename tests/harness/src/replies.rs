@@ -6,11 +6,11 @@
 /// Finds the ends of top-level replies in a byte stream that arrives in arbitrary pieces, from
 /// the beginning of the stream on.
 ///
-/// No stack of nested arrays is kept: it is enough to count the values that the reply still owes.
+/// No stack of nested arrays is kept: it is enough to count the values that are still to come.
 #[derive(Debug, Default)]
 pub struct ReplyFramer {
     /// Values still to come before the current top-level reply is whole; 0 between two replies.
-    owed: u64,
+    remaining: u64,
     part: Part,
     line: Vec<u8>,
 }
@@ -28,21 +28,21 @@ enum Part {
 impl ReplyFramer {
     /// Whether the next byte begins a new top-level reply.
     pub fn between_replies(&self) -> bool {
-        self.owed == 0
+        self.remaining == 0
     }
 
     /// Takes bytes up to the end of the current reply, at most all of them, and says how many it took.
     pub fn advance(&mut self, bytes: &[u8]) -> usize {
         let mut taken = 0;
         while taken < bytes.len() {
-            if self.owed == 0 {
-                self.owed = 1;
+            if self.remaining == 0 {
+                self.remaining = 1;
             }
             taken += match self.part {
                 Part::Line => self.advance_line(&bytes[taken..]),
                 Part::Body(left) => self.advance_body(left, bytes.len() - taken),
             };
-            if self.owed == 0 {
+            if self.remaining == 0 {
                 break;
             }
         }
@@ -76,11 +76,11 @@ impl ReplyFramer {
 
         match kind {
             b'$' | b'=' | b'!' if !null => self.part = Part::Body(length.saturating_add(2)),
-            b'*' | b'~' | b'>' => self.owe(length),
-            b'%' => self.owe(length.saturating_mul(2)),
-            // An attribute stands before the value that it describes, which is then still owed.
-            b'|' => self.owe(length.saturating_mul(2).saturating_add(1)),
-            _ => self.owe(0),
+            b'*' | b'~' | b'>' => self.finish_value(length),
+            b'%' => self.finish_value(length.saturating_mul(2)),
+            // An attribute stands before the value that it describes, which is then still to come.
+            b'|' => self.finish_value(length.saturating_mul(2).saturating_add(1)),
+            _ => self.finish_value(0),
         }
     }
 
@@ -89,7 +89,7 @@ impl ReplyFramer {
         let left = left - taken as u64;
         if left == 0 {
             self.part = Part::Line;
-            self.owe(0);
+            self.finish_value(0);
         } else {
             self.part = Part::Body(left);
         }
@@ -97,7 +97,7 @@ impl ReplyFramer {
     }
 
     /// One value is done, and it holds `more` values that follow.
-    fn owe(&mut self, more: u64) {
-        self.owed = (self.owed - 1).saturating_add(more);
+    fn finish_value(&mut self, more: u64) {
+        self.remaining = (self.remaining - 1).saturating_add(more);
     }
 }

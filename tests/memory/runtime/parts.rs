@@ -145,7 +145,7 @@ async fn a_transfer_cancelled_at_any_await_leaves_no_key() {
             let parts = cancelled_after(polls, guard.into_parts()).await;
             if let Some(parts) = parts {
                 let parts = parts.unwrap();
-                assert_eq!(parts.is_portable(), !hung, "a hung node owes an answer");
+                assert_eq!(parts.is_portable(), !hung, "a hung node has not replied");
                 let resumed = cancelled_after(polls, redlock.resume(parts).keep_alive().into_future()).await;
                 if polls == 0 {
                     drop(resumed);
@@ -159,7 +159,7 @@ async fn a_transfer_cancelled_at_any_await_leaves_no_key() {
     }
 }
 
-/// Taking a lock apart waits for the answers that are owed, and no longer.
+/// Taking a lock apart waits for outstanding replies, and no longer.
 #[tokio::test(start_paused = true)]
 async fn into_parts_waits_only_for_outstanding_replies() {
     for millis in [0, 5] {
@@ -174,7 +174,7 @@ async fn into_parts_waits_only_for_outstanding_replies() {
     }
 }
 
-/// If a node owed an answer when a lock was first taken apart, the parts are good on this machine only. That stays so
+/// If a reply was outstanding when a lock was first taken apart, the parts are good on this machine only. That stays so
 /// through any number of owners.
 #[tokio::test(start_paused = true)]
 async fn non_portable_parts_stay_non_portable_across_transfers() {
@@ -194,7 +194,7 @@ async fn non_portable_parts_stay_non_portable_across_transfers() {
     nothing_is_left(&cluster, &there, "released by the last").await;
 }
 
-/// Parts can be serialised. On another machine they are good only if no node owed an answer.
+/// Parts can be serialised. On another machine they are good only if no reply was outstanding.
 #[tokio::test(start_paused = true)]
 async fn parts_can_be_serialised() {
     for hung in [false, true] {

@@ -72,7 +72,7 @@ pub struct Parcel {
     pub owner: Owner,
     /// The end of its validity, if the other process has the same clock.
     pub(super) before: Option<Instant>,
-    owed: bool,
+    has_write_in_flight: bool,
     was_queued: bool,
     has_uncounted_key: bool,
     token: Option<FencingToken>,
@@ -183,7 +183,7 @@ pub struct Summary {
     pub settles: bool,
     pub connected: NodeSet,
     /// The nodes for which it has pending cleanups.
-    pub owes: NodeSet,
+    pub pending_cleanups: NodeSet,
 }
 
 impl Summary {
@@ -272,7 +272,7 @@ impl Client {
             settles: self.cleanup_queue.poll_timeout().is_some()
                 || waiter.is_some_and(|waiter| waiter.poll_timeout().is_some()),
             connected: nodes(&|node| self.doors[node.index()].open),
-            owes: nodes(&|node| self.cleanup_queue.open_on(node) > 0),
+            pending_cleanups: nodes(&|node| self.cleanup_queue.open_on(node) > 0),
         }
     }
 
@@ -397,7 +397,7 @@ impl Client {
         self.parcel = Some(Parcel {
             owner: lease.owner(),
             before,
-            owed: !lease.is_portable(),
+            has_write_in_flight: !lease.is_portable(),
             was_queued: lease.was_queued(),
             has_uncounted_key: lease.has_uncounted_key(),
             token: lease.fencing_token(),
@@ -416,7 +416,7 @@ impl Client {
         let resumed = Resumed {
             longest_ttl: scope.ttl(),
             before,
-            owed: parcel.owed,
+            has_write_in_flight: parcel.has_write_in_flight,
             was_queued: parcel.was_queued,
             has_uncounted_key: parcel.has_uncounted_key,
         };

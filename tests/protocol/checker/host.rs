@@ -405,16 +405,16 @@ impl Client {
         effects: &mut Effects,
     ) {
         effects.tell(|| format!("{} hears of {node}: you have my vote", self.name()));
-        let owed = self.requester.cohorts.get().handle_wake_up(node, owner, scope.key(), now);
-        let owed = owed.filter(|_| !scope.has(Bug::StaleWakeUpIgnored));
+        let cleanup = self.requester.cohorts.get().handle_wake_up(node, owner, scope.key(), now);
+        let cleanup = cleanup.filter(|_| !scope.has(Bug::StaleWakeUpIgnored));
         let released = self.released & (1 << number_of(owner)) != 0;
         effects.demand(
             Invariant::StaleWakeUpIsAnswered,
-            require(!released || owed.is_some() || self.requester.answered == Some((owner, now)), || {
+            require(!released || cleanup.is_some() || self.requester.answered == Some((owner, now)), || {
                 format!("{} keeps a vote that it cannot use", self.name())
             }),
         );
-        if let Some(cleanup) = owed {
+        if let Some(cleanup) = cleanup {
             effects.sights.add(Seen::StaleWakeUp);
             self.requester.answered = Some((owner, now));
             self.cleanup_queue.push(cleanup, now);

@@ -155,7 +155,7 @@ impl World {
             let (summary, wire) = (self.summary(state, client), self.wire(state, client, node));
             summary.owners().any(|own| own == owner)
                 || summary.parcel.is_some_and(|parcel| parcel.owner == owner)
-                || summary.owes.contains(NodeId::new(node))
+                || summary.pending_cleanups.contains(NodeId::new(node))
                 || wire.requests.iter().any(clears)
                 || wire.replies.iter().any(|(call, _)| clears(call))
         };

@@ -242,7 +242,13 @@ fn a_resume_during_a_new_primarys_delay_counts_only_with_a_known_deadline() {
     let counts = |before| {
         let (key, resumed) = (
             Key::new(&b"lock"[..]),
-            Resumed { longest_ttl: ttl, before, owed: false, was_queued: false, has_uncounted_key: false },
+            Resumed {
+                longest_ttl: ttl,
+                before,
+                has_write_in_flight: false,
+                was_queued: false,
+                has_uncounted_key: false,
+            },
         );
         let lease = Lease::resume(params, key, Owner::from_bytes([1; 16]), resumed, Options::default(), now);
         let answer = Answer {

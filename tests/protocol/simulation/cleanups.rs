@@ -32,9 +32,16 @@ impl World {
             self.counters.add(Seen::CleanupKeptOpen);
         }
         if *reply == Reply::Awaited {
-            let (operation, purpose, owed) = (cleanup.operation(), Purpose::Nobody, cleanup.clone());
+            let (operation, purpose, pending_cleanup) =
+                (cleanup.operation(), Purpose::Nobody, cleanup.clone());
             let sent = self.send(client, node, owner, operation, purpose, Some(cleanup));
-            return self.release_went(client, owner, owed.node, Some(owed), sent.is_ok());
+            return self.release_went(
+                client,
+                owner,
+                pending_cleanup.node,
+                Some(pending_cleanup),
+                sent.is_ok(),
+            );
         }
         self.push(client, owner, cleanup);
     }
@@ -119,7 +126,7 @@ impl World {
         let ends = actor.cleanup_queue.ends(id(number)).unwrap_or(now);
         actor.pending_cleanups.push(number);
         actor.cleanups.push(CleanupWitness { owner, node, ends, unanswered, heard, named });
-        note!(self, "c{client} owes {to} o{owner} until {ends:?}");
+        note!(self, "c{client} must clean up o{owner} on {to} until {ends:?}");
         self.drive_cleanup_queue(client);
     }
 

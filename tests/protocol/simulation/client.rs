@@ -359,12 +359,13 @@ impl World {
                 return;
             }
         }
-        let owed = cleanup.clone();
+        let pending_cleanup = cleanup.clone();
         let purpose = Purpose::Lease { tenure, call };
         // Half of the releases are in no batch. There the hand-over replaces a release script.
         if owner.is_multiple_of(2)
             && !self.nodes[node.index()].deletes_natively
-            && let Some(hand_over) = owed.as_ref().and_then(|owed| owed.hand_over_for(&operation))
+            && let Some(hand_over) =
+                pending_cleanup.as_ref().and_then(|pending_cleanup| pending_cleanup.hand_over_for(&operation))
         {
             self.counters.add(Seen::HandOverReplacedRelease);
             operation = hand_over;
@@ -376,7 +377,7 @@ impl World {
         }
         self.tenures[tenure].lease.handle_sent(node, call, admitted, now);
         if releases {
-            self.release_went(client, owner, node, owed, went);
+            self.release_went(client, owner, node, pending_cleanup, went);
             self.falsify_release(tenure, node, call);
         } else if !went && call == self.tenures[tenure].round.call {
             self.tenures[tenure].round.answered.insert(node);
@@ -390,10 +391,10 @@ impl World {
         client: usize,
         owner: usize,
         node: NodeId,
-        owed: Option<Cleanup>,
+        pending_cleanup: Option<Cleanup>,
         went: bool,
     ) {
-        let Some(cleanup) = owed else {
+        let Some(cleanup) = pending_cleanup else {
             self.owners[owner].nodes[node.index()].released = true;
             return self.settle(owner, node.index());
         };

@@ -337,7 +337,7 @@ impl Host for Actor<'_> {
             return Err(NotSent::Closed);
         };
         let owner = send.operation.owner().and_then(|owner| world.owner_number(owner)).expect("an owner");
-        let (node, releases, owed) = (send.node, send.operation.releases(), send.cleanup.clone());
+        let (node, releases, pending_cleanup) = (send.node, send.operation.releases(), send.cleanup.clone());
         match send.operation {
             Operation::Queue { rename_from: Some(_), .. } => world.counters.add(Seen::VoteKept),
             Operation::Release { .. } => world.counters.add(Seen::VoteGivenBack),
@@ -354,10 +354,10 @@ impl Host for Actor<'_> {
         let generation = world.waiters[number].generation;
         let purpose = Purpose::Line { waiter: number, call: send.call, generation };
         let admitted = world.send(client, node.index(), owner, send.operation, purpose, send.cleanup);
-        if releases && owed.is_none() {
+        if releases && pending_cleanup.is_none() {
             world.owners[owner].nodes[node.index()].given_back = true;
         } else if releases {
-            world.release_went(client, owner, node, owed, admitted.is_ok());
+            world.release_went(client, owner, node, pending_cleanup, admitted.is_ok());
         }
         admitted
     }

@@ -215,7 +215,7 @@ pub fn cleanup_is_bounded(record: &OwnerWitness, cleanup: &Cleanup) -> Finding {
     let allowance = counted / 100 + Duration::from_millis(2);
     let bound =
         on_node.last_effect().max(on_node.named).after(longest).after(allowance).after(TRANSIT_MARGIN);
-    require(cleanup.ends() <= bound, || format!("owed until {:?}, bound {bound:?}", cleanup.ends()))
+    require(cleanup.ends() <= bound, || format!("pending until {:?}, bound {bound:?}", cleanup.ends()))
 }
 
 /// Rule 4: once a node has replied to a release, a cleanup there ends within one key lifetime, or when the last write
@@ -228,7 +228,7 @@ pub fn answer_bounds_cleanup(record: &OwnerWitness, node: usize, ends: Instant, 
     }
     let life = longest + longest / 100 + Duration::from_millis(2) + TRANSIT_MARGIN;
     let bound = now.max(on_node.last_effect()).max(on_node.named).after(life);
-    require(ends <= bound, || format!("owed until {ends:?} after an answer, bound {bound:?}"))
+    require(ends <= bound, || format!("pending until {ends:?} after an answer, bound {bound:?}"))
 }
 
 /// Rule 4: while a node is silent, a cleanup does not end if the node may still execute its unanswered set.
@@ -241,7 +241,7 @@ pub fn silence_ends_no_cleanup(cleanup: &CleanupWitness, executes: bool) -> Find
 /// Rule 4: no cleanup outlives its bound. The cleanup queue keeps none whose end has passed.
 pub fn cleanups_are_bounded(client: &Client) -> Finding {
     let (kept, alive) = (client.cleanup_queue.open(), client.pending_cleanups.len());
-    require(kept <= alive, || format!("{kept} debts are kept, {alive} have not ended"))
+    require(kept <= alive, || format!("{kept} cleanups are queued, {alive} have not ended"))
 }
 
 /// Rule 4: a cleanup is not given up while its key may exist. There are two exceptions: a command that was in flight

@@ -130,7 +130,7 @@ impl World {
         let resumed = Resumed {
             longest_ttl,
             before,
-            owed: !is_portable,
+            has_write_in_flight: !is_portable,
             was_queued: was_queued && !is_portable,
             has_uncounted_key,
         };

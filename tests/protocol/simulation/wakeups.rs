@@ -137,24 +137,25 @@ impl World {
         }
         let (now, subject) = (self.client_now(client), self.owners[owner].owner);
         let cohorts = &mut self.clients[client].cohorts;
-        let owed = cohorts.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
-        let owed = owed.filter(|_| self.broken != Some(Bug::StaleWakeUpIgnored));
+        let cleanup = cohorts.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
+        let cleanup = cleanup.filter(|_| self.broken != Some(Bug::StaleWakeUpIgnored));
         self.deliver_signals(client, false);
         if self.owners[owner].is_transferred {
             self.counters.add(Seen::WokenAfterTransfer);
-            let finding =
-                require(owed.is_none(), || format!("c{client} releases o{owner}, which it has transferred"));
+            let finding = require(cleanup.is_none(), || {
+                format!("c{client} releases o{owner}, which it has transferred")
+            });
             return self.demand(Invariant::TransferKeepsKey, finding);
         }
         // If a wake-up arrives twice within a short time, only the first is passed on: that release is in flight or
         // done.
         let named = self.owners[owner].nodes[node].named;
         let just_answered = self.owners[owner].retired && now.since(named) < Duration::from_millis(100);
-        let answered = owed.is_some() || just_answered;
+        let answered = cleanup.is_some() || just_answered;
         let finding =
             queue_invariants::stale_wake_up_is_answered(owner, self.owners[owner].retired, answered);
         self.demand(Invariant::StaleWakeUpIsAnswered, finding);
-        if let Some(cleanup) = owed {
+        if let Some(cleanup) = cleanup {
             self.counters.add(Seen::StaleWakeUpAnswered);
             let record = &mut self.owners[owner];
             record.retired = true;

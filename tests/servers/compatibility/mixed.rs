@@ -337,5 +337,5 @@ async fn a_late_evalsha_after_a_script_flush_is_resent_as_eval() {
     assert!(cluster[0].exists("late"));
     proxies[0].pass();
     cluster.no_key("late", SOON).await;
-    eventually(SOON, "nothing is owed", || redlock.pending_cleanups() == 0).await;
+    eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
 }

@@ -50,7 +50,7 @@ async fn permissions_can_be_revoked_and_restored_at_runtime() {
     println!("again after {:?}", given.elapsed());
     guard.release().await.expect("still ours");
     eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0).await;
-    eventually(SOON, "nothing is owed", || redlock.pending_cleanups() == 0).await;
+    eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
 }
 
 /// If the password is changed, the client cannot connect. The error says why, without the password. When the old one is

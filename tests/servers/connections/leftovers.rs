@@ -49,7 +49,7 @@ async fn life(kind: &str, redlock: Redlock, other: Redlock, key: String) {
         }
         "resumed" => {
             let parts = request.await.expect("free").into_parts().await.expect("held");
-            assert!(!parts.is_portable(), "a node owes an answer");
+            assert!(!parts.is_portable(), "a reply is outstanding");
             let mut guard = other.resume(parts).ttl(TTL).await.expect("resumed");
             extended_by_hand(&mut guard).await;
             let _ = guard.release().await;
@@ -103,9 +103,11 @@ async fn ghosts_are_cleared(each: usize) {
     }
     eprintln!("{seen} of {} ghosts were seen, the last one {dirty:?} after the thaw", keys.len());
     assert!(dirty < Duration::from_secs(1), "a ghost {dirty:?} after the thaw");
-    // Nothing is owed for longer than a life after the node went on.
-    eventually(TTL + SOON, "nothing is owed", || redlock.pending_cleanups() + other.pending_cleanups() == 0)
-        .await;
+    // No cleanup is pending for longer than a TTL after the node resumed.
+    eventually(TTL + SOON, "no cleanup is pending", || {
+        redlock.pending_cleanups() + other.pending_cleanups() == 0
+    })
+    .await;
     cluster[1].kill9();
     for (_, key) in &keys {
         acquired(&redlock, key, SOON).await.0.release().await.expect("released");
@@ -139,7 +141,7 @@ async fn one_reply_completes_a_cleanup_once_the_old_connection_is_closed() {
 
     cluster[0].thaw();
 
-    eventually(SOON, "nothing is owed", || redlock.pending_cleanups() == 0).await;
+    eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
     assert_eq!(lock_keys(&cluster[0]), Vec::<String>::new());
     let began = Instant::now();
     assert!(redlock.close(Duration::from_secs(60)).await);

@@ -220,7 +220,7 @@ async fn a_release_that_overtook_its_set_is_repeated() {
     let cluster = Cluster::start(3);
     let slow = Proxy::start(&cluster[2]);
     let redlock = connected(builder([cluster[0].url(), cluster[1].url(), slow.url()])).await;
-    // Longer than a connection may owe an answer, so that the set arrives on a connection that the client has given up.
+    // Longer than a reply may be outstanding, so that the set arrives on a connection that the client has given up.
     slow.requests(Mode::Delay(ms(3_000)));
     let guard = redlock.try_acquire("k").await.expect("two nodes grant");
     tokio::time::sleep(ms(100)).await;

@@ -192,7 +192,7 @@ async fn contend(cluster: Arc<Cluster>, length: Duration) -> Vec<(String, usize)
         task.await.expect("no invariant was broken");
     }
     eventually(SOON, "no key is left", || nothing_left(&cluster)).await;
-    eventually(SOON, "nothing is owed", || redlock.pending_cleanups() == 0).await;
+    eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
 
     let entered = witness.entered.lock().expect("a list");
     let changes = entered.windows(2).filter(|pair| pair[0] != pair[1]).count();

@@ -211,7 +211,7 @@ async fn close_waits_for_guards_and_pending_requests() {
     assert!(matches!(closed, Err(AcquireError::Closed)), "{closed:?}");
 }
 
-/// If a node that owes an answer stays silent, closing gives up at its deadline, and says so.
+/// If a node with an outstanding reply stays silent, closing gives up at its deadline, and says so.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_ends_at_its_deadline() {
     let cluster = Cluster::start(3);

@@ -1,5 +1,5 @@
 //! Transferring a lock that passed from one task of a client to another. The second task claims without waiting for the
-//! queue node, so that node may still owe it a wake-up, or keep its queue entry.
+//! queue node, so that node may still send it a wake-up, or keep its queue entry.
 
 use clients::{client, fixed_timeout, held_on_all, ms, until_waiting};
 use harness::{Cluster, Mode, Proxy};

@@ -157,7 +157,8 @@ async fn release_works_without_access_to_the_queue() {
         guard.release().await.unwrap_or_else(|error| panic!("{foreign:?}: {error}"));
         cluster.no_key("k", SOON).await;
     }
-    eventually(SOON, "nothing is owed", || redlock.pending_cleanups() + others.pending_cleanups() == 0).await;
+    eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() + others.pending_cleanups() == 0)
+        .await;
 }
 
 /// The release on the queue node names the queue's keys, which such an ACL refuses.

@@ -205,7 +205,7 @@ fn resumed_lease_keeps_its_token() {
     let resumed = Resumed {
         longest_ttl: ttl(10_000),
         before: at(5_000),
-        owed: false,
+        has_write_in_flight: false,
         was_queued: false,
         has_uncounted_key: false,
     };

@@ -151,12 +151,12 @@ fn floods_of_wake_ups_are_dropped() {
     cohorts.listen(owner(1), key());
     cohorts.listen(owner(2), key());
     cohorts.forget(owner(2), at(0));
-    let mut owed = 0;
+    let mut cleanups = 0;
     for millis in 0..1_000 {
         assert_eq!(cohorts.handle_wake_up(node, owner(1), key(), at(millis)), None);
-        owed += usize::from(cohorts.handle_wake_up(node, owner(2), key(), at(millis)).is_some());
+        cleanups += usize::from(cohorts.handle_wake_up(node, owner(2), key(), at(millis)).is_some());
     }
-    assert_eq!((signals(&mut cohorts).len(), owed, cohorts.dropped()), (10, 10, 1_980));
+    assert_eq!((signals(&mut cohorts).len(), cleanups, cohorts.dropped()), (10, 10, 1_980));
 
     let numbered = |number: u64| {
         let mut bytes = [0xaa; 16];
