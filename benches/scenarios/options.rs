@@ -19,7 +19,7 @@ pub fn run(settings: &Settings) -> crate::Outcome {
             Entrant::new(OURS, HEALTHY, N, ours.clone()),
             Entrant::new(OURS, FENCED, N, ours.used(How::Fenced)),
             Entrant::new(OURS, "fenced, reused names", N, ours.used(How::FencedAgain)),
-            Entrant::new(OURS, "auto-renewed", N, ours.used(How::Kept)),
+            Entrant::new(OURS, "auto-renewed", N, ours.used(How::Renewed)),
             Entrant::new(OURS, "holding 1,000 others", N, busy),
             Entrant::new(OURS, "replacing two nodes", N, joint),
         ])

@@ -18,8 +18,8 @@ pub enum How {
     Fenced,
     /// The same for names that were locked before.
     FencedAgain,
-    /// Kept alive until it is released.
-    Kept,
+    /// Auto-renewed until it is released.
+    Renewed,
     /// `acquire`, mixed with refused attempts on [`held_key`]s. These are this share of all attempts, in percent.
     AmongHeld(u32),
 }
@@ -30,14 +30,14 @@ pub struct Ours {
     redlock: Redlock,
     how: How,
     /// Locks that the client holds and keeps alive during the measurement.
-    kept: Arc<Vec<LockGuard>>,
+    renewed: Arc<Vec<LockGuard>>,
 }
 
 impl Ours {
     /// Connects to all nodes.
     pub async fn connect(urls: &[String], how: How) -> Result<Self, redquorum::BuildError> {
         let redlock = Redlock::builder().nodes(urls).build().await?;
-        Ok(Self { redlock, how, kept: Arc::default() })
+        Ok(Self { redlock, how, renewed: Arc::default() })
     }
 
     /// The same client, used in another way.
@@ -47,11 +47,11 @@ impl Ours {
 
     /// Keeps this number of locks alive while the client is measured.
     pub async fn keeping(mut self, locks: usize) -> Result<Self, redquorum::AcquireError> {
-        let mut kept = Vec::with_capacity(locks);
+        let mut renewed = Vec::with_capacity(locks);
         for lock in 0..locks {
-            kept.push(self.redlock.lock(format!("bench:kept:{lock}")).keep_alive().await?);
+            renewed.push(self.redlock.lock(format!("bench:kept:{lock}")).keep_alive().await?);
         }
-        self.kept = Arc::new(kept);
+        self.renewed = Arc::new(renewed);
         Ok(self)
     }
 
@@ -63,7 +63,7 @@ impl Ours {
 
 impl From<Redlock> for Ours {
     fn from(redlock: Redlock) -> Self {
-        Self { redlock, how: How::Plain, kept: Arc::default() }
+        Self { redlock, how: How::Plain, renewed: Arc::default() }
     }
 }
 
@@ -76,7 +76,7 @@ impl Locker for Ours {
             How::Once => self.redlock.try_acquire(key).await,
             How::Fenced => self.redlock.lock(key).fenced().await,
             How::FencedAgain => self.redlock.lock(met_again(key)).fenced().await,
-            How::Kept => self.redlock.lock(key).keep_alive().await,
+            How::Renewed => self.redlock.lock(key).keep_alive().await,
             How::AmongHeld(percent) => {
                 while rand::random_ratio(percent, 100) {
                     let held = held_key(rand::random_range(0..HELD_KEYS));

@@ -154,7 +154,7 @@ async fn everything(redlock: &Redlock, key: &str) -> bool {
             assert!(!format!("{error:#}").is_empty());
         }
     }
-    match soon("a kept and fenced lock", redlock.lock(key).fenced().keep_alive().wait(REPLY)).await {
+    match soon("an auto-renewed, fenced lock", redlock.lock(key).fenced().keep_alive().wait(REPLY)).await {
         Ok(guard) => {
             well &=
                 soon("releasing", guard.release()).await.inspect_err(|error| println!("{error:#}")).is_ok();

@@ -58,7 +58,7 @@ fn basic_example_acquires_and_releases_a_lock() {
     shows("basic", &["held for another 9.", "is held by another", "held again, by the votes of: "]);
 }
 
-/// Work under a kept lock goes on beyond the TTL, and ends with the longest hold.
+/// Work under an auto-renewed lock goes on beyond the TTL, and ends with the longest hold.
 #[test]
 fn worker_example_holds_its_lock_beyond_the_ttl() {
     shows("worker", &["step 4, held for", "done: four pages", "dropped the work that hung", "done in time"]);

@@ -102,10 +102,10 @@ async fn metrics_are_recorded_under_their_documented_names() {
         counts.map(|count| count.parse::<u64>().expect("a count")).sum::<u64>()
     };
     let (before, keeping) = (extended(), cluster.builder().ttl(ttl).build().await.expect("nodes"));
-    let kept = keeping.lock("kept").keep_alive().await.expect("free");
+    let renewed = keeping.lock("kept").keep_alive().await.expect("free");
     tokio::time::sleep(3 * ttl).await;
     assert!(extended() >= before + 8, "{} in three TTLs", extended() - before);
-    kept.release().await.expect("released");
+    renewed.release().await.expect("released");
     for name in shown(&text) {
         assert!(text.contains(&format!("# HELP {name} ")), "{name} has no description");
     }

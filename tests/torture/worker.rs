@@ -130,10 +130,10 @@ impl Client {
             }
             // All kinds of requests for one lock.
             4 => {
-                let (fenced, kept) = (rand::random_bool(0.5), rand::random_bool(0.3));
+                let (fenced, renewed) = (rand::random_bool(0.5), rand::random_bool(0.3));
                 let shape = |lock: LockRequest| {
                     let lock = if fenced { lock.fenced() } else { lock };
-                    if kept { lock.keep_alive() } else { lock }
+                    if renewed { lock.keep_alive() } else { lock }
                 };
                 if let Some(guard) = self.take("mixed", |lock| shape(lock).wait(TTL)).await {
                     self.hold(guard, between(1, 300)).await;

@@ -102,7 +102,7 @@ fn client_of_an_ended_runtime_is_closed() {
     assert!(started.elapsed() < Duration::from_secs(1));
 }
 
-/// A kept lock whose client's runtime has ended is left to its TTL, and close says so.
+/// An auto-renewed lock whose client's runtime has ended is left to its TTL, and close says so.
 #[test]
 fn close_returns_false_if_the_runtime_ended_while_a_renewed_lock_was_held() {
     let build = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -81,9 +81,9 @@ async fn every_call(redlock: Redlock, server: &str) {
     drop(short);
     assert_eq!(redlock.with_lock(KEY, async |_| 7).await.unwrap(), 7);
     assert_eq!(redlock.lock(KEY).with_boxed(|_| Box::pin(async { 8 })).await.unwrap(), 8);
-    let mut kept = redlock.lock(KEY).keep_alive().await.unwrap();
-    kept.extend(Duration::from_secs(10)).await.unwrap();
-    kept.release().await.unwrap();
+    let mut renewed = redlock.lock(KEY).keep_alive().await.unwrap();
+    renewed.extend(Duration::from_secs(10)).await.unwrap();
+    renewed.release().await.unwrap();
 }
 
 /// Rule 10: every executor may poll a client's futures, also one without timers, and each call ends. The futures use the
@@ -250,19 +250,19 @@ fn block_on_during_runtime_shutdown_returns_an_error() {
 fn a_stalled_runtime_does_not_block_guard_calls() {
     let server = harness::Server::start();
     let home = Builder::new_current_thread().enable_all().build().unwrap();
-    let (redlock, [mut kept, transferred, own]) = home.block_on(async {
+    let (redlock, [mut renewed, transferred, own]) = home.block_on(async {
         let redlock = client(&server).await;
-        let kept = redlock.lock(KEY).keep_alive().await.unwrap();
+        let renewed = redlock.lock(KEY).keep_alive().await.unwrap();
         let transferred = redlock.lock("transferred").keep_alive().await.unwrap();
         let own = redlock.acquire("own").await.unwrap();
-        (redlock, [kept, transferred, own])
+        (redlock, [renewed, transferred, own])
     });
 
     ends("the calls of guards", move || {
         pollster::block_on(async {
-            let extended = kept.extend(Duration::from_secs(10)).await;
+            let extended = renewed.extend(Duration::from_secs(10)).await;
             assert!(matches!(extended, Err(ExtendError::Unconfirmed { .. })), "{extended:?}");
-            for guard in [kept, own] {
+            for guard in [renewed, own] {
                 let released = guard.release().await;
                 assert!(matches!(released, Err(ReleaseError::Unconfirmed { .. })), "{released:?}");
             }
@@ -296,14 +296,14 @@ fn a_runtime_without_timers_or_io_is_refused() {
 async fn extend_and_release_fail_at_once_after_close() {
     let server = harness::Server::start();
     let redlock = client(&server).await;
-    let (mut guard, mut kept) =
+    let (mut guard, mut renewed) =
         (redlock.acquire("a").await.unwrap(), redlock.lock("b").keep_alive().await.unwrap());
 
     assert!(!redlock.close(Duration::from_millis(10)).await);
 
     let extended = guard.extend(Duration::from_secs(10)).await;
     assert!(matches!(extended, Err(ExtendError::Closed { .. })), "{extended:?}");
-    assert!(matches!(kept.extend(Duration::from_secs(10)).await, Err(ExtendError::Expired { .. })));
+    assert!(matches!(renewed.extend(Duration::from_secs(10)).await, Err(ExtendError::Expired { .. })));
     tokio::time::sleep(Duration::from_millis(50)).await;
     let released = guard.release().await;
     assert!(matches!(released, Err(ReleaseError::Closed { .. })), "{released:?}");
@@ -339,7 +339,7 @@ fn a_busy_try_acquire_loop_does_not_prevent_reconnecting() {
 async fn extending_in_a_tight_loop_is_rate_limited() {
     let server = harness::Server::start();
     let redlock = client(&server).await;
-    let (mut guard, mut kept) =
+    let (mut guard, mut renewed) =
         (redlock.acquire("a").await.unwrap(), redlock.lock("b").keep_alive().await.unwrap());
     server.kill9();
     while redlock.has_quorum() {
@@ -349,7 +349,10 @@ async fn extending_in_a_tight_loop_is_rate_limited() {
     let (began, mut calls) = (Instant::now(), 0);
     while began.elapsed() < Duration::from_secs(1) {
         assert!(matches!(guard.extend(Duration::from_secs(10)).await, Err(ExtendError::Unconfirmed { .. })));
-        assert!(matches!(kept.extend(Duration::from_secs(10)).await, Err(ExtendError::Unconfirmed { .. })));
+        assert!(matches!(
+            renewed.extend(Duration::from_secs(10)).await,
+            Err(ExtendError::Unconfirmed { .. })
+        ));
         calls += 2;
     }
 

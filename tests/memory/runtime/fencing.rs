@@ -91,8 +91,8 @@ async fn queued_waiters_get_increasing_tokens() {
     }
 }
 
-/// A kept lock has the same token for as long as it is held, and its counters stay on a quorum. A node that lost its
-/// memory gets the counter together with the key.
+/// An auto-renewed lock has the same token for as long as it is held, and its counters stay on a quorum. A node that
+/// lost its memory gets the counter together with the key.
 #[tokio::test(start_paused = true)]
 async fn renewed_locks_keep_their_token() {
     let cluster = MemoryCluster::new(3);

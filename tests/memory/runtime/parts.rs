@@ -15,12 +15,12 @@ use super::support::{
 /// The first guard is then over.
 #[tokio::test(start_paused = true)]
 async fn a_lock_is_never_free_during_a_transfer() {
-    for (kept_before, kept_after) in [(false, false), (false, true), (true, false), (true, true)] {
+    for (renewed_before, renewed_after) in [(false, false), (false, true), (true, false), (true, true)] {
         let (cluster, [here, there, rival]) = start_with_ttl(3).await;
         let request = here.lock(KEY);
-        let guard = if kept_before { request.keep_alive() } else { request }.await.unwrap();
+        let guard = if renewed_before { request.keep_alive() } else { request }.await.unwrap();
         let lost = guard.lost();
-        if kept_before {
+        if renewed_before {
             sleep(5 * TTL).await;
         }
         let owner = cluster.node(0).holder(KEY);
@@ -35,12 +35,12 @@ async fn a_lock_is_never_free_during_a_transfer() {
         assert_eq!(cluster.node(0).holder(KEY), owner);
 
         let request = there.resume(parts);
-        let guard = if kept_after { request.keep_alive() } else { request }.await.unwrap();
+        let guard = if renewed_after { request.keep_alive() } else { request }.await.unwrap();
         let alone = Instant::now();
         assert!(guard.remaining() > TTL * 9 / 10);
         assert_eq!(cluster.node(0).holder(KEY), owner);
         drop(here);
-        if kept_after {
+        if renewed_after {
             sleep(5 * TTL).await;
             assert!(guard.is_valid() && rival.try_acquire(KEY).await.is_err());
         } else {

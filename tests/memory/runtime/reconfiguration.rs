@@ -32,7 +32,7 @@ async fn a_node_change_completes_when_the_last_lock_on_the_old_nodes_ends() {
     let cluster = MemoryCluster::new(5);
     let (all, fewer) = (cluster.nodes(), fewer(&cluster));
     let redlock = client(&cluster).await;
-    let kept = redlock.lock(KEY).keep_alive().await.unwrap();
+    let renewed = redlock.lock(KEY).keep_alive().await.unwrap();
 
     let first = begun(&redlock, all, fewer).await;
     let again = redlock.try_acquire(KEY).await;
@@ -44,9 +44,9 @@ async fn a_node_change_completes_when_the_last_lock_on_the_old_nodes_ends() {
 
     let second = begun(&redlock, fewer, &[]).await;
     tokio::time::sleep(10 * TTL).await;
-    assert!(!second.is_finished() && kept.is_valid(), "a lock of the step before the last is held");
+    assert!(!second.is_finished() && renewed.is_valid(), "a lock of the step before the last is held");
     assert_eq!(redlock.nodes().len(), 5);
-    kept.release().await.unwrap();
+    renewed.release().await.unwrap();
     tokio::time::sleep(TTL / 2).await;
     assert_eq!(redlock.nodes().len(), 3);
     assert!(!second.is_finished(), "a lock of the last step is held");

@@ -1,4 +1,4 @@
-//! Kept locks are held across TTLs, their loss is told in time, and no request is sent for them once they are over.
+//! Auto-renewed locks are held across TTLs, their loss is told in time, and no request is sent for them once they are over.
 
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ const TICK: Duration = Duration::from_millis(1);
 /// After this time every debt of a lock with the default TTL has ended, also one from a connection that was given up.
 const SETTLED: Duration = Duration::from_secs(15);
 
-async fn kept(redlock: &Redlock) -> LockGuard {
+async fn acquire_renewed(redlock: &Redlock) -> LockGuard {
     redlock.lock(KEY).keep_alive().await.unwrap()
 }
 
-async fn many_kept(redlock: &Redlock, count: u64) -> Vec<LockGuard> {
+async fn acquire_many_renewed(redlock: &Redlock, count: u64) -> Vec<LockGuard> {
     let mut guards = Vec::new();
     for i in 0..count {
         guards.push(redlock.lock(format!("k{i}")).keep_alive().await.unwrap());
@@ -36,7 +36,7 @@ async fn a_manual_extension_grants_the_requested_validity() {
     for millis in 100..400 {
         let cluster = MemoryCluster::new(3);
         let redlock = cluster.builder().ttl(TTL).max_ttl(20 * TTL).build().await.unwrap();
-        let mut guard = kept(&redlock).await;
+        let mut guard = acquire_renewed(&redlock).await;
         cluster.nodes().iter().for_each(|node| node.delay(Duration::from_millis(10)));
         sleep(Duration::from_millis(millis)).await;
 
@@ -51,7 +51,7 @@ async fn a_manual_extension_grants_the_requested_validity() {
 #[tokio::test(start_paused = true)]
 async fn short_manual_extensions_do_not_stop_renewal() {
     let (_cluster, [redlock]) = start_with_ttl(3).await;
-    let mut guard = kept(&redlock).await;
+    let mut guard = acquire_renewed(&redlock).await;
     for step in 0..50 {
         sleep(TTL / 5).await;
         let extended = guard.extend(TTL / 10).await;
@@ -72,11 +72,11 @@ async fn nothing_is_sent(cluster: &MemoryCluster, what: &str) {
     assert_eq!(executed(cluster), before, "{what}");
 }
 
-/// A kept lock is held across any number of TTLs, on a quorum at every moment; a plain one is not.
+/// An auto-renewed lock is held across any number of TTLs, on a quorum at every moment; a plain one is not.
 #[tokio::test(start_paused = true)]
 async fn a_renewed_lock_is_held_across_many_ttls() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
-    let guard = kept(&redlock).await;
+    let guard = acquire_renewed(&redlock).await;
     let plain = redlock.lock("plain").await.unwrap();
 
     for _ in 0..300 {
@@ -98,7 +98,7 @@ async fn a_renewed_lock_is_held_across_many_ttls() {
 async fn a_renewed_lock_survives_an_outage_shorter_than_its_validity() {
     for fault in [MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::crash] {
         let (cluster, [redlock]) = start_with_ttl(5).await;
-        let guard = kept(&redlock).await;
+        let guard = acquire_renewed(&redlock).await;
         for outage in 0..20 {
             sleep(TTL + outage * TTL / 37).await;
             cluster.nodes()[..4].iter().for_each(fault);
@@ -116,7 +116,7 @@ async fn a_renewed_lock_survives_an_outage_shorter_than_its_validity() {
 async fn loss_is_reported_no_later_than_the_last_confirmed_expiry() {
     for moment in (0..1_000).step_by(37) {
         let (cluster, [redlock]) = start_with_ttl(3).await;
-        let guard = kept(&redlock).await;
+        let guard = acquire_renewed(&redlock).await;
         let lost = tokio::spawn(guard.lost());
         sleep(TTL + Duration::from_millis(moment)).await;
         cluster.nodes().iter().for_each(MemoryNode::hang);
@@ -142,7 +142,7 @@ async fn loss_is_reported_no_later_than_the_last_confirmed_expiry() {
 async fn a_key_missing_or_replaced_on_a_majority_is_a_loss_at_the_next_renewal() {
     for (rival, reason) in [(false, Lost::Forgotten), (true, Lost::TakenOver)] {
         let (cluster, [redlock]) = start_with_ttl(3).await;
-        let guard = kept(&redlock).await;
+        let guard = acquire_renewed(&redlock).await;
         sleep(2 * TTL).await;
         let changed = Instant::now();
         for node in &cluster.nodes()[..2] {
@@ -185,12 +185,12 @@ async fn replies_after_an_unconfirmed_extension_can_still_prove_a_loss() {
     assert!(matches!(second, ExtendError::Lost { .. }), "{second}");
 }
 
-/// A kept lock heals: nodes that lost it, or that another client held at first, have it after one extension.
+/// An auto-renewed lock heals: nodes that lost it, or that another client held at first, have it after one extension.
 #[tokio::test(start_paused = true)]
 async fn renewal_restores_missing_keys() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
     cluster.nodes()[3..].iter().for_each(|node| node.put(KEY, b"rival", None));
-    let guard = kept(&redlock).await;
+    let guard = acquire_renewed(&redlock).await;
     cluster.nodes()[3..].iter().for_each(|node| assert!(node.forget(KEY)));
 
     sleep(TTL / 3 + TICK).await;
@@ -206,7 +206,7 @@ async fn renewal_restores_missing_keys() {
 #[tokio::test(start_paused = true)]
 async fn a_lost_lock_can_be_acquired_and_renewed_again() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
-    let lost = kept(&redlock).await;
+    let lost = acquire_renewed(&redlock).await;
     cluster.nodes().iter().for_each(MemoryNode::crash);
     assert_eq!(lost.lost().await, Lost::Expired);
     heal(&cluster);
@@ -229,15 +229,15 @@ async fn a_reported_loss_is_final() {
     // In each run the renewal task tries at other moments, at times within the last four milliseconds.
     for _ in 0..60 {
         let (cluster, [redlock]) = start_with_ttl(3).await;
-        let (kept, mut own) = (kept(&redlock).await, redlock.lock("own").await.unwrap());
+        let (renewed, mut own) = (acquire_renewed(&redlock).await, redlock.lock("own").await.unwrap());
         cluster.nodes().iter().for_each(MemoryNode::crash);
-        assert_eq!(tokio::join!(kept.lost(), own.lost()), (Lost::Expired, Lost::Expired));
+        assert_eq!(tokio::join!(renewed.lost(), own.lost()), (Lost::Expired, Lost::Expired));
         heal(&cluster);
 
         assert!(matches!(own.extend(TTL).await, Err(ExtendError::Expired { .. })));
         for _ in 0..20 {
             sleep(TTL / 10).await;
-            assert!(!kept.is_valid() && !own.is_valid());
+            assert!(!renewed.is_valid() && !own.is_valid());
         }
         drop(redlock.try_acquire(KEY).await.expect("a lock without a holder is free"));
         drop(redlock.try_acquire("own").await.expect("a lock that was not extended is free"));
@@ -299,7 +299,7 @@ async fn settings_that_prevent_renewal_are_refused() {
     assert!(matches!(error, AcquireError::Invalid(InvalidRequest::MaxHoldTooShort { .. })), "{error}");
 
     assert_eq!(executed(&cluster), before);
-    redlock.lock(KEY).await.expect("not kept, it works").release().await.unwrap();
+    redlock.lock(KEY).await.expect("it works without renewal").release().await.unwrap();
     let refused = cluster.builder().ttl(TTL).reply_timeout(TTL / 2).keep_alive().build().await;
     assert!(refused.is_err(), "a client that keeps all its locks is refused as a whole");
 }
@@ -312,7 +312,7 @@ async fn nothing_is_sent_after_the_guard_is_dropped() {
         for fault in [None, Some(0), Some(2)] {
             let (cluster, [redlock]) = start_with_ttl(3).await;
             cluster.nodes().iter().for_each(|node| node.delay(Duration::from_millis(4)));
-            let guard = kept(&redlock).await;
+            let guard = acquire_renewed(&redlock).await;
             sleep(Duration::from_millis(millis)).await;
             if let Some(node) = fault {
                 cluster.node(node).hang();
@@ -337,8 +337,8 @@ async fn a_thousand_lost_guards_leak_no_task_or_cleanup() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let baseline = tasks();
-    let guards = many_kept(&redlock, 1_000).await;
-    assert_eq!(tasks(), baseline, "no task of its own for a kept lock");
+    let guards = acquire_many_renewed(&redlock, 1_000).await;
+    assert_eq!(tasks(), baseline, "no task of its own for an auto-renewed lock");
     cluster.nodes().iter().for_each(MemoryNode::wipe);
     for (i, guard) in guards.into_iter().enumerate() {
         if i % 2 == 0 {
@@ -353,7 +353,7 @@ async fn a_thousand_lost_guards_leak_no_task_or_cleanup() {
     assert!(redlock.close(TTL).await, "nothing is waited for");
 }
 
-/// If the acquire of a kept lock is dropped at any await, nothing keeps the lock alive.
+/// If the acquire of an auto-renewed lock is dropped at any await, nothing keeps the lock alive.
 #[tokio::test(start_paused = true)]
 async fn an_acquire_cancelled_at_any_await_is_not_renewed() {
     for weather in WEATHERS {
@@ -372,7 +372,8 @@ async fn an_acquire_cancelled_at_any_await_is_not_renewed() {
     }
 }
 
-/// If the release of a kept lock is dropped at any await, the lock is released all the same, and no longer extended.
+/// If the release of an auto-renewed lock is dropped at any await, the lock is released all the same, and no longer
+/// extended.
 #[tokio::test(start_paused = true)]
 async fn a_renewed_locks_release_cancelled_at_any_await_still_releases() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
@@ -397,13 +398,13 @@ async fn a_renewed_locks_release_cancelled_at_any_await_still_releases() {
     }
 }
 
-/// An extension by hand that is dropped at any await leaves the lock held and kept.
+/// An extension by hand that is dropped at any await leaves the lock held and auto-renewed.
 #[tokio::test(start_paused = true)]
 async fn renewal_continues_after_an_extension_is_cancelled_at_any_await() {
     for polls in 0..6 {
         let cluster = MemoryCluster::new(5);
         let redlock = cluster.builder().ttl(TTL).max_ttl(10 * TTL).build().await.unwrap();
-        let mut guard = kept(&redlock).await;
+        let mut guard = acquire_renewed(&redlock).await;
 
         let extended = cancelled_after(polls, guard.extend(10 * TTL)).await;
 
@@ -416,12 +417,12 @@ async fn renewal_continues_after_an_extension_is_cancelled_at_any_await() {
     }
 }
 
-/// When the client closes, kept locks are kept until its deadline. Then their holders are told, and the locks are
-/// released before the connections end.
+/// When the client closes, auto-renewed locks are renewed until its deadline. Then their holders are told, and the
+/// locks are released before the connections end.
 #[tokio::test(start_paused = true)]
 async fn close_keeps_renewing_locks_until_its_deadline_and_then_releases_them() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
-    let mut guard = kept(&redlock).await;
+    let mut guard = acquire_renewed(&redlock).await;
     let lost = tokio::spawn(guard.lost());
     let closing = spawn_close(&redlock, 5 * TTL);
 
@@ -446,7 +447,7 @@ async fn close_releases_ten_thousand_renewed_locks() {
     let cluster = MemoryCluster::new(3);
     cluster.nodes().iter().for_each(|node| node.delay(TICK));
     let redlock = cluster.builder().build().await.unwrap();
-    let _guards = many_kept(&redlock, 10_000).await;
+    let _guards = acquire_many_renewed(&redlock, 10_000).await;
     let began = Instant::now();
 
     assert!(!redlock.close(TTL).await, "they were held to the end");
@@ -456,11 +457,11 @@ async fn close_releases_ten_thousand_renewed_locks() {
     assert!(cluster.nodes().iter().all(|node| node.keys().is_empty()));
 }
 
-/// If the last kept lock is released while the client closes, the client closes at once, with nothing open.
+/// If the last auto-renewed lock is released while the client closes, the client closes at once, with nothing open.
 #[tokio::test(start_paused = true)]
 async fn close_returns_when_the_last_renewed_lock_is_released() {
     let (_cluster, [redlock]) = start_with_ttl(3).await;
-    let guard = kept(&redlock).await;
+    let guard = acquire_renewed(&redlock).await;
     let closing = spawn_close(&redlock, 10 * TTL);
     sleep(2 * TTL).await;
     let released = Instant::now();
@@ -471,14 +472,14 @@ async fn close_returns_when_the_last_renewed_lock_is_released() {
     assert!(released.elapsed() < TTL / 4, "{:?}", released.elapsed());
 }
 
-/// A client whose last kept guard is dropped ends, and so do its tasks.
+/// A client whose last auto-renewed guard is dropped ends, and so do its tasks.
 #[tokio::test(start_paused = true)]
 async fn dropping_the_last_guard_of_a_dropped_client_ends_its_tasks() {
     let cluster = MemoryCluster::new(3);
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let before = tasks();
     let redlock = client(&cluster).await;
-    let guard = kept(&redlock).await;
+    let guard = acquire_renewed(&redlock).await;
     drop(redlock);
     sleep(3 * TTL).await;
     assert!(guard.is_valid() && holders(&cluster) == 3);
@@ -490,13 +491,13 @@ async fn dropping_the_last_guard_of_a_dropped_client_ends_its_tasks() {
     assert_eq!(tasks(), before);
 }
 
-/// When its guard ends, a kept lock goes to the first in the queue, whether the next holder keeps it alive or not.
-/// Until then it is extended, also while others wait.
+/// When its guard ends, an auto-renewed lock goes to the first in the queue, whether the next holder keeps it alive or
+/// not. Until then it is extended, also while others wait.
 #[tokio::test(start_paused = true)]
 async fn a_renewed_lock_passes_to_the_first_waiter_on_release() {
     for released in [false, true] {
         let (cluster, [here, there]) = start_with_ttl(5).await;
-        let guard = kept(&here).await;
+        let guard = acquire_renewed(&here).await;
         let waiting = tokio::spawn(async move {
             let guard = there.lock(KEY).keep_alive().await.unwrap();
             (Instant::now(), guard)
@@ -519,13 +520,13 @@ async fn a_renewed_lock_passes_to_the_first_waiter_on_release() {
     }
 }
 
-/// Ten thousand auto-renewed locks reach a node in groups of ten or more, which its pipeline can batch, even if all were
-/// acquired at once. None is lost.
+/// Ten thousand auto-renewed locks reach a node in groups of ten or more, which its pipeline can batch, even if all
+/// were acquired at once. None is lost.
 #[tokio::test(start_paused = true)]
 async fn ten_thousand_renewed_locks_batch_their_requests() {
     const LOCKS: u64 = 10_000;
     let (cluster, [redlock]) = start(3).await;
-    let guards = many_kept(&redlock, LOCKS).await;
+    let guards = acquire_many_renewed(&redlock, LOCKS).await;
     for _ in 0..3 {
         let mut groups = 0;
         // One TTL, in steps of the timers' resolution.
@@ -559,7 +560,7 @@ async fn late_replies_appear_in_the_report() {
 async fn an_extension_that_no_node_accepts_fails_at_once() {
     let cluster = MemoryCluster::new(3);
     let redlock = cluster.builder().reply_timeout(TTL).build().await.unwrap();
-    let mut guard = kept(&redlock).await;
+    let mut guard = acquire_renewed(&redlock).await;
     cluster.nodes().iter().for_each(MemoryNode::crash);
     sleep(Duration::from_millis(1)).await;
     let began = Instant::now();
@@ -576,7 +577,7 @@ async fn a_backlog_of_extensions_does_not_block_releases() {
     let cluster = MemoryCluster::new(3);
     let seconds = Duration::from_secs;
     let redlock = cluster.builder().ttl(seconds(30)).reply_timeout(seconds(9)).build().await.unwrap();
-    let mut guards = many_kept(&redlock, 5_000).await;
+    let mut guards = acquire_many_renewed(&redlock, 5_000).await;
     // All are due between the seventh second and the tenth.
     cluster.nodes().iter().for_each(|node| node.delay(seconds(3)));
     sleep(Duration::from_millis(9_800)).await;
@@ -595,7 +596,7 @@ async fn an_extension_after_the_loss_is_refused() {
         .flat_map(|fault: fn(&MemoryNode)| [0, 1, 2, 3, 5, 50].map(|millis| (fault, millis)))
     {
         let (cluster, [redlock]) = start_with_ttl(3).await;
-        let mut guard = kept(&redlock).await;
+        let mut guard = acquire_renewed(&redlock).await;
         cluster.nodes().iter().for_each(fault);
         assert_eq!(guard.lost().await, Lost::Expired);
         sleep(Duration::from_millis(millis)).await;

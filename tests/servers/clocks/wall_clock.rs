@@ -85,7 +85,7 @@ async fn child_process_steps_its_wall_clock() {
     for step in [HOUR, -HOUR] {
         let started = Instant::now();
         let plain = redlock.acquire("plain").await.expect("free");
-        let kept = redlock.lock("kept").keep_alive().fenced().await.expect("free");
+        let renewed = redlock.lock("kept").keep_alive().fenced().await.expect("free");
         let (before, left) = (seen(), plain.remaining());
 
         set_clock(&folder.join("clock0"), step as f64);
@@ -107,11 +107,11 @@ async fn child_process_steps_its_wall_clock() {
         assert!(started.elapsed() + ms(50) > TTL, "two hold: {:?}", started.elapsed());
         rival.release().await.expect("held");
         while started.elapsed() < 3 * TTL {
-            assert!(kept.is_valid(), "the kept lock ended after {:?}", started.elapsed());
+            assert!(renewed.is_valid(), "the auto-renewed lock ended after {:?}", started.elapsed());
             tokio::time::sleep(ms(20)).await;
         }
-        let first = kept.fencing_token().expect("fenced");
-        kept.release().await.expect("held");
+        let first = renewed.fencing_token().expect("fenced");
+        renewed.release().await.expect("held");
         let next = redlock.lock("kept").fenced().await.expect("free");
         assert!(next.fencing_token().expect("fenced") > first, "{next:?} after {first}");
         next.release().await.expect("held");

@@ -59,7 +59,7 @@ fn is_shown(holder: Option<&str>, value: &Option<String>) -> bool {
 }
 
 /// Over nodes of all versions, a lock works as over nodes of one: acquired, refused with the holder's name, extended,
-/// kept, fenced and released.
+/// renewed, fenced and released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_works_across_mixed_server_versions() {
     let Some(lines) = lines() else { return };
@@ -97,10 +97,10 @@ async fn a_lock_works_across_mixed_server_versions() {
         }
     }
 
-    let kept = one.lock("kept").ttl(ms(1_500)).keep_alive().await.expect("free");
+    let renewed = one.lock("kept").ttl(ms(1_500)).keep_alive().await.expect("free");
     tokio::time::sleep(ms(3_500)).await;
-    assert!(kept.is_valid() && everywhere("kept"), "{:?}", cluster.values("kept"));
-    kept.release().await.expect("released");
+    assert!(renewed.is_valid() && everywhere("kept"), "{:?}", cluster.values("kept"));
+    renewed.release().await.expect("released");
     cluster.no_key("kept", SOON).await;
 }
 

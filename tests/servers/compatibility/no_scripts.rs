@@ -131,11 +131,11 @@ async fn clean(cluster: &Cluster) {
     eventually(ms(2_000), "no key is left", none_left).await;
 }
 
-/// If a server has its own commands for it, locks work without scripts: they are taken, extended, kept, waited for and
+/// If a server has its own commands for it, locks work without scripts: they are taken, extended, renewed, waited for and
 /// released. Waiters are served in no order. No key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_work_without_scripts() {
-    let (cycles, kept) = numbers();
+    let (cycles, renewed) = numbers();
     let Some(program) = server_where(has_set_ifeq) else {
         return harness::skip("needs Redis 8.4 or Valkey 8.1");
     };
@@ -146,7 +146,8 @@ async fn locks_work_without_scripts() {
             assert_eq!(node.scripts, Some(Scripts::Replaced), "{way:?} {node}");
         }
 
-        let keep = (0..kept).map(|number| redlock.lock(format!("kept-{number}")).ttl(ms(5_000)).keep_alive());
+        let keep =
+            (0..renewed).map(|number| redlock.lock(format!("kept-{number}")).ttl(ms(5_000)).keep_alive());
         let keep = join_all(keep.map(IntoFuture::into_future)).await;
         let keep: Vec<_> = keep.into_iter().map(|guard| guard.expect("free")).collect();
         let held = redlock.acquire("contended").await.expect("free");
@@ -178,7 +179,7 @@ async fn locks_work_without_scripts() {
         let extended = Duration::from_millis(5_500).saturating_sub(started.elapsed());
         tokio::time::sleep(extended).await;
         for guard in keep {
-            assert!(guard.is_valid(), "{way:?}: a kept lock was lost");
+            assert!(guard.is_valid(), "{way:?}: an auto-renewed lock was lost");
             guard.release().await.expect("released");
         }
 

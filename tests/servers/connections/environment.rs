@@ -21,16 +21,16 @@ async fn permissions_can_be_revoked_and_restored_at_runtime() {
         connected(builder(cluster.urls_as("app", "s3cret")).ttl(ms(3_000)).drift_ppm(200_000)).await;
 
     cluster[1].command(&["ACL", "SETUSER", "app", "-@all"]);
-    let kept = redlock.lock(KEY).keep_alive().await.expect("two nodes are enough");
+    let renewed = redlock.lock(KEY).keep_alive().await.expect("two nodes are enough");
     tokio::time::sleep(ms(3_500)).await;
-    assert!(kept.is_valid(), "it is kept by two");
+    assert!(renewed.is_valid(), "it is renewed on two nodes");
 
     let taken = Instant::now();
     cluster.command(&["ACL", "SETUSER", "app", "-@all"]);
-    let lost = kept.lost().await;
+    let lost = renewed.lost().await;
     println!("lost after {:?}: {lost}", taken.elapsed());
     assert!(taken.elapsed() < ms(3_000), "not after the keys expire: {:?}", taken.elapsed());
-    drop(kept);
+    drop(renewed);
     let asked = Instant::now();
     let refused = redlock.lock("another").wait(6 * SOON).await.expect_err("the right is missing");
     assert!(asked.elapsed() < SOON, "waiting does not help: {:?}", asked.elapsed());

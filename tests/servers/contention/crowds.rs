@@ -32,7 +32,7 @@ fn keeper(cluster: &Cluster) -> usize {
     (0..lines.len()).max_by_key(|node| lines[*node]).expect("a server")
 }
 
-/// A lock that is kept by a thread of its own.
+/// A lock that is renewed by a thread of its own.
 struct Holder {
     end: tokio::sync::oneshot::Sender<()>,
     thread: std::thread::JoinHandle<Option<Duration>>,
@@ -235,7 +235,7 @@ async fn crowd(waiters: usize, clients: usize, slack: u64) {
     tasks.iter().for_each(JoinHandle::abort);
     let left = holder.stop();
     println!("least validity of the holder: {left:?}");
-    assert!(left.is_some(), "the kept lock was lost");
+    assert!(left.is_some(), "the auto-renewed lock was lost");
     eventually(2 * SOON, "the queue is empty", || lines(&cluster).iter().sum::<i64>() == 0).await;
 }
 

@@ -313,7 +313,7 @@ fn dropping_the_last_guard_of_a_dropped_client_waits_for_the_release() {
 
         drop(guard);
 
-        assert_eq!(holders(&cluster), 0, "kept: {keep}");
+        assert_eq!(holders(&cluster), 0, "auto-renewed: {keep}");
     }
 }
 

@@ -330,14 +330,14 @@ async fn extensions_renew_and_restore_the_counter() {
     guard.release().await.expect("a quorum confirms");
 
     // More than one lock, so that their extensions share a request.
-    let kept = [redlock.lock("k").fenced().keep_alive(), redlock.lock("plain").keep_alive()];
-    let [kept, plain] = kept.map(|request| async { request.await.expect("a quorum grants") });
-    let (kept, plain) = (kept.await, plain.await);
-    let second = kept.fencing_token().expect("a fenced lock has a token");
+    let renewed = [redlock.lock("k").fenced().keep_alive(), redlock.lock("plain").keep_alive()];
+    let [renewed, plain] = renewed.map(|request| async { request.await.expect("a quorum grants") });
+    let (renewed, plain) = (renewed.await, plain.await);
+    let second = renewed.fencing_token().expect("a fenced lock has a token");
     assert!(second > first && plain.fencing_token().is_none());
     cluster[2].command(&["DEL", COUNTER]);
     tokio::time::sleep(3 * ttl).await;
-    assert!(kept.is_valid() && plain.is_valid() && everywhere(second), "longer than the retention");
+    assert!(renewed.is_valid() && plain.is_valid() && everywhere(second), "longer than the retention");
     let fences = |server: &Server| server.keys().iter().filter(|key| key.ends_with(":fence")).count();
     assert_eq!(fences(&cluster[0]), 1, "none for the plain lock");
 }

@@ -170,8 +170,8 @@ async fn renewal_never_shortens_a_keys_ttl() {
 
         guard.extend(LONG).await.expect("extended");
 
-        let kept = || clients::scripts(&cluster[0]) >= before + 6;
-        eventually(SOON, "the renewal task extends", kept).await;
+        let has_renewed = || clients::scripts(&cluster[0]) >= before + 6;
+        eventually(SOON, "the renewal task extends", has_renewed).await;
         assert!(guard.remaining() > MOSTLY, "{:?}", guard.remaining());
         for server in cluster.iter() {
             // The key's life is read first, since it only gets shorter.

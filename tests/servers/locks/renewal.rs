@@ -1,4 +1,4 @@
-//! Kept locks on real servers, and the figures that the documents promise for many of them.
+//! Auto-renewed locks on real servers, and the figures that the documents promise for many of them.
 //!
 //! The full sizes are ignored by default, and run by `make soak`.
 
@@ -19,17 +19,17 @@ async fn client(urls: Vec<String>) -> Redlock {
     connected(Redlock::builder().nodes(urls).ttl(TTL)).await
 }
 
-async fn kept(redlock: &Redlock, key: &str) -> LockGuard {
+async fn acquire_renewed(redlock: &Redlock, key: &str) -> LockGuard {
     redlock.lock(key).keep_alive().await.expect("acquired")
 }
 
-/// A quorum has a kept lock's key at every look, over several TTLs. After the release the key is gone, and no more requests
-/// are sent.
+/// A quorum has an auto-renewed lock's key at every look, over several TTLs. After the release the key is gone, and no
+/// more requests are sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewed_locks_key_always_exists_on_a_quorum() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
-    let guard = kept(&redlock, "k").await;
+    let guard = acquire_renewed(&redlock, "k").await;
     let owner = quorum_value(&cluster, "k").expect("held");
     let until = Instant::now() + 3 * TTL;
     while Instant::now() < until {
@@ -53,7 +53,7 @@ async fn close_returns_after_it_has_ended_renewed_locks() {
     for round in 0..5 {
         let redlock = client(cluster.urls()).await;
         let keys: Vec<_> = (0..200).map(|key| format!("k{round}:{key}")).collect();
-        let guards = join_all(keys.iter().map(|key| kept(&redlock, key))).await;
+        let guards = join_all(keys.iter().map(|key| acquire_renewed(&redlock, key))).await;
         // Lets the slower node reply, so that no call is open when the client closes.
         tokio::time::sleep(ms(50)).await;
 
@@ -68,7 +68,7 @@ async fn close_returns_after_it_has_ended_renewed_locks() {
 async fn a_lost_lock_can_be_acquired_and_renewed_again() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
-    let guard = kept(&redlock, "k").await;
+    let guard = acquire_renewed(&redlock, "k").await;
     cluster.iter().for_each(Server::stop);
     assert_eq!(guard.lost().await, Lost::Expired);
     drop(guard);
@@ -76,7 +76,7 @@ async fn a_lost_lock_can_be_acquired_and_renewed_again() {
 
     let (plain, _) = acquired(&redlock, "k", SOON).await;
     plain.release().await.expect("released");
-    let guard = kept(&redlock, "k").await;
+    let guard = acquire_renewed(&redlock, "k").await;
     for _ in 0..50 {
         assert!(quorum_value(&cluster, "k").is_some() && guard.is_valid());
         tokio::time::sleep(ms(100)).await;
@@ -88,7 +88,7 @@ async fn a_lost_lock_can_be_acquired_and_renewed_again() {
 async fn renewal_repairs_an_eviction_or_reports_the_loss() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
-    let guard = kept(&redlock, "k").await;
+    let guard = acquire_renewed(&redlock, "k").await;
     cluster.key_on_all("k", SOON).await;
 
     cluster[0].command(&["DEL", "k"]);
@@ -108,7 +108,8 @@ async fn renewal_repairs_an_eviction_or_reports_the_loss() {
     assert_eq!(cluster[1].get("k").as_deref(), Some("rival"));
 }
 
-/// Acquires of kept locks are dropped at random moments, while replies are on the way. Nothing keeps these locks alive.
+/// Acquires of auto-renewed locks are dropped at random moments, while replies are on the way. Nothing keeps these
+/// locks alive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_acquires_are_not_renewed() {
     let cluster = Cluster::start(3);
@@ -189,7 +190,7 @@ async fn keys_with_a_brace_are_released_in_cluster_mode() {
 }
 
 /// A server in cluster mode takes only one slot in a command. The client learns this from INFO or from a refusal, and sends
-/// a command for each key. The locks are kept all the same.
+/// a command for each key. The locks are renewed all the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_in_cluster_mode_get_one_command_per_key() {
     let cluster = in_cluster_mode().await;
@@ -201,7 +202,7 @@ async fn servers_in_cluster_mode_get_one_command_per_key() {
         let redlock = client(cluster.urls()).await;
         let mut guards = Vec::new();
         for i in 0..40 {
-            guards.push(kept(&redlock, &format!("k{i}")).await);
+            guards.push(acquire_renewed(&redlock, &format!("k{i}")).await);
         }
 
         tokio::time::sleep(2 * TTL).await;
@@ -222,9 +223,9 @@ async fn a_forbidden_key_does_not_affect_other_renewals() {
     let redlock = client(vec![server.url_with(Some("me"), Some("pw"), 0)]).await;
     let mut guards = Vec::new();
     for i in 0..40 {
-        guards.push(kept(&redlock, &format!("k{i}")).await);
+        guards.push(acquire_renewed(&redlock, &format!("k{i}")).await);
     }
-    let forbidden = kept(&redlock, "forbidden").await;
+    let forbidden = acquire_renewed(&redlock, "forbidden").await;
     server.command(&["ACL", "SETUSER", "me", "resetkeys", "~k*"]);
 
     assert_eq!(forbidden.lost().await, Lost::Expired);
@@ -240,7 +241,7 @@ struct Told {
     after_rival: usize,
 }
 
-/// The holder of kept locks can reach no node, while another client reaches all of them.
+/// The holder of auto-renewed locks can reach no node, while another client reaches all of them.
 async fn lose(locks: usize) -> Told {
     let cluster = Cluster::start(5);
     let proxies = cluster.proxies();
@@ -254,7 +255,7 @@ async fn lose(locks: usize) -> Told {
         .expect("nodes");
     let mut guards = Vec::new();
     for i in 0..locks {
-        guards.push(kept(&redlock, &format!("k{i}")).await);
+        guards.push(acquire_renewed(&redlock, &format!("k{i}")).await);
     }
     tokio::time::sleep(TTL).await;
     let watching: Vec<_> = guards
@@ -308,7 +309,7 @@ fn in_time(Told { early, after_rival }: Told, share: usize) -> bool {
     // The latest hundredth, and the earliest.
     let (late, soon) = (early[locks / 100], early[locks - 1 - locks / 100]);
     println!(
-        "{locks} kept locks with all nodes out of reach: told {:.2} ms before the end of validity in the median, 99 in 100 not \
+        "{locks} auto-renewed locks with all nodes out of reach: told {:.2} ms before the end of validity in the median, 99 in 100 not \
          later than {late:.2} ms and not earlier than {soon:.2} ms before it, at worst {:.2} ms; {after_rival} after a rival's \
          grant",
         early[locks / 2],
@@ -327,7 +328,7 @@ async fn holders_see_the_loss_before_the_next_grant() {
     let redlock = client(proxies.iter().map(Proxy::url).collect()).await;
     let rival = clients::client(cluster.urls()).await;
     let keys: Vec<_> = (0..50).map(|i| format!("k{i}")).collect();
-    let guards = join_all(keys.iter().map(|key| kept(&redlock, key))).await;
+    let guards = join_all(keys.iter().map(|key| acquire_renewed(&redlock, key))).await;
     tokio::time::sleep(TTL).await;
     assert!(guards.iter().all(LockGuard::is_valid));
 

@@ -77,7 +77,7 @@ async fn keep(locks: u64, ttl: Duration) {
         cluster.iter().zip(&asked).map(|(server, before)| (scripts(server) - before) as f64 / extensions);
     let requests = requests.fold(0.0, f64::max);
     println!(
-        "{locks} locks taken in {taken:.1?} and kept for three TTLs of {ttl:?}: none lost, {each} bytes each, \
+        "{locks} locks taken in {taken:.1?} and renewed for three TTLs of {ttl:?}: none lost, {each} bytes each, \
          {requests:.3} requests for an extension and node"
     );
     assert!(most <= settled + MAX_GROWTH, "renewal leaks memory: from {settled} to {most} bytes");
@@ -91,7 +91,8 @@ async fn keep(locks: u64, ttl: Duration) {
     assert!(cluster.iter().all(Server::is_running));
 }
 
-/// Thousands of kept locks: none is lost in three TTLs, their memory does not grow, and extensions share their requests.
+/// Thousands of auto-renewed locks: none is lost in three TTLs, their memory does not grow, and extensions share their
+/// requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewing_many_locks_needs_few_requests_and_constant_memory() {
     if !alone("resources::renewal::renewing_many_locks_needs_few_requests_and_constant_memory") {
