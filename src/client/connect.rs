@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::sync::watch;
+
 use crate::client::error::{BuildError, NodeTroubles};
 use crate::client::topology;
 use crate::config::LONGEST_CONNECT;
@@ -24,7 +26,7 @@ const READ_RECORDS_EVERY: Duration = Duration::from_millis(250);
 /// Extra time for the last of those polls.
 const GRACE_FOR_RECORDS: Duration = Duration::from_secs(1);
 
-/// Waits until a quorum is connected, and briefly for the rest. Addresses with the same run ID or marker count once.
+/// Waits until a quorum is connected, and for the rest briefly or while their votes are needed. Addresses with the same run ID or marker count once.
 pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
     let began = shared.clock.now();
     let limit = shared.config.connect_timeout();
@@ -67,10 +69,29 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
         _ = futures::future::join_all(first_attempts) => {}
         () = shared.clock.sleep_until(grace) => {}
     }
+    while reached && needs_connecting_node(shared, &mut states) {
+        let changes = states.iter_mut().map(|state| Box::pin(state.changed()));
+        tokio::select! {
+            biased;
+            () = shared.clock.sleep_until(began.after(limit)) => break,
+            _ = futures::future::select_all(changes) => {}
+        }
+    }
     topology::check(shared)?;
     // The grace period may have completed the quorum.
     let up = shared.nodes.iter().map(|node| *node.state().borrow() == State::Up);
     if reached || is_quorum(shared, up) { Ok(()) } else { Err(not_connected(shared, limit)) }
+}
+
+/// Whether too few connected nodes may vote, as after a restart, and those that are still connecting could complete a quorum.
+fn needs_connecting_node(shared: &Shared, states: &mut [watch::Receiver<State>]) -> bool {
+    let states: Vec<_> = states.iter_mut().map(|state| state.borrow_and_update().clone()).collect();
+    let now = shared.clock.now();
+    let voters = states.iter().enumerate().map(|(index, state)| {
+        *state == State::Up && shared.node_table.eligibility(NodeId::new(index), now).objection(now).is_none()
+    });
+    let possible = voters.clone().zip(&states).map(|(votes, state)| votes || *state == State::Connecting);
+    !is_quorum(shared, voters) && is_quorum(shared, possible)
 }
 
 /// Rejects a client that has missed a reconfiguration, and so could hold a lock at the same time as the running

@@ -29,6 +29,19 @@ async fn the_first_lock_takes_three_round_trips_and_8_kb() {
     guard.release().await.expect("released");
 }
 
+/// The two near nodes are a quorum, but one of them has just restarted.
+#[tokio::test]
+async fn a_new_client_waits_for_a_distant_node_whose_vote_it_needs() {
+    let cluster = Cluster::start(3);
+    cluster[0].restart();
+    let proxy = Proxy::start(&cluster[2]);
+    proxy.replies(Mode::Delay(ms(200)));
+
+    let redlock = Redlock::builder().nodes([cluster[0].url(), cluster[1].url(), proxy.url()]).build().await;
+
+    let _guard = redlock.expect("connected").try_acquire("k").await.expect("two nodes vote");
+}
+
 /// Without scripts the client must know what replaces them before it sets a lock.
 #[tokio::test]
 async fn the_handshake_without_scripts_takes_three_round_trips() {
