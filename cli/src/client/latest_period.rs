@@ -83,34 +83,42 @@ impl LatestPeriod {
     }
 }
 
-/// The runs whose periods can be ordered with `id`.
-fn runs_like<'a>(runs: &'a [JobRun], id: PeriodId<'a>) -> impl Iterator<Item = (PeriodId<'a>, &'a JobRun)> {
-    runs.iter().filter_map(move |run| Some((PeriodId::parse(&run.period).filter(|it| it.is_like(&id))?, run)))
-}
-
-fn has_begun(id: PeriodId<'_>, now: Timestamp) -> bool {
-    now.duration_until(id.start) <= if id.form == Form::Instant { CLOCK_TOLERANCE } else { MAX_UTC_OFFSET }
+/// Whether a period has begun. A date begins earlier in a zone east of UTC, whose `utc_offset` may be unknown.
+fn has_begun(id: PeriodId<'_>, utc_offset: Option<i32>, now: Timestamp) -> bool {
+    let offset = match id.form {
+        Form::Instant => SignedDuration::ZERO,
+        _ => utc_offset.map_or(MAX_UTC_OFFSET, |seconds| SignedDuration::from_secs(seconds.into())),
+    };
+    now.duration_until(id.start) <= offset + CLOCK_TOLERANCE
 }
 
 /// Returns the run of the latest period.
 ///
-/// The search starts at the newest run of `--schedule` or `--every`, which record a UTC offset, or else at the newest run.
-/// A run for a later date replaces it, unless that date is in the future: one mistyped ID must not hide all later runs.
+/// `--schedule` and `--every` record a UTC offset, and run the period that is then the latest. Only a newer run for a later
+/// date replaces theirs. Without such a run, the newest is replaced by any with a later date of the same form. Dates in the
+/// future never replace a run, because they are probably mistyped.
 fn of_latest_period(runs: &[JobRun], now: Timestamp) -> Option<&JobRun> {
-    let newest = runs.iter().find(|run| run.utc_offset.is_some()).or(runs.first())?;
-    let Some(id) = PeriodId::parse(&newest.period) else { return Some(newest) };
-    let later = runs_like(runs, id).filter(|(other, _)| other.start > id.start && has_begun(*other, now));
-    Some(later.max_by_key(|(other, _)| other.start).map_or(newest, |(_, run)| run))
+    let scheduled = runs.iter().position(|run| run.utc_offset.is_some());
+    let base = runs.get(scheduled.unwrap_or(0))?;
+    let Some(id) = PeriodId::parse(&base.period) else { return Some(base) };
+    let later = runs[..scheduled.unwrap_or(runs.len())].iter().filter_map(|run| {
+        let other = PeriodId::parse(&run.period).filter(|other| scheduled.is_some() || other.is_like(&id))?;
+        (other.start > id.start && has_begun(other, base.utc_offset, now)).then_some((other.start, run))
+    });
+    Some(later.max_by_key(|(start, _)| *start).map_or(base, |(_, run)| run))
 }
 
 /// How much later, relative to its period, `success` started than the job's most punctual run. `None` unless that is at
 /// least the shortest gap between two periods, which shows a backfill. Comparing with other runs allows for jobs that are
-/// named after the previous day or month.
+/// named after the previous day or month. A run of `--schedule` or `--every` is never a backfill.
 fn backfill_delay(success: &JobRun, runs: &[JobRun]) -> Option<Duration> {
-    let id = PeriodId::parse(&success.period)?;
+    let id = PeriodId::parse(&success.period).filter(|_| success.utc_offset.is_none())?;
     let lag = |id: PeriodId<'_>, run: &JobRun| timestamp(run.started_at).duration_since(id.start);
     let mut known: Vec<_> =
-        runs_like(runs, id).filter(|(id, run)| has_begun(*id, timestamp(run.started_at))).collect();
+        runs.iter().filter_map(|run| Some((PeriodId::parse(&run.period)?, run))).collect();
+    known.retain(|(other, run)| {
+        other.is_like(&id) && has_begun(*other, run.utc_offset, timestamp(run.started_at))
+    });
     known.sort_by_key(|(id, _)| id.start);
     let gaps = known.windows(2).map(|pair| pair[0].0.start.duration_until(pair[1].0.start));
     let shortest_gap = gaps.filter(SignedDuration::is_positive).min()?;

@@ -260,6 +260,33 @@ fn monitoring_ignores_period_ids_that_are_off_schedule_or_in_the_future() {
 }
 
 #[test]
+fn monitoring_follows_a_change_of_schedule_or_flag() {
+    let Some(hosts) = Hosts::start() else { return };
+    let latest = || out(&monitor(&hosts.cluster, "job"));
+    hosts.run("UTC", "2020-01-15T00:00Z", &["--schedule", "@daily"]);
+
+    hosts.run("UTC", "2020-01-16T00:00Z", &["--schedule", "@monthly"]);
+    assert!(latest().contains("\"2020-01-01T00:00:00Z\""), "{}", latest());
+    hosts.run("UTC", "2020-01-17T00:00Z", &["--once", "2020-01-17"]);
+    assert!(latest().contains("\"2020-01-17\""), "{}", latest());
+}
+
+/// The job's zone is chosen so that it is early afternoon there, and the next day has begun further east.
+#[test]
+fn monitoring_of_a_daily_job_ignores_the_next_day() {
+    let cluster = Cluster::start(1);
+    let hours = 13 - i8::try_from(Timestamp::now().as_second() / 3_600 % 24).unwrap();
+    let mut today = cli(&cluster, &["run", "--every", "day", "job", "--", "false"]);
+    today.env("TZ", format!("AAA{}", -hours));
+    assert_eq!(code(&run_to_end(today)), 1);
+
+    let local = jiff::tz::offset(hours).to_datetime(Timestamp::now());
+    run_once(&cluster, "job", &local.date().tomorrow().unwrap().to_string(), "true");
+
+    assert_eq!(code(&monitor(&cluster, "job")), 80);
+}
+
+#[test]
 fn monitoring_keeps_failing_while_a_failed_period_is_retried() {
     let cluster = Cluster::start(1);
     run_once(&cluster, "job", "a", "true");

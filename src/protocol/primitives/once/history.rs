@@ -96,8 +96,8 @@ impl History {
         let mut seen = BTreeSet::new();
         runs.retain(|run| seen.insert(run.period.clone()));
 
-        // Dates sort as text if they have the same form.
-        let form = runs.iter().find_map(|run| date_form(&run.period));
+        // Dates sort as text if they have the same form. A job that has stopped using dates keeps none.
+        let form = runs.iter().take(KEPT_BY_DATE).find_map(|run| date_form(&run.period));
         let has_same_form = |period: &&Vec<u8>| form.is_some() && date_form(period) == form;
         let mut kept: Vec<_> = seen.iter().rev().filter(has_same_form).take(KEPT_BY_DATE).cloned().collect();
         for run in &runs {
@@ -218,6 +218,8 @@ mod tests {
 
         let names: Vec<_> = (10..30).rev().map(|number| format!("batch-{number}")).collect();
         assert_eq!(kept(&names), names[10..]);
+
+        assert_eq!(kept(&[&days[..], &names].concat()), names[10..]);
 
         let weeks_then_days = [&["2027-W02".to_owned()][..], &days].concat();
         assert_eq!(kept(&weeks_then_days), days[10..]);
