@@ -18,7 +18,7 @@ use clients::{REPLY, SLACK, SOON, connected, ms, resident};
 use harness::{Cluster, ReplyFramer, Server, eventually};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use redquorum::{IntoNode, Redlock, RedlockBuilder};
+use redquorum::{AcquireError, IntoNode, Redlock, RedlockBuilder};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -130,6 +130,24 @@ fn patient<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
     builder(nodes).ttl(SOON).max_ttl(SOON).reply_timeout(5 * REPLY)
 }
 
+/// Asserts that an error is one that replies can cause, names its key, and has no control character from a server.
+fn assert_blames_the_nodes(error: &AcquireError, key: &str) {
+    use AcquireError::{Held, NoQuorum, NodesTooYoung, TimedOut, TokensExhausted, TooSlow};
+    let text = format!("{error:#}");
+    println!("{text}");
+    let last = if let TimedOut { last, .. } = error { last } else { error };
+    let (Held { key: named, .. }
+    | NoQuorum { key: named, .. }
+    | NodesTooYoung { key: named, .. }
+    | TooSlow { key: named, .. }
+    | TokensExhausted { key: named, .. }) = last
+    else {
+        panic!("no reply can cause {error:?}");
+    };
+    assert_eq!(*named, key);
+    assert!(!text.contains(|sign: char| sign.is_control() && sign != '\n'), "{text:?}");
+}
+
 /// Does everything that a client can do, once. No call may take longer than a few timeouts, whatever its result. Returns
 /// whether all calls succeeded.
 async fn everything(redlock: &Redlock, key: &str) -> bool {
@@ -150,8 +168,7 @@ async fn everything(redlock: &Redlock, key: &str) -> bool {
         }
         Err(error) => {
             well = false;
-            println!("{error:#}");
-            assert!(!format!("{error:#}").is_empty());
+            assert_blames_the_nodes(&error, key);
         }
     }
     match soon("an auto-renewed, fenced lock", redlock.lock(key).fenced().keep_alive().wait(REPLY)).await {
@@ -161,8 +178,7 @@ async fn everything(redlock: &Redlock, key: &str) -> bool {
         }
         Err(error) => {
             well = false;
-            println!("{error:#}");
-            assert!(!format!("{error:#} {error:?}").is_empty());
+            assert_blames_the_nodes(&error, key);
         }
     }
     let _ = format!("{:?}", redlock.nodes());

@@ -1,4 +1,4 @@
-//! The features that the simulation combines, and how often each pair acts on the same key.
+//! The features that the simulation and the torture run combine, and how often each pair acts on the same key.
 
 /// A way of using a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::features::{Feature, Features, Meetings};
 use super::time::{Nanos, Time};
 
 /// The task whose holds are shared.
@@ -66,6 +67,11 @@ impl Pen {
         self.line(&format!("# {} {}\n", self.now(), what.replace('\n', " ")));
     }
 
+    /// A feature has acted on this key.
+    pub fn used(&self, feature: Feature, key: &str) {
+        self.line(&format!("#used {} {key}\n", feature as usize));
+    }
+
     /// It gave up, or was refused, for this reason in one word.
     pub fn failed(&self, task: usize, why: &str) {
         self.line(&format!("x {} {task} {why}\n", self.now()));
@@ -118,19 +124,38 @@ impl Request {
     }
 }
 
+/// Each client process and its notes.
+fn histories(folder: &Path) -> impl Iterator<Item = (u32, String)> {
+    let paths = fs::read_dir(folder).expect("the folder of histories").flatten().map(|entry| entry.path());
+    paths.filter(|path| path.extension().is_some_and(|extension| extension == "history")).map(|path| {
+        let process = path.file_stem().and_then(|name| name.to_str()?.parse().ok()).expect("a process");
+        let mut text = fs::read_to_string(&path).expect("a history");
+        // A process that was killed may have left half a line.
+        text.truncate(text.rfind('\n').unwrap_or(0));
+        (process, text)
+    })
+}
+
 /// Reads what all clients wrote, in the order in which they asked.
 pub fn read(folder: &Path) -> Vec<Request> {
-    let mut requests = Vec::new();
-    for entry in fs::read_dir(folder).expect("the folder of histories").flatten() {
-        let path = entry.path();
-        if path.extension().is_none_or(|extension| extension != "history") {
-            continue;
-        }
-        let process = path.file_stem().and_then(|name| name.to_str()?.parse().ok()).expect("a process");
-        requests.extend(parse(process, &fs::read_to_string(&path).expect("a history")));
-    }
-    requests.sort_by_key(|request: &Request| request.asked);
+    let mut requests: Vec<_> = histories(folder).flat_map(|(process, text)| parse(process, &text)).collect();
+    requests.sort_by_key(|request| request.asked);
     requests
+}
+
+/// Which features have acted on the same key.
+pub fn meetings(folder: &Path) -> Meetings {
+    let mut keys: HashMap<String, Features> = HashMap::new();
+    for (_, text) in histories(folder) {
+        for (feature, key) in text.lines().filter_map(|line| line.strip_prefix("#used ")?.split_once(' ')) {
+            keys.entry(key.to_owned())
+                .or_default()
+                .insert(Feature::ALL[feature.parse::<usize>().expect("a feature")]);
+        }
+    }
+    let mut meetings = Meetings::default();
+    keys.into_values().for_each(|features| meetings.add(features));
+    meetings
 }
 
 /// What the client in this process remarked between two moments.
@@ -145,9 +170,7 @@ pub fn remarks(folder: &Path, process: u32, from: Nanos, to: Nanos) -> Vec<(Nano
 
 fn parse(process: u32, text: &str) -> Vec<Request> {
     let (mut requests, mut open): (Vec<Request>, HashMap<usize, Request>) = Default::default();
-    // A process that was killed may have left half a line.
-    let whole = text.rfind('\n').map_or("", |end| &text[..end]);
-    for line in whole.lines().filter(|line| !line.starts_with('#')) {
+    for line in text.lines().filter(|line| !line.starts_with('#')) {
         let mut words = line.split(' ');
         let mut next = || words.next().unwrap_or_else(|| panic!("{line:?}"));
         let kind = next();

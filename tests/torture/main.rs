@@ -9,6 +9,9 @@
 #![cfg(target_os = "linux")]
 
 mod checker;
+#[path = "../protocol/features.rs"]
+#[allow(dead_code, reason = "only the simulation merges and prints counts")]
+mod features;
 mod groups;
 mod history;
 mod node_status;
@@ -24,6 +27,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use checker::{Findings, check};
+use features::Meetings;
 use history::{Kind, Request};
 use nodes::Nodes;
 use storm::Aftermath;
@@ -113,7 +117,8 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
         if changing { &reconfiguration::LISTS } else { &[&[0, 1, 2, 3, 4]] },
     );
 
-    let mut figures = figures(&aftermath, &requests, &findings, &planned, length, long);
+    let mut figures =
+        figures(&aftermath, &requests, &findings, &history::meetings(folder.path()), &planned, length, long);
     figures.extend(batches_sets.then(|| batches(&requests, folder.path())));
     for figure in &figures {
         let mark = if figure.met { "" } else { "   <- missed" };
@@ -172,11 +177,31 @@ fn explain(request: &Request, aftermath: &Aftermath, folder: &std::path::Path) {
     }
 }
 
+/// The requirements that depend on the machine.
+struct Limits {
+    /// Acquisitions per second.
+    rate: f64,
+    /// The percentage of free locks that are granted within a second while a quorum is healthy.
+    availability: f64,
+    /// The 99th percentile of the time from a majority's return to the first grant.
+    recovery: Duration,
+    /// Pairs of waiters whose order is checked.
+    pairs: usize,
+}
+
+impl Limits {
+    /// Just below what two idle cores reach in a debug build.
+    const SOAK: Self = Self { rate: 200.0, availability: 99.99, recovery: ms(1_000), pairs: 300 };
+
+    /// These only show that clients make progress, so that a short run passes beside other work.
+    const SHARED_MACHINE: Self = Self { rate: 10.0, availability: 98.0, recovery: ms(3_000), pairs: 40 };
+}
+
 /// A measured value and its requirement.
 struct Figure {
     what: &'static str,
     value: String,
-    bar: &'static str,
+    bar: String,
     met: bool,
 }
 
@@ -185,13 +210,15 @@ fn figures(
     aftermath: &Aftermath,
     requests: &[Request],
     findings: &Findings,
+    meetings: &Meetings,
     planned: &[Kind],
     length: Duration,
     long: bool,
 ) -> Vec<Figure> {
     let hours = length.as_secs_f64() / 3_600.0;
     let mut figures = Vec::new();
-    let mut figure = |what, value: String, bar, met| figures.push(Figure { what, value, bar, met });
+    let mut figure =
+        |what, value: String, bar: &str, met| figures.push(Figure { what, value, bar: bar.to_owned(), met });
     let none = |found: usize| (found.to_string(), "0", found == 0);
     for (what, found) in [
         ("two valid holds of one lock at a time", findings.overlaps.len()),
@@ -230,22 +257,45 @@ fn figures(
         "some",
         !reads.is_empty() && !others.is_empty(),
     );
-    let grants = findings.acquisitions;
-    // The next three only show that clients make progress. Their exact values depend on the machine.
-    figure("acquisitions", grants.to_string(), "200", grants > 200);
+    let limits = if long { Limits::SOAK } else { Limits::SHARED_MACHINE };
+    let rate = findings.acquisitions as f64 / length.as_secs_f64();
+    let value = format!("{rate:.0}, {} in all", findings.acquisitions);
+    figure("acquisitions per second", value, &limits.rate.to_string(), rate >= limits.rate);
     let (asked, late) = (findings.available.0, findings.available.1.len());
-    let available = findings.availability();
-    let value = format!("{:.4} % of {asked}, {late} late", available * 100.0);
-    figure("granted within 1 s while a quorum is well", value, "98 %", available >= 0.98);
-    let healed = findings.healed(0.99) as f64 / 1e9;
-    let value = format!("{healed:.3} s, {} times", findings.healing.len());
-    figure("from the return of a majority to the first grant, p99", value, "3 s", healed <= 3.0);
-    let pairs = findings.in_order.to_string();
+    let available = findings.availability() * 100.0;
+    let value = format!("{available:.4} % of {asked}, {late} late");
+    let bar = format!("{} %", limits.availability);
     figure(
-        "pairs of waiters checked for their order",
-        pairs,
-        "some",
-        aftermath.steps.is_some() || findings.in_order > 0,
+        "granted within 1 s while a quorum is well",
+        value,
+        &bar,
+        asked > 0 && available >= limits.availability,
+    );
+    let healed = Duration::from_nanos(findings.healed(0.99));
+    let value = format!("{healed:.3?}, {} times", findings.healing.len());
+    let bar = format!("{:?}", limits.recovery);
+    figure(
+        "from the return of a majority to the first grant, p99",
+        value,
+        &bar,
+        healed <= limits.recovery && !(long && findings.healing.is_empty()),
+    );
+    // Clients with different lists wait in different queues.
+    if aftermath.steps.is_none() {
+        let pairs = findings.in_order;
+        figure(
+            "pairs of waiters checked for their order",
+            pairs.to_string(),
+            &limits.pairs.to_string(),
+            pairs >= limits.pairs,
+        );
+    }
+    let apart = meetings.missing().len();
+    figure(
+        "pairs of features that never acted on one key",
+        apart.to_string(),
+        "0 in a long run",
+        apart == 0 || !long,
     );
     if long {
         let growth = growth(&aftermath.memory);
@@ -267,7 +317,12 @@ fn batches(requests: &[Request], folder: &std::path::Path) -> Figure {
     let [granted, refused] = ["batch of sets: AllSet", "batch of sets: NoneSet"]
         .map(|outcome| remarks.iter().filter(|(_, what)| what == outcome).count());
     let value = format!("{granted}, {refused}");
-    Figure { what: "batches of sets: granted, refused", value, bar: "some", met: granted > 0 && refused > 0 }
+    Figure {
+        what: "batches of sets: granted, refused",
+        value,
+        bar: "some".to_owned(),
+        met: granted > 0 && refused > 0,
+    }
 }
 
 /// By how many bytes the median of the last quarter is above that of the second.

@@ -1,9 +1,10 @@
-//! Tasks that mix every primitive with plain locks, on the same two keys.
+//! Tasks that draw from the features of the simulation, on the same two keys.
 
 use redquorum::{AcquireError, Guard, OnceStart};
 use tokio::time::{sleep, timeout};
 
 use super::{Client, TASKS, between};
+use crate::features::Feature;
 use crate::history::READER;
 use crate::{TTL, ms};
 
@@ -14,28 +15,48 @@ impl Client {
     pub(super) async fn use_a_primitive(&self) {
         let (redlock, key) = (&self.redlock, KEYS[rand::random_range(0..KEYS.len())]);
         sleep(between(10, 150)).await;
-        match rand::random_range(0..100) {
-            _ if self.task == READER => self.work(redlock.rw_lock(key).read().wait(TTL)).await,
-            0..20 => self.work(redlock.lock_all(KEYS).fenced().wait(TTL)).await,
-            20..40 => self.work(redlock.semaphore(POOL, KEYS.len()).acquire().fenced().wait(TTL)).await,
-            40..60 => self.work(redlock.rw_lock(key).write().fenced().wait(TTL)).await,
-            60..70 => self.work(redlock.election(key).campaign("torture").wait(TTL)).await,
-            70..75 => self.work(redlock.lock(key).hold_at_least(ms(50)).wait(TTL)).await,
-            75..85 => {
+        if self.task == READER {
+            return self.work(Feature::ReadWrite, redlock.rw_lock(key).read().wait(TTL)).await;
+        }
+        let lock = redlock.lock(key).wait(TTL);
+        let feature = Feature::ALL[rand::random_range(0..Feature::ALL.len())];
+        match feature {
+            Feature::Queue => self.work(feature, redlock.election(key).campaign("torture").wait(TTL)).await,
+            Feature::MultiKey => self.work(feature, redlock.lock_all(KEYS).fenced().wait(TTL)).await,
+            Feature::Semaphore => {
+                self.work(feature, redlock.semaphore(POOL, KEYS.len()).acquire().fenced().wait(TTL)).await
+            }
+            Feature::ReadWrite => self.work(feature, redlock.rw_lock(key).write().fenced().wait(TTL)).await,
+            Feature::Fencing => self.work(feature, lock.fenced()).await,
+            Feature::MinimumHold => self.work(feature, lock.hold_at_least(ms(50))).await,
+            Feature::Transfer => {
+                let resumed = async {
+                    let parts = lock.fenced().await?.into_parts().await.map_err(|_| AcquireError::Closed)?;
+                    sleep(between(0, 20)).await;
+                    redlock.resume(parts).await.map_err(|_| AcquireError::Closed)
+                };
+                self.work(feature, resumed).await;
+            }
+            // A revoked key may stay blocked for a TTL, so most turns are skipped.
+            Feature::Revocation => {
+                if rand::random_bool(0.2)
+                    && let Some(value) = redlock.inspect(key).await.expect("a valid key").value()
+                    && redlock.revoke(key, value).await.is_ok()
+                {
+                    self.pen.used(feature, key);
+                }
+            }
+            Feature::Job => {
                 let due = async {
-                    match redlock.lock(key).wait(TTL).begin_once([rand::random::<u8>()], TTL).await? {
+                    match lock.begin_once([rand::random::<u8>()], TTL).await? {
                         OnceStart::Due(guard) if guard.mark_done().await => Ok(guard),
                         _ => Err(AcquireError::Closed),
                     }
                 };
-                self.work(due).await;
+                self.work(feature, due).await;
             }
-            85 => {
-                if let Some(value) = redlock.inspect(key).await.expect("a valid key").value() {
-                    let _ = redlock.revoke(key, value).await;
-                }
-            }
-            _ => self.work(redlock.lock(key).wait(TTL)).await,
+            // The nodes change for all requests of a run, or for none.
+            Feature::NodeChange => self.work(feature, lock).await,
         }
     }
 
@@ -47,11 +68,18 @@ impl Client {
         let request = self.redlock.lock_all(keys).wait(TTL).into_future();
         // Some requests are dropped while their batch is in flight.
         let limit = if rand::random_bool(0.2) { between(0, 2) } else { 2 * TTL };
-        self.work(async { timeout(limit, request).await.unwrap_or(Err(AcquireError::Closed)) }).await;
+        self.work(Feature::MultiKey, async {
+            timeout(limit, request).await.unwrap_or(Err(AcquireError::Closed))
+        })
+        .await;
     }
 
     /// Holds the guard for a while. The history has each of its keys as the hold of a separate task.
-    async fn work<G: Guard>(&self, request: impl IntoFuture<Output = Result<G, AcquireError>>) {
+    async fn work<G: Guard>(
+        &self,
+        feature: Feature,
+        request: impl IntoFuture<Output = Result<G, AcquireError>>,
+    ) {
         let asked = self.time.now();
         let Ok(mut guard) = request.await else { return };
         if rand::random_bool(0.3) {
@@ -64,7 +92,9 @@ impl Client {
         }
         let tasks = (self.task..).step_by(TASKS).take(guard.locks().len());
         for (task, lock) in tasks.clone().zip(guard.locks()) {
-            self.pen.asked(task, &lock.key().to_string());
+            let key = lock.key().to_string();
+            self.pen.used(feature, &key);
+            self.pen.asked(task, &key);
             self.pen.granted(task, at, left, lock.fencing_token().map_or(0, u64::from));
         }
         tokio::select! {
