@@ -1,6 +1,7 @@
 //! Scheduled jobs: the shipped `Job` machine against `Store` nodes, with lost and late calls, crashes, pauses and data loss.
 //!
-//! The lock is an ideal lease here, since the main simulation checks the real one.
+//! The lock is an ideal lease here. The main simulation runs jobs under the real one, but there no record expires, and data
+//! loss excuses a second start.
 
 mod group;
 mod invariants;

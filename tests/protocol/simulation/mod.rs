@@ -79,11 +79,11 @@ fn every_invariant_holds_under_every_seed() {
         panic!("{}", failure.explain());
     }
     let missing = run.counters.missing();
-    assert!(count < 1_000 || missing.is_empty(), "never seen in {count} histories: {missing:#?}");
+    assert!(count < SEEDS || missing.is_empty(), "never seen in {count} histories: {missing:#?}");
     // A history has either a semaphore or a read-write lock.
     let apart = run.meetings.missing();
     assert!(
-        count < 5_000 || apart == [(Feature::Semaphore, Feature::ReadWrite)],
+        count < SEEDS || apart == [(Feature::Semaphore, Feature::ReadWrite)],
         "never on one key: {apart:?}"
     );
 }
