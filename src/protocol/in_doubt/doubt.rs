@@ -165,6 +165,11 @@ impl Doubt {
         self.granted && self.is_answered()
     }
 
+    /// Like [`Doubt::is_granted`], but other sets may be unanswered.
+    pub fn was_granted(&self) -> bool {
+        self.granted
+    }
+
     /// Whether any write was handed to the node, so that a release must go there.
     pub fn is_written(&self) -> bool {
         self.written

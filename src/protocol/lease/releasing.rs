@@ -52,7 +52,7 @@ impl Lease {
     /// release. Nodes that never replied to the acquire are ignored, so that a hung node causes no delay.
     pub fn is_undone(&self) -> bool {
         let may_have_set = self.round.may_have_set() | self.voters;
-        !{ self.releasing }.any(|node| may_have_set.contains(node) || self.doubts[node.index()].is_granted())
+        !{ self.releasing }.any(|node| may_have_set.contains(node) || self.doubts[node.index()].was_granted())
     }
 
     /// Whether a release may not have left this process yet. That is assumed of any node that has replied neither to

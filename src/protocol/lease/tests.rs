@@ -580,6 +580,29 @@ fn extensions_count_each_server_once() {
     }
 }
 
+/// The node has the key, although its grant did not count and an earlier write is still in doubt.
+#[test]
+fn an_undo_waits_for_a_node_that_restored_the_key_without_a_vote() {
+    let young = Eligibility::CountsFrom(at(5_000));
+    let mut lease = lease_with(3, Options::default());
+    let sends = drain(&mut lease, at(0));
+    answer_all(&mut lease, &sends[..2], &Reply::Granted, at(1));
+    answer(&mut lease, &sends[2], Reply::Unknown(Unknown::Closed), at(1));
+    lease.extend(ttl(10_000), at(2));
+    let sends = drain(&mut lease, at(2));
+    weighed_answer(&mut lease, &sends[2], Reply::Absent, young, at(3));
+    answer_all(&mut lease, &sends[..2], &Reply::Granted, at(3));
+    let healing = drain(&mut lease, at(3));
+    weighed_answer(&mut lease, &healing[0], Reply::Granted, young, at(4));
+
+    lease.abandon(at(5));
+    let releases = drain(&mut lease, at(5));
+    answer_all(&mut lease, &releases[..2], &Reply::Granted, at(6));
+    assert!(!lease.is_undone());
+    answer(&mut lease, &releases[2], Reply::Granted, at(7));
+    assert!(lease.is_undone());
+}
+
 /// A transfer does not turn a key that was set during its node's restart delay into a vote.
 #[test]
 fn a_key_set_during_the_restart_delay_is_no_vote_after_a_resume() {
