@@ -379,7 +379,7 @@ mod tests {
         Record::read(time * SECOND, written.iter().map(|(text, at)| (text.as_bytes(), *at)))
     }
 
-    /// Clients exclude each other if every majority of one has a node in common with every majority of the other.
+    /// Two clients cannot both hold a lock if their quorums always share a node.
     #[test]
     fn node_lists_are_compatible_if_all_their_majorities_overlap() {
         for (mine, theirs, expected) in [

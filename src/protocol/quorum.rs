@@ -156,7 +156,7 @@ impl Quorum {
         Some(Self { present: list, next: NodeSet::EMPTY })
     }
 
-    /// The quorum of one list of any nodes. `None` if it is empty.
+    /// The quorum that needs a majority of the nodes in `list`. `None` if the list is empty.
     pub fn of_list(list: NodeSet) -> Option<Self> {
         (!list.is_empty()).then_some(Self { present: list, next: NodeSet::EMPTY })
     }

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replicated_group_is_renewed_after_a_tenth_of_the_ttl_or_a_second() {
+    fn a_lock_on_a_single_group_is_renewed_early_but_at_most_once_a_second() {
         for (millis, due) in [(30_000, 3_000), (10_000, 1_000), (6_000, 1_000), (900, 300)] {
             let mut schedule = Schedule::new(ttl(millis), at(0), 0);
             schedule.hasten(at(0), MAX_HASTENED, 0);

@@ -154,7 +154,7 @@ fn every_round_is_decided_at_the_earliest_moment() {
 /// The same for every pair of lists with up to four nodes in total: a majority of each decides, and a node in both is
 /// asked once and counts in each.
 #[test]
-fn every_round_of_two_lists_is_decided_at_the_earliest_moment() {
+fn rounds_during_a_reconfiguration_are_decided_at_the_earliest_moment() {
     let mut played = 0;
     for nodes in 1..=4 {
         let all = (1 << nodes) - 1;

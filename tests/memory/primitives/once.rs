@@ -92,7 +92,7 @@ async fn writing_the_success_record_is_retried_before_the_lock_is_released() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn close_does_not_release_a_lock_within_hold_at_least() {
+async fn closing_the_client_does_not_cut_a_minimum_hold_short() {
     let (cluster, [redlock]) = start().await;
     let request = |key| redlock.lock(key).keep_alive().hold_at_least(TTL / 2);
     drop(request("dropped").await.unwrap());

@@ -608,8 +608,8 @@ mod tests {
             ["clock-rate", "clock-offset"]
         );
         assert_eq!(names(&survey(vec![accurate(), accurate(), clock(2e6, 0.02, 2e6, 0.02)])), [""; 0]);
-        // Fencing tokens are at risk if a quorum of clocks is behind, but not if the client is ahead of all
-        // of them.
+        // Fencing tokens are at risk if a quorum of the nodes' clocks is behind another node's. If all are equally far
+        // behind the client's, only the client is reported.
         let behind = |uncertainty| clock(-11e6, 0.0, uncertainty, 0.001);
         let found = names(&survey(vec![accurate(), behind(100.0), behind(100.0)]));
         assert_eq!(found, ["fencing-clocks", "clock-offset", "client-clock"]);

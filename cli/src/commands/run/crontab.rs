@@ -87,8 +87,8 @@ impl Crontab {
         self.hours.iter().count() == 24
     }
 
-    /// Whether the schedule fires in every hour of every day, at minutes that `shift` maps onto each other. Two time
-    /// zones this far apart then agree on its periods.
+    /// Whether the schedule fires in every hour, and moving all its times by `shift` gives the same times. Two hosts whose
+    /// UTC offsets differ by `shift` then agree on its periods.
     pub fn repeats_after(&self, shift: SignedDuration) -> bool {
         let shift = shift.as_mins().rem_euclid(60) as i8;
         self.longest_gap() <= Duration::from_secs(3_600)

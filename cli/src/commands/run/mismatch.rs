@@ -77,7 +77,7 @@ impl Job<'_> {
         }
     }
 
-    /// Warns if the ID of `--once` is a time that the job's history has in another spelling.
+    /// Warns if the ID of `--once` differs from a recorded ID, although both denote the same instant.
     pub async fn warn_of_other_spelling(&self, redlock: &Redlock) {
         let Some(id) = &self.args.once else { return };
         let Ok(instant) = id.parse::<Timestamp>() else { return };

@@ -2,8 +2,8 @@
 //!
 //! The command runs in its own process group, and only the foreground group can read from the terminal and
 //! receive Ctrl-C. The command is put in the foreground at once if `run` is the terminal's only user. In a
-//! pipeline this happens on demand, because the other programs lose the terminal. The terminal's settings are
-//! restored afterwards.
+//! pipeline that would take the terminal from the other programs, so it is delayed until the command uses the
+//! terminal. The terminal's settings are restored afterwards.
 
 use std::fs::File;
 use std::io::{self, IsTerminal};

@@ -29,7 +29,7 @@ pub(crate) struct Server {
     pub(crate) addresses: Vec<SocketAddr>,
     /// Whether its host name also resolves to other servers.
     is_one_of_several: bool,
-    /// Its cluster node ID, if it is a seed that has named itself.
+    /// Its cluster node ID. This is known only for a seed that reported itself as the primary.
     id: Option<Id>,
 }
 
