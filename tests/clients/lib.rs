@@ -1,7 +1,7 @@
-//! Clients of real servers, as the tests use them, and helpers that read their locks from the servers.
+//! Client constructors for the tests on real servers, and helpers that read locks from the servers.
 //!
-//! The tests read the holder of a lock from the servers, over the harness's own connections. What the library says of it
-//! proves nothing.
+//! Tests read a lock's holder over the harness's own connections, instead of trusting what the library
+//! reports.
 
 use std::future::IntoFuture;
 use std::time::{Duration, Instant};
@@ -13,14 +13,14 @@ use harness::{Cluster, Server, eventually};
 /// The reply timeout of [`fixed_timeout`] clients: enough for a healthy server on a busy machine, short against every TTL here.
 pub const REPLY: Duration = Duration::from_millis(200);
 
-/// The time that scheduling may take on a busy machine, on top of a bound that the library promises. It is always short
-/// against the delay that a broken promise would cause.
+/// Allowance for scheduling delays on a busy machine, added to a bound that the library guarantees. It is
+/// always much shorter than the delay that a violation would cause.
 pub const SLACK: Duration = Duration::from_millis(500);
 
-/// The time limit for things that only have to happen at some time.
+/// The timeout for conditions that only have to hold eventually.
 pub const SOON: Duration = Duration::from_secs(10);
 
-/// The life of most locks here: far longer than any test, so that nothing is cleaned up by expiry.
+/// The TTL of most locks here: far longer than any test, so that nothing is cleaned up by expiry.
 pub const TTL: Duration = Duration::from_secs(30);
 
 /// This number of milliseconds.
@@ -28,8 +28,8 @@ pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Waits until a random moment, no later than `longest` from now, if REDQUORUM_RANDOM_MOMENTS is set: a fault then comes at
-/// another moment of the clients' looks each time. Else the test goes on at once.
+/// Sleeps for a random time up to `longest` if REDQUORUM_RANDOM_MOMENTS is set, so that faults hit different
+/// points of the clients' probe cycle. Otherwise returns at once.
 pub async fn a_moment(longest: Duration) {
     if std::env::var_os("REDQUORUM_RANDOM_MOMENTS").is_some() {
         let pause = longest.mul_f64(rand::random());
@@ -134,7 +134,7 @@ pub fn all_count(votes: &[NodeVote]) -> bool {
     votes.iter().all(|vote| *vote == NodeVote::Counts)
 }
 
-/// Waits until the outcomes of a whole round are as wanted, and says how long that took.
+/// Waits until the outcomes of a complete round satisfy `wanted`, and returns how long that took.
 pub async fn until_votes(redlock: &Redlock, mut wanted: impl FnMut(&[Outcome]) -> bool) -> Duration {
     let started = Instant::now();
     loop {
@@ -147,15 +147,15 @@ pub async fn until_votes(redlock: &Redlock, mut wanted: impl FnMut(&[Outcome]) -
     }
 }
 
-/// What every node answers to an acquire of a new key, late answers included. The key is gone afterwards.
+/// Every node's outcome for an acquire of a new key, including late replies. The key is gone afterwards.
 pub async fn votes(redlock: &Redlock) -> Vec<Outcome> {
     static NEXT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
     let next = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     let key = format!("votes-{}-{next}", std::process::id());
     let report = match redlock.try_acquire(&key).await {
         Ok(mut guard) => {
-            // The round ends when a majority has answered. The extension after it reads the late answers, and has a round of
-            // its own.
+            // The round ends when a majority has replied. The extension after it reads the late replies, and
+            // has a round of its own.
             let mut report = guard.report();
             for _ in 0..40 {
                 if !report.nodes().iter().any(|node| node.outcome == Outcome::Pending) {
@@ -178,7 +178,7 @@ pub fn count(report: &Report, kind: impl Fn(&Outcome) -> bool) -> usize {
     report.nodes().iter().filter(|node| kind(&node.outcome)).count()
 }
 
-/// Whether a request was sent and no usable answer came.
+/// Whether a request was sent and no usable reply came.
 pub fn is_unknown(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Unknown(_))
 }
@@ -190,7 +190,7 @@ pub async fn timed<T>(future: impl IntoFuture<Output = T>) -> (T, Duration) {
     (result, started.elapsed())
 }
 
-/// Tries until it is acquired, and says how long that took.
+/// Retries until the lock is acquired, and also returns how long that took.
 pub async fn acquired(redlock: &Redlock, key: &str, within: Duration) -> (LockGuard, Duration) {
     let started = Instant::now();
     loop {

@@ -21,7 +21,8 @@ fn released_flags_are_accepted() {
             let command = &command[1];
             for line in flag_line.captures_iter(&stdout(redquorum(release).args([command, "--help"]))) {
                 for flag in [line.get(1), line.get(2)].into_iter().flatten().map(|flag| flag.as_str()) {
-                    // With a value missing the parser says so; without the need for one it prints the help.
+                    // A known flag fails with "value is required", or, if it takes no value, lets `--help`
+                    // succeed.
                     let output = redquorum(CURRENT)
                         .args([command, flag])
                         .args(line.get(3).is_none().then_some("--help"))

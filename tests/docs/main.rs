@@ -1,6 +1,6 @@
-//! Compares the pages that people read with the project: links, files, commands and the names of tests.
+//! Checks the links, paths, commands and test names in the documentation against the project.
 //!
-//! `cli/tests/cli/documentation.rs` compares the page of the command line tool with the tool's output.
+//! `cli/tests/cli/documentation.rs` compares the CLI's page with its output.
 
 mod blocking;
 mod layers;
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use harness::top;
 use regex::Regex;
 
-/// A page, by its path from the top, and its text.
+/// A page's path, relative to the workspace root, and its text.
 struct Page {
     path: PathBuf,
     text: String,
@@ -69,7 +69,7 @@ fn pages() -> Vec<Page> {
     pages
 }
 
-/// All files below a folder with one of these extensions, by their paths from the top.
+/// All files below a folder with one of these extensions, by their paths relative to the workspace root.
 fn files(folder: &str, extensions: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(top().join(folder)).expect("a folder") {
@@ -88,7 +88,7 @@ fn regex(pattern: &str) -> Regex {
     Regex::new(pattern).expect("a pattern")
 }
 
-/// All matches of a pattern on the pages, each with its place. Fails if there are none.
+/// All matches of a pattern on the pages, each with its page's path. Fails if there are none.
 fn found(pattern: &str, text: impl Fn(&Page) -> String) -> Vec<(PathBuf, String)> {
     let pattern = regex(pattern);
     let of = |page: &Page| {
@@ -107,7 +107,7 @@ fn none(wrong: Vec<String>) {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Fails if something found on the pages is wrong, and says where.
+/// Fails with the locations of all matches that `is_right` rejects.
 #[track_caller]
 fn all(found: Vec<(PathBuf, String)>, is_right: impl Fn(&str) -> bool) {
     let wrong = found.into_iter().filter(|(_, name)| !is_right(name));
@@ -160,7 +160,7 @@ fn reference_links_are_defined() {
     none(wrong);
 }
 
-/// Links between the pages that rustdoc shows lead somewhere there as well: each goes by a name that `src/docs.rs` knows.
+/// Each link between pages that rustdoc shows uses a reference name that `src/docs.rs` defines.
 #[test]
 fn links_between_pages_resolve_in_rustdoc() {
     let known = fs::read_to_string(top().join("src/docs.rs")).expect("the module");
@@ -203,7 +203,6 @@ fn examples_hide_no_lines() {
     all(found(r"(?s)```rust[^\n]*\n(.*?)```", |page| page.text.clone()), |code| !hidden.is_match(code));
 }
 
-/// Every `make` command has its target.
 #[test]
 fn documented_make_targets_exist() {
     let makefile = fs::read_to_string(top().join("Makefile")).expect("the Makefile");
@@ -211,7 +210,6 @@ fn documented_make_targets_exist() {
     all(named, |target| makefile.contains(&format!("\n{target}: ")));
 }
 
-/// Every file and folder of the project that a page names is there.
 #[test]
 fn documented_paths_exist() {
     let named =
@@ -219,7 +217,7 @@ fn documented_paths_exist() {
     all(named, |file| top().join(file).exists());
 }
 
-/// Every program of tests, example, package and feature that a command names is there.
+/// Every test target, example, package and feature that a documented command names exists.
 #[test]
 fn documented_cargo_targets_and_features_exist() {
     let packages = ["", "cli", "tests", "tests/protocol", "tests/harness"]

@@ -1,5 +1,5 @@
-//! Another user who may publish on a client's channel can send it any message. Even then the client touches no key that is
-//! not its own, loses no lock, and does a bounded amount of work.
+//! Another user with access to a client's channel can publish any message on it. The client still touches
+//! only its own keys, loses no lock, and does a bounded amount of work.
 
 use std::time::Instant;
 

@@ -1,8 +1,8 @@
-//! Servers that answer anything at all. Whatever comes back, no client panics, hangs or uses ever more memory. Clients with
-//! a quorum of honest nodes have locks as good as always.
+//! Servers that send arbitrary replies. No reply makes a client panic, hang or use unbounded memory, and
+//! locks keep working with a quorum of honest nodes.
 //!
-//! Between client and server stands a liar: a proxy that passes commands on, and replaces replies with other bytes. So it
-//! can lie at every stage, the handshake included, and the server behind it is a real one.
+//! A `Liar` is a proxy in front of a real server that forwards commands and replaces replies. It can do so at
+//! any stage, including the handshake.
 
 mod floods;
 mod sanitizing;
@@ -125,7 +125,7 @@ fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
     clients::fixed_timeout::builder(nodes).ttl(ms(2_000)).max_ttl(ms(2_000)).connect_timeout(REPLY).lazy()
 }
 
-/// The same with more patience, for a client that is to succeed on a busy machine.
+/// A builder with longer timeouts, for a client that must succeed on a busy machine.
 fn patient<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
     builder(nodes).ttl(SOON).max_ttl(SOON).reply_timeout(5 * REPLY)
 }
@@ -266,7 +266,7 @@ fn lies(share: f64) -> impl Fn(u64, &mut StdRng) -> Option<Vec<u8>> + Send + Syn
     }
 }
 
-/// Bytes that are hard for a parser.
+/// Inputs that are hard to parse.
 fn traps() -> Vec<(&'static str, Vec<u8>)> {
     let text = |text: &str| text.as_bytes().to_vec();
     vec![
@@ -313,7 +313,7 @@ fn traps() -> Vec<(&'static str, Vec<u8>)> {
     ]
 }
 
-/// One node that answers anything, at any stage, costs its own vote at most.
+/// One node that sends arbitrary replies, at any stage, costs at most its own vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_malicious_node_costs_at_most_one_vote() {
     panics();
@@ -335,8 +335,8 @@ async fn one_malicious_node_costs_at_most_one_vote() {
     assert_eq!(panics(), 0);
 }
 
-/// With lies from all nodes, nothing hangs and nothing panics. Once they are honest again, all is well: keys that were
-/// lost or left behind through the lies end with their TTL.
+/// Arbitrary replies from all nodes cause no hang or panic. The client recovers once they are honest again,
+/// and keys that were left behind expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_recovers_after_all_nodes_misbehave() {
     panics();
@@ -366,16 +366,17 @@ async fn the_client_recovers_after_all_nodes_misbehave() {
     assert_eq!(panics(), 0);
 }
 
-/// How long the tests make up answers, streams and floods: a short time, or a long one under `make soak`.
+/// How long the tests generate replies, streams and floods. Longer under `make soak`.
 fn for_so_long() -> Duration {
     let seconds = std::env::var("REDQUORUM_HOSTILE_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
     Duration::from_secs(seconds.unwrap_or(2))
 }
 
-/// Held by tests that look at the memory of this process, which they share.
+/// Serialises the tests that measure this process's memory.
 static MEMORY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// Each of the traps, in place of any of the first replies, ends the connection or is taken as a normal answer.
+/// Each crafted input, in place of any of the first replies, closes the connection or is handled as a normal
+/// reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn crafted_replies_are_handled_or_close_the_connection() {
     let _alone = MEMORY.lock().await;
@@ -401,9 +402,9 @@ async fn crafted_replies_are_handled_or_close_the_connection() {
     assert!(resident() < before + (64 << 20), "{} bytes more", resident() - before);
 }
 
-/// A connection is given up if one reply was lost on it, or one came too many. It is never silent, but from then on
-/// every answer would belong to another call. There is one exception: if no call is under way when a reply too many comes,
-/// it is thrown away, and the connection is in step again.
+/// A connection with a missing or extra reply is closed. It never times out, but every later reply would be
+/// matched to the wrong request. The exception is an extra reply while no request is in flight: it is
+/// discarded, and the connection stays in sync.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_with_out_of_sync_replies_is_closed() {
     for slip in [Vec::new(), b":7\r\n:7\r\n".to_vec()] {
@@ -449,7 +450,7 @@ async fn a_connection_with_out_of_sync_replies_is_closed() {
         }
 
         clients::all_vote(&redlock).await;
-        // In both cases every answer belongs to its own request from here on.
+        // In both cases every reply matches its own request from here on.
         for round in 0..10 {
             let key = format!("in step {round}");
             let guard = redlock.lock(&key).without_waiting().await.expect("granted");
@@ -461,7 +462,7 @@ async fn a_connection_with_out_of_sync_replies_is_closed() {
     }
 }
 
-/// A reply without end is given up at the limit for silence, and its memory is freed.
+/// An endless reply hits the silence timeout, and its memory is freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_endless_reply_times_out_and_is_freed() {
     let _alone = MEMORY.lock().await;

@@ -1,5 +1,5 @@
-//! Answers with control characters for a terminal or a log, or with the node's password. None of these may appear in any
-//! output of the client.
+//! Replies with control characters for a terminal or a log, or with the node's password. None of these may
+//! appear in any output of the client.
 
 use std::time::{Duration, Instant};
 
@@ -42,7 +42,7 @@ fn word(random: &mut StdRng) -> String {
     if random.random_bool(0.02) { word.repeat(2_000) } else { word }
 }
 
-/// An answer with such text, in each form in which a client reads text.
+/// A reply with such text, in each form in which a client reads text.
 fn answer(random: &mut StdRng, depth: u32) -> Vec<u8> {
     let text = word(random);
     let line = text.replace("\r\n", "\n");
@@ -69,7 +69,7 @@ fn answer(random: &mut StdRng, depth: u32) -> Vec<u8> {
             bulk('$', &info)
         }
         6 => format!("({line}\r\n").into_bytes(),
-        // A holder and its remaining life, as scripts return them.
+        // A holder and its remaining TTL, as scripts return them.
         7 => [b"*2\r\n".to_vec(), bulk('$', &text), b":1000\r\n".to_vec()].concat(),
         8 => [b"*3\r\n:1\r\n".to_vec(), bulk('$', &text), b":1000\r\n".to_vec()].concat(),
         _ => [b"%1\r\n$11\r\nappendfsync\r\n".to_vec(), answer(random, depth - 1)].concat(),
@@ -105,7 +105,8 @@ async fn server_text_cannot_leak_passwords_or_control_characters() {
     let server = Server::builder().args(["--requirepass", SECRET]).start();
     let liar = Liar::start(&server, 33).await;
     let url = liar.url.replace("redis://", &format!("redis://:{SECRET}@"));
-    // What the client did not ask for or did not believe is not shown, so chance may take a while to say something harmful.
+    // Unsolicited or rejected replies are not shown, so random ones may take a while to get harmful text into
+    // the log.
     let was_harmful = || ["\\u{1b}", "***"].iter().all(|harmful| logs.text().contains(harmful));
     let (until, mut round) = (Instant::now() + for_so_long(), 0);
     while Instant::now() < until || round < 20 || round < 200 && !was_harmful() {

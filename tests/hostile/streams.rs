@@ -1,4 +1,4 @@
-//! Servers that send without end. The memory that a client uses for it is bounded, and the honest majority decides.
+//! Servers that send endless data. The client's memory stays bounded, and the honest majority decides.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use super::{Liar, MEMORY, builder, everything, for_so_long, patient};
 /// The additional memory that a client with two such nodes may take.
 const MOST: u64 = 64 << 20;
 
-/// A beginning, and what follows it without end.
+/// Each stream's prefix, and the bytes that it then repeats forever.
 const STREAMS: [(&str, &[u8], &[u8]); 11] = [
     ("a line", b"+", b"xxxxxxxxxxxxxxxx"),
     ("a string", b"$9223372036854775807\r\n", b"xxxxxxxxxxxxxxxx"),
@@ -37,7 +37,7 @@ async fn streaming(begin: &'static [u8], again: &'static [u8]) -> String {
             tokio::spawn(async move {
                 let mut asked = [0; 1_024];
                 let _ = client.read(&mut asked).await;
-                // Small answers at a pace that leaves a busy machine time for the honest ones.
+                // Small replies at a pace that leaves a busy machine time for the honest ones.
                 let (piece, pace) = match again.len() {
                     16 => (again.repeat(4_096), Duration::ZERO),
                     length => (again.repeat(16_384 / length), ms(5)),
@@ -83,8 +83,8 @@ async fn endless_streams_use_bounded_memory() {
     }
 }
 
-/// An answer that is too large, in place of any reply, ends the connection, and the reason is told. A string that is
-/// too long does not end it: the string is cut.
+/// An oversized reply, at any stage, closes the connection, and the node's status gives the reason. An
+/// overlong string is truncated instead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_oversized_reply_closes_the_connection_with_a_reason() {
     let cluster = Cluster::start(1);
@@ -104,9 +104,9 @@ async fn an_oversized_reply_closes_the_connection_with_a_reason() {
     }
 }
 
-/// A user with the same rights may put a value of any size under a lock's key. The client treats it as a holder like
-/// any other. At most two connections end for it, if the server closes them instead of sending such a value, and the
-/// client's other locks stay held.
+/// A user with the same ACL permissions may put a value of any size under a lock's key. The client treats it
+/// as a holder like any other. At most two connections end for it, if the server closes them instead of
+/// sending such a value, and the client's other locks stay held.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_oversized_value_counts_as_a_holder() {
     let _alone = MEMORY.lock().await;

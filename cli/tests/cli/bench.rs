@@ -69,7 +69,8 @@ fn bench_measures_every_phase_and_leaves_no_keys() {
     assert!(out(&shown).lines().all(|line| line.chars().count() <= 80), "{}", out(&shown));
 }
 
-/// If every lock needs the slow node, that part ends after some seconds, and tells how many locks it measured.
+/// If every lock needs the slow node, that phase stops after a few seconds and reports how many locks it
+/// measured.
 #[test]
 fn bench_limits_the_time_it_spends_measuring_a_slow_node() {
     let cluster = Cluster::start(2);
@@ -85,7 +86,8 @@ fn bench_limits_the_time_it_spends_measuring_a_slow_node() {
     assert!(count.is_some_and(|count| (1..300).contains(&count)), "{shown}");
 }
 
-/// Also a node that is slower than a round waits has its times; one that is away has none, and that is said.
+/// A node that replies after the round has ended still gets latency figures. One that is down is reported as
+/// not voting.
 #[test]
 fn bench_reports_slow_and_unreachable_nodes() {
     let cluster = Cluster::start(3);

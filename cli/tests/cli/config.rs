@@ -3,8 +3,8 @@
 use crate::support::*;
 use harness::Cluster;
 
-/// Flags are stronger than the environment, which is stronger than a file; a file that is wrong is named, with its line and
-/// without its contents.
+/// Flags override the environment, which overrides a file. An error in a file names the file and line, but
+/// shows no contents.
 #[test]
 fn nodes_come_from_flags_environment_or_a_file() {
     let (cluster, scratch) = (Cluster::start(1), Scratch::new());
@@ -45,7 +45,8 @@ fn nodes_come_from_flags_environment_or_a_file() {
     assert_eq!(code(&run_to_end(users)), 0);
 }
 
-/// Invariant: a user's file that is there, and cannot be read or names no node, leads to no other nodes without a word.
+/// Invariant: if the user's file exists but is unreadable or lists no node, the CLI does not silently fall
+/// back to other nodes.
 #[cfg(unix)]
 #[test]
 fn an_unreadable_config_file_is_not_skipped() {
@@ -98,7 +99,7 @@ fn settings_are_shown_with_their_source() {
     }
 }
 
-/// Invariant: no empty variable is set. Only a flag takes the prefix of a file away.
+/// Invariant: an empty variable counts as unset. Only a flag can clear the prefix that a file sets.
 #[test]
 fn an_empty_variable_counts_as_unset() {
     let (home, nodes) = (Scratch::new(), "nodes = [\"redis://a\"]\nprefix = \"app:\"\n");

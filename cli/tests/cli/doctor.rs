@@ -1,4 +1,4 @@
-//! `doctor`: every kind of fault planted on real servers is found, and nothing else is.
+//! `doctor` reports each kind of fault injected into real servers, and nothing else.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -12,7 +12,7 @@ use crate::doctor_fixes::pasted;
 use crate::support::*;
 use harness::{Cluster, Mode, Server, ServerBuilder};
 
-/// As `docs/operations.md` wants a node.
+/// A server configured as `docs/operations.md` recommends.
 pub fn good() -> ServerBuilder {
     Server::builder().aof().args(["--aof-load-truncated", "no"])
 }
@@ -21,7 +21,7 @@ fn good_set() -> Cluster {
     Cluster::start_with(3, |_| good())
 }
 
-/// What a run of the doctor found: its code, and the names of the faults.
+/// Runs `doctor`, and returns its exit code, the names of its findings, and its JSON output.
 pub fn diagnose(urls: &[String], args: &[&str]) -> (i32, BTreeSet<String>, Value) {
     let mut command = cli_without_nodes(&["--json", "doctor"]);
     if !args.contains(&"--clocks") {
@@ -45,9 +45,10 @@ pub fn diagnose(urls: &[String], args: &[&str]) -> (i32, BTreeSet<String>, Value
     (code(&output), names, value)
 }
 
-/// Invariant: the doctor and `nodes` see the same. If too few nodes vote, that is a danger; if nothing is wrong, enough vote.
+/// Invariant: `doctor` and `nodes` agree. If `nodes` finds no quorum, `doctor` reports a danger.
 ///
-/// Not of the end of a restart delay: servers tell their age in whole seconds, so two clients may see it a second apart.
+/// Skipped during a restart delay: servers report their uptime in whole seconds, so two clients may see it
+/// end a second apart.
 #[track_caller]
 fn assert_agrees(urls: &[String], args: &[&str], ended: i32, value: &Value) {
     let mut command = cli_without_nodes(&["--json", "nodes"]);
@@ -87,7 +88,7 @@ fn assert_found(urls: &[String], args: &[&str], code: i32, faults: &[&str]) {
     assert_eq!((ended, found), (code, expected), "{value:#}");
 }
 
-/// A good set is all well: no false alarm, not when it has been used, and not with the guard on, once that is over.
+/// Healthy nodes cause no findings, whether unused, used, or past their restart delay.
 #[test]
 fn healthy_nodes_have_no_findings() {
     let cluster = good_set();
@@ -100,20 +101,19 @@ fn healthy_nodes_have_no_findings() {
     }
 }
 
-/// The rights that docs/operations.md gives a client with the prefix `app:`.
+/// The ACL permissions that docs/operations.md gives a client with the prefix `app:`.
 fn permissions() -> Vec<&'static str> {
     let page = include_str!("../../../docs/operations.md");
     let line = page.lines().find_map(|line| line.strip_prefix("user app on >secret "));
     line.expect("the rights").split(' ').collect()
 }
 
-/// A server's address for a user with these rights.
+/// A server's address for a user with these ACL permissions.
 fn as_app(server: &Server, permissions: &[&str]) -> String {
     server.command(&[&["ACL", "SETUSER", "app", "reset", "on", ">secret"], permissions].concat());
     server.url_with(Some("app"), Some("secret"), 0)
 }
 
-/// A client with the documented rights is all well.
 #[test]
 fn the_documented_permissions_are_enough() {
     let cluster = good_set();
@@ -121,7 +121,7 @@ fn the_documented_permissions_are_enough() {
     assert_found(&urls, &["--prefix", "app:"], 0, &["limited-access"]);
 }
 
-/// Each of these rights is missed if it is taken away, but for the few that only are a convenience.
+/// Removing any documented permission causes a finding, except for a few optional ones.
 #[test]
 #[ignore = "takes a minute; part of make soak"]
 fn each_missing_permission_is_reported() {
@@ -139,8 +139,8 @@ fn each_missing_permission_is_reported() {
     }
 }
 
-/// Invariant: nothing is found in twenty good sets. They have each server program that is here, alone and among others. Some have a
-/// configuration file, other users, a prefix, or sockets.
+/// Invariant: twenty healthy setups cause no findings. They cover each installed server version, alone and
+/// mixed. Some use a configuration file, other users, a prefix, or Unix sockets.
 #[test]
 #[ignore = "takes a minute; part of make soak"]
 fn twenty_healthy_setups_have_no_findings() {
@@ -210,7 +210,8 @@ fn unsafe_settings_are_reported() {
     assert_found(&urls, &[], 0, &[]);
 }
 
-/// Invariant: a fencing counter that no history explains is found, whatever the name, and what is said mends it.
+/// Invariant: an implausible or malformed fencing counter is reported, whatever its name, and the suggested
+/// commands fix it.
 #[test]
 fn forged_fencing_counters_are_reported() {
     let cluster = good_set();
@@ -246,7 +247,7 @@ fn forged_fencing_counters_are_reported() {
     assert!(fix.contains("another name"), "{fix}");
 }
 
-/// Nodes that are away, refuse the client, or are too few.
+/// Nodes that are down, reject the login, or are too few.
 #[test]
 fn unreachable_nodes_and_rejected_logins_are_reported() {
     let cluster = good_set();
@@ -269,7 +270,6 @@ fn unreachable_nodes_and_rejected_logins_are_reported() {
     assert_found(&cluster.urls(), &[], 2, &["unreachable", "no-majority"]);
 }
 
-/// A node that does not answer, though its port is open, is found in a bounded time.
 #[test]
 fn an_unresponsive_node_is_reported_in_bounded_time() {
     let cluster = good_set();
@@ -315,7 +315,7 @@ fn invalid_node_lists_are_reported() {
     assert!(value["findings"][0]["what"].as_str().is_some_and(|what| what.ends_with(&port)), "{value:#}");
 }
 
-/// A total outage is a danger, whatever the reason, and no node that can never vote is said to vote soon.
+/// A total outage is a danger, whatever its cause. A node that can never vote is not reported as voting soon.
 #[test]
 fn total_outages_are_reported_as_a_danger() {
     let clustered = Cluster::start_with(3, |_| good().args(["--cluster-enabled", "yes"]));
@@ -373,7 +373,7 @@ fn nodes_that_are_loading_data_are_reported() {
     assert_found(&urls, &[], 0, &[]);
 }
 
-/// What `nodes` says of a node that is down, the doctor says, too: hints about TLS for instance.
+/// `doctor` gives the same cause for a down node as `nodes`, including hints about TLS.
 #[test]
 fn doctor_and_the_nodes_subcommand_give_the_same_cause_for_an_outage() {
     if !cfg!(feature = "tls") || !Server::supports_tls() {
@@ -399,7 +399,8 @@ fn doctor_and_the_nodes_subcommand_give_the_same_cause_for_an_outage() {
     }
 }
 
-/// One cause is told once, also if its server is named by two addresses. Risks that were accepted are left out, with their code.
+/// Each cause is reported once, even if its server is listed under two addresses. Ignored findings do not
+/// affect the exit code.
 #[test]
 fn findings_are_deduplicated_and_can_be_ignored() {
     let cluster = good_set();
@@ -425,7 +426,7 @@ fn findings_are_deduplicated_and_can_be_ignored() {
     assert!(err(&unknown).contains("'fsync'"), "{unknown:?}");
 }
 
-/// A node that forgets, and one that has just forgotten.
+/// A node without persistence, and one that has just lost its data.
 #[test]
 fn missing_persistence_and_recent_data_loss_are_reported() {
     let cluster = Cluster::start(3);
@@ -434,15 +435,15 @@ fn missing_persistence_and_recent_data_loss_are_reported() {
     assert_found(&cluster.urls(), &[], 2, &["no-append-only-file", "too-young", "no-majority"]);
 }
 
-/// The finding of a name.
+/// The finding with this name.
 #[track_caller]
 fn finding<'a>(value: &'a Value, fault: &str) -> &'a Value {
     let findings = value["findings"].as_array().expect("findings");
     findings.iter().find(|finding| finding["fault"] == fault).unwrap_or_else(|| panic!("{value:#}"))
 }
 
-/// Nodes that do not vote yet are no majority, and the doctor says when they will be. It does not speak of a loss that there
-/// was not.
+/// Nodes in their restart delay form no quorum. `doctor` reports when they will, and does not claim that they
+/// lost data.
 #[test]
 fn nodes_in_their_restart_delay_form_no_quorum() {
     let cluster = Cluster::start_with(3, |_| good().just_started());
@@ -490,7 +491,6 @@ fn a_node_with_an_unwritable_disk_is_reported() {
     assert_found(&cluster.urls(), &[], 2, &["write-stopped"]);
 }
 
-/// Rights that are missing are told apart: those without which there is no lock, and the others.
 #[test]
 fn essential_and_optional_permissions_are_reported_separately() {
     let cluster = good_set();
@@ -515,7 +515,6 @@ fn essential_and_optional_permissions_are_reported_separately() {
     assert!(code == 2 && found.contains("lock-command-refused"), "{value:#}");
 }
 
-/// Commands that were renamed away.
 #[test]
 fn renamed_commands_are_reported() {
     let renamed = |name: &'static str| good().args(["--rename-command", name, ""]).start();
@@ -555,7 +554,6 @@ fn promoted_replicas_and_load_balancers_are_reported() {
     assert!(code == 2 && found.contains("several-servers"), "{value:#}");
 }
 
-/// A node that is nearly out of connections.
 #[test]
 fn a_node_near_maxclients_is_reported() {
     let cluster = good_set();
@@ -567,7 +565,7 @@ fn a_node_near_maxclients_is_reported() {
     drop(busy);
 }
 
-/// Answers that take long, for one node and for the quorum.
+/// Slow replies from one node, and from the quorum.
 #[test]
 fn slow_replies_are_reported() {
     let cluster = good_set();
@@ -611,7 +609,7 @@ fn the_list_flag_shows_every_check() {
     assert!(names.iter().all(|name| shown.contains(name)));
 }
 
-/// A proxy that changes what a server says of the time, in answers to TIME, and nothing else.
+/// A proxy that rewrites only the replies to TIME.
 struct ClockProxy {
     port: u16,
 }
@@ -651,7 +649,7 @@ impl ClockProxy {
     }
 }
 
-/// An answer to TIME is two strings, of which the first has ten digits.
+/// A reply to TIME is two strings, of which the first has ten digits.
 fn shifted(bytes: &[u8], off: f64) -> Vec<u8> {
     let text = String::from_utf8_lossy(bytes);
     let time = text.strip_prefix("*2\r\n$10\r\n").and_then(|rest| {
@@ -703,7 +701,7 @@ fn clients_at_other_reconfiguration_steps_are_reported() {
     );
 }
 
-/// Invariant: the doctor says of no fault that it looked for it if it did not.
+/// Invariant: the summary counts only the checks that ran.
 #[test]
 fn the_summary_counts_only_checks_that_were_completed() {
     let cluster = Cluster::start(3);
@@ -721,7 +719,7 @@ fn the_summary_counts_only_checks_that_were_completed() {
     }
 }
 
-/// An address that speaks TLS to a plain port is mended by its beginning. To start the server would not help.
+/// For TLS to a plain port, the advice is to change the URL scheme. Starting the server would not help.
 #[test]
 fn tls_to_a_plain_port_gets_advice_to_change_the_scheme() {
     if !cfg!(feature = "tls") {

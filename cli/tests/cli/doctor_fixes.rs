@@ -1,5 +1,5 @@
-//! Invariant: every command that the doctor offers works when it is pasted into a shell. The fault is gone then, and no other has
-//! come. With a configuration file that is so after a restart, too.
+//! Invariant: every command that `doctor` suggests works when pasted into a shell. It fixes the fault and
+//! causes no other. With a configuration file, the fix survives a restart.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -13,7 +13,7 @@ use crate::support::*;
 use crate::terminal::Terminal;
 use harness::{Cluster, Server};
 
-/// Pastes what a finding offers into a shell at its prompt, and returns what is said there.
+/// Pastes a finding's commands into an interactive shell, and returns the output.
 #[track_caller]
 pub fn pasted(shell: &str, finding: &Value) -> String {
     let commands = finding["commands"].as_array().expect("commands");
@@ -46,7 +46,7 @@ pub fn pasted(shell: &str, finding: &Value) -> String {
     message
 }
 
-/// The shells that are there.
+/// The installed shells.
 fn shells() -> Vec<&'static str> {
     let is_there = |shell: &&str| Command::new(shell).args(["-c", "exit"]).output().is_ok();
     let (shells, missing): (_, Vec<_>) = ["sh", "bash", "zsh"].into_iter().partition(is_there);
@@ -56,11 +56,11 @@ fn shells() -> Vec<&'static str> {
     shells
 }
 
-/// A fault, and what brings it about on one node.
+/// A fault, and the commands that cause it on one node.
 struct Plant {
     fault: &'static str,
     commands: &'static [&'static [&'static str]],
-    /// Whose rights these are, if they are no settings.
+    /// The affected user, if the commands change ACL permissions instead of settings.
     user: Option<&'static str>,
 }
 
@@ -135,7 +135,7 @@ impl Planted {
     }
 }
 
-/// Plants a fault, and mends it by what is offered.
+/// Injects a fault, and fixes it with the suggested commands.
 #[track_caller]
 fn fix(plant: &Plant, shell: &str, with_file: bool) {
     let planted = Planted::new(plant, with_file);
@@ -153,7 +153,7 @@ fn fix(plant: &Plant, shell: &str, with_file: bool) {
     }
 }
 
-/// Whether servers have users whose rights can be taken one by one.
+/// The faults that this server version supports. The ACL faults need Redis 7.
 fn plants() -> impl Iterator<Item = (usize, &'static Plant)> {
     let able = Server::start().version().at_least((7, 0), (0, 0));
     if !able {
@@ -189,8 +189,8 @@ fn suggested_commands_work_in_every_shell() {
     println!("{fixed} faults mended by what was offered");
 }
 
-/// What the doctor shows a person can be copied as it stands, broken lines and all. Each command asks for the password, and takes
-/// no other line for it.
+/// The human-readable output can be pasted as it is, including wrapped lines. Each command prompts for the
+/// password, and does not read the next line as one.
 #[test]
 fn each_pasted_command_prompts_for_its_own_password() {
     let cluster = Cluster::start_with(3, |_| good());
@@ -223,7 +223,7 @@ fn each_pasted_command_prompts_for_its_own_password() {
     });
 }
 
-/// A server that only speaks TLS, with a root certificate of its own, is examined and mended like the others.
+/// `doctor` examines and fixes a TLS-only server with a private root certificate like any other.
 #[test]
 fn suggested_commands_work_over_tls() {
     let cli = Command::new("redis-cli").arg("--help").output().map(|help| out(&help) + &err(&help));
@@ -242,12 +242,12 @@ fn suggested_commands_work_over_tls() {
     assert_eq!(found, BTreeSet::from(["fsync".to_owned()]), "{value:#}");
     pasted("sh", &value["findings"][0]);
     assert_eq!(diagnose(&urls, &flags).1, BTreeSet::new());
-    // Without its root the server is a stranger, and that is said.
+    // Without the root certificate, the server is reported as unreachable because of its certificate.
     let (_, found, value) = diagnose(&urls, &[]);
     assert!(found.contains("unreachable") && value.to_string().contains("certificate"), "{value:#}");
 }
 
-/// A server without `CONFIG` is mended by its configuration, which is said in words.
+/// For a server without `CONFIG`, `doctor` advises editing its configuration and restarting it.
 #[test]
 fn a_server_without_config_gets_advice_instead_of_commands() {
     let cluster = Cluster::start_with(3, |_| {

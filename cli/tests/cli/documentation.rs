@@ -1,5 +1,5 @@
-//! `docs/cli.md` and the README, word for word: what they call works, and prints what the page says, numbers and names of
-//! nodes, holders and servers aside.
+//! Runs the commands of `docs/cli.md` and the README verbatim, and compares their output with the page,
+//! ignoring numbers and the names of nodes, holders and servers.
 
 use std::process::{Command, Output};
 
@@ -13,7 +13,7 @@ const PAGE: &str = include_str!("../../../docs/cli.md");
 const JOBS: &str = include_str!("../../../docs/jobs.md");
 const README: &str = include_str!("../../../README.md");
 
-/// The block of a page in this language that has these words.
+/// The code block in this language that contains `words`.
 #[track_caller]
 fn block(page: &'static str, language: &str, words: &str) -> &'static str {
     let blocks = page.split("\n```").skip(1).step_by(2);
@@ -24,7 +24,7 @@ fn block(page: &'static str, language: &str, words: &str) -> &'static str {
     block
 }
 
-/// What a console shows: the calls, and what they print.
+/// The commands and the output of a console block.
 fn console(words: &str) -> (String, String) {
     let lines = || block(PAGE, "console\n", &format!("$ {words}")).lines();
     let calls = lines().filter_map(|line| line.strip_prefix("$ "));
@@ -32,7 +32,7 @@ fn console(words: &str) -> (String, String) {
     (calls.map(|call| format!("{call}\n")).collect(), printed.map(|line| format!("{line}\n")).collect())
 }
 
-/// The text with whatever differs from run to run put alike.
+/// Normalises whatever differs from run to run.
 fn alike(text: &str) -> String {
     let mut text = text.to_owned();
     for (pattern, word) in [
@@ -106,12 +106,12 @@ impl Home {
         shell
     }
 
-    /// What a shell makes of these calls, in the home.
+    /// Runs these commands in a shell, in this home directory.
     fn shell(&self, calls: &str) -> Output {
         run_to_end(self.calls(calls))
     }
 
-    /// Holds the lock of the page for as long as the result is kept.
+    /// Holds the page's lock until the result is dropped.
     fn held(&self) -> Running {
         let holder = spawn(cli(&self.cluster, &["run", "nightly-report", "--", "sleep", "600"]));
         eventually("the lock is held", || self.cluster.iter().all(|node| node.exists("nightly-report")));
@@ -121,7 +121,7 @@ impl Home {
     }
 }
 
-/// A command under a lock finds its key and token. If another client has the lock, that is said, with a code.
+/// A command under a lock gets its key and token. If another client holds the lock, `run` reports that.
 #[test]
 fn run_output_matches_the_manual() {
     let home = Home::new();
@@ -134,7 +134,6 @@ fn run_output_matches_the_manual() {
     holder.signal(Signal::SIGTERM);
 }
 
-/// Who has a lock, and who waits.
 #[test]
 fn status_output_matches_the_manual() {
     let home = Home::new();
@@ -148,7 +147,6 @@ fn status_output_matches_the_manual() {
     assert_eq!(code(&waiter.end()), 0);
 }
 
-/// How the nodes are.
 #[test]
 fn output_of_the_nodes_subcommand_matches_the_manual() {
     let home = Home::with(Cluster::just_started(5));
@@ -156,7 +154,6 @@ fn output_of_the_nodes_subcommand_matches_the_manual() {
     assert_alike(&out(&home.shell(&calls)), &printed);
 }
 
-/// What is wrong with two of them.
 #[test]
 fn doctor_output_matches_the_manual() {
     let home = Home::with(Cluster::start_with(5, |_| {
@@ -173,7 +170,7 @@ fn doctor_output_matches_the_manual() {
     assert_alike(&shown.replace("The restart delay was not checked (--no-restart-delay).\n", ""), &printed);
 }
 
-/// How fast they are, also drawn, as the README calls it.
+/// Also with charts, as the README calls it.
 #[test]
 fn bench_output_matches_the_manual() {
     let home = Home::new();
@@ -193,15 +190,15 @@ fn bench_output_matches_the_manual() {
     assert!(home.scratch.read("bench.html").starts_with("<!doctype html>"));
 }
 
-/// Every call of the README, with nodes that are there. They keep nothing on disk, which the doctor minds; and one call needs a
-/// terminal, and says so.
+/// Runs the README's commands on real nodes. `doctor` warns because they have no persistence, and `watch`
+/// fails without a terminal.
 #[test]
 fn readme_commands_work() {
     let home = Home::new();
     let calls = block(README, "sh\n", "redquorum run");
     let nodes = home.cluster.urls().join(",");
     let mut seen = 0;
-    // How fast they are is measured once.
+    // `bench` has its own test.
     let elsewhere =
         |call: &str| call.is_empty() || call.starts_with("cargo ") || call.starts_with("redquorum bench ");
     for call in calls.lines().filter(|call| !elsewhere(call)) {
@@ -221,7 +218,6 @@ fn readme_commands_work() {
     assert_eq!(seen, 4, "{calls}");
 }
 
-/// What the page calls to install its help writes it.
 #[test]
 fn documented_commands_install_the_help_files() {
     let home = Home::new();
@@ -234,7 +230,6 @@ fn documented_commands_install_the_help_files() {
     assert!(home.scratch.read(".local/share/man/man1/redquorum-run.1").starts_with(".ie"));
 }
 
-/// The configuration of the page is one that the tool reads.
 #[test]
 fn the_documented_config_file_is_accepted() {
     let home = Home::new();

@@ -23,7 +23,6 @@ const COMMANDS: &[&str] = &[
     "man",
 ];
 
-/// Each command has help, which goes to standard output.
 #[test]
 fn every_command_has_help() {
     let overview = run_to_end(cli_without_nodes(&["--help"]));
@@ -38,7 +37,7 @@ fn every_command_has_help() {
     assert!(!out(&overview).contains("guardian"), "that one is not for people");
     let alone = run_to_end(cli_without_nodes(&[]));
     assert!(code(&alone) == 64 && err(&alone).contains("Shows who holds a lock"), "{alone:?}");
-    // What a command does is told in full, in the help and in its page.
+    // The full description appears in both the help and the manual page.
     for shown in
         [run_to_end(cli_without_nodes(&["run", "--help"])), run_to_end(cli_without_nodes(&["man", "run"]))]
     {
@@ -46,7 +45,6 @@ fn every_command_has_help() {
     }
 }
 
-/// A call of `run` without the two dashes is told of them.
 #[test]
 fn run_without_a_double_dash_gets_a_hint() {
     let wrong = run_to_end(cli_without_nodes(&["run", "job", "sleep", "3"]));
@@ -55,7 +53,8 @@ fn run_without_a_double_dash_gets_a_hint() {
     assert!(code(&other) == 64 && !err(&other).contains("two dashes"), "{other:?}");
 }
 
-/// Completions for the usual shells: with the signals, without what is for the tool alone. In bash also the command after `--`.
+/// Completions include signal names, but not the internal watchdog command. In bash they also complete the
+/// command after `--`.
 #[test]
 fn completions_cover_the_common_shells() {
     for shell in ["bash", "zsh", "fish", "powershell", "elvish"] {
@@ -180,7 +179,8 @@ fn usage_errors_show_the_same_usage_as_help() {
     }
 }
 
-/// Errors that name a command's help for the order of places are right: it is at the top there.
+/// Errors refer to a command's help for the order of configuration sources, so the help must list them at the
+/// top.
 #[test]
 fn help_lists_the_config_sources_that_errors_refer_to() {
     let cluster = Cluster::start(1);
@@ -220,7 +220,6 @@ fn a_wrong_password_fails_without_waiting() {
     }
 }
 
-/// No password shows, whatever goes wrong.
 #[test]
 fn passwords_never_appear_in_output() {
     let server = Server::builder().args(["--requirepass", "s3cret/word"]).start();
@@ -252,7 +251,7 @@ fn passwords_never_appear_in_output() {
     }
 }
 
-/// Invariant: no name or path makes a line of its own, or commands a terminal, in what the tool says.
+/// Invariant: no name or path can inject a line or a terminal escape sequence into the CLI's output.
 #[test]
 fn control_characters_in_names_and_paths_are_escaped() {
     let cluster = Cluster::start(3);
@@ -295,7 +294,7 @@ fn pipes_get_plain_text() {
     }
 }
 
-/// Nothing is wider than 80 columns, with addresses and troubles of usual length.
+/// Nothing is wider than 80 columns, with addresses and errors of usual length.
 #[test]
 fn subcommand_output_fits_into_80_columns() {
     let cluster = Cluster::start(3);
@@ -311,7 +310,7 @@ fn subcommand_output_fits_into_80_columns() {
     drop(holder);
 }
 
-/// Numbers for Prometheus: of the nodes, and of a run when it has ended. A probe says nothing if all is well.
+/// Prometheus metrics for the nodes and for a finished run. `nodes --check` prints nothing on success.
 #[test]
 fn metrics_are_written_in_prometheus_format() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());

@@ -1,4 +1,5 @@
-//! The moment between the lock and the command: a program that loads for long, a tool that stands still or is killed.
+//! The window between acquiring the lock and starting the command: the executable loads slowly, or the CLI is
+//! paused or killed.
 
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
@@ -9,11 +10,11 @@ use nix::sys::signal::Signal;
 use crate::support::*;
 use harness::Cluster;
 
-/// Of the keys here.
+/// The TTL of the locks in these tests.
 const TTL: Duration = Duration::from_secs(2);
 
-/// A program that writes down that it runs. The system waits before it loads the program, as for a slow disk, while another
-/// process has a lease on the file.
+/// An executable that records that it ran. Another process holds a file lease on it, so the kernel delays
+/// loading it, as a slow disk would.
 struct Slow {
     scratch: Scratch,
     lease: Child,
@@ -47,7 +48,7 @@ impl Slow {
         Some(Self { scratch, lease })
     }
 
-    /// The tool, with a lock for this program.
+    /// Starts `run` with this executable as its command.
     fn run(&self, cluster: &Cluster) -> Running {
         let program = self.scratch.path("slow");
         let args = ["run", "--ttl", "2s", "job", "--", program.to_str().expect("a path")];
@@ -73,7 +74,6 @@ impl Drop for Slow {
     }
 }
 
-/// Invariant: the lock is kept alive while its command loads.
 #[test]
 fn the_lock_is_renewed_while_a_slow_executable_loads() {
     let (cluster, Some(mut slow)) = (Cluster::start(3), Slow::new()) else { return };
@@ -87,7 +87,6 @@ fn the_lock_is_renewed_while_a_slow_executable_loads() {
     assert!(code(&output) == 0 && slow.ran(), "{output:?}");
 }
 
-/// Invariant: a command that was not loaded when the tool was killed does not run.
 #[test]
 fn a_slowly_loading_executable_does_not_run_after_redquorum_is_killed() {
     let (cluster, Some(mut slow)) = (Cluster::start(3), Slow::new()) else { return };
@@ -104,11 +103,12 @@ fn a_slowly_loading_executable_does_not_run_after_redquorum_is_killed() {
     assert!(!slow.ran());
 }
 
-/// Invariant: if the tool stands still between the lock and the start of its command, no command runs after the lock.
+/// Invariant: if the CLI is paused between acquiring the lock and starting its command, the command does not
+/// start after the lock has expired.
 #[test]
 fn a_command_does_not_start_after_its_lock_has_expired() {
     let cluster = Cluster::start(1);
-    // With a standard error that is full and not read, the tool waits for 10 ms at that place.
+    // With a standard error that is full and not read, the CLI waits for 10 ms at that point.
     let (_reader, full) = std::io::pipe().expect("a pipe");
     let mut filling = Command::new("timeout");
     filling.args(["0.3", "cat", "/dev/zero"]).stdout(full.try_clone().expect("a pipe"));

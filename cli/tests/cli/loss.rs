@@ -1,7 +1,7 @@
-//! Loss during `run`: the command, its children and what left its group are gone before the validity ends.
+//! Lock loss during `run`: the command, its children and its daemons are gone before the validity ends.
 //!
-//! The witness is not the tool: every process writes down the time, again and again, and the servers say when the keys
-//! that the holder set last expire. The validity is shorter than that by the allowance for clocks.
+//! The tests do not rely on the CLI's output. Every process keeps logging the time, and the servers report
+//! when the holder's keys expire. The validity ends earlier than that by the drift allowance.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,13 +10,14 @@ use nix::sys::signal::{Signal, kill};
 use crate::support::*;
 use harness::{Cluster, Server};
 
-/// Of the keys here. With less, a busy machine would lose locks by itself.
+/// The TTL of the locks in these tests. With less, a busy machine would lose locks by itself.
 const TTL: Duration = Duration::from_secs(5);
 
-/// One hundredth and 2 ms: what a holder gives to clocks.
+/// The drift allowance: 1 % of the TTL and 2 ms.
 const ALLOWANCE: Duration = Duration::from_millis(52);
 
-/// The command, deaf to requests to stop: a child in its group, a daemon outside of it, and itself, each writing the time.
+/// A command that ignores SIGTERM. It, a child in its process group and a daemon outside it all keep logging
+/// the time.
 const DEAF: &str = "trap '' TERM
 beat() { while :; do date +%s%N >> $1; sleep 0.02; done; }
 beat $0/child &
@@ -55,7 +56,8 @@ fn expiries(servers: &[Server]) -> Vec<Option<Duration>> {
     servers.iter().map(|server| server.pttl("job").map(|left| now() + left)).collect()
 }
 
-/// Until when the holder may act, as the servers know it: right after an extension, so that the next one is far.
+/// The time at which the key expires on a quorum. Read right after an extension, so that the next one is not
+/// due soon.
 fn fresh_expiry(cluster: &Cluster) -> Duration {
     let needed = cluster.len() / 2 + 1;
     let newest = |known: &[Option<Duration>]| {
@@ -68,15 +70,15 @@ fn fresh_expiry(cluster: &Cluster) -> Duration {
     eventually("the lock is extended", || {
         let known = expiries(cluster);
         after = newest(&known).expect("a majority has the key");
-        // Everybody has heard of it, and the sampling error of a busy machine is not taken for an extension.
+        // All servers must show the extension. The margin keeps sampling error from being mistaken for one.
         let all = known.iter().flatten().filter(|at| **at > before + TTL / 6).count();
         all == cluster.len()
     });
     after
 }
 
-/// One loss, perhaps after that of the guardian, and what the witness says of it: how long before the end of validity the last
-/// sign of life was.
+/// Causes one loss, optionally after killing the watchdog. Returns how long before the end of validity the
+/// last process logged the time.
 fn lose(loss: Loss, watchdog_too: bool) -> Duration {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let dir = scratch.dir().to_str().expect("a path").to_owned();
@@ -135,7 +137,7 @@ fn lose(loss: Loss, watchdog_too: bool) -> Duration {
         _ => assert_eq!(code(&output), 76, "{message}"),
     }
     if loss == Loss::ToolHangs {
-        // Who stood still has it from the guardian.
+        // The CLI was paused, so the watchdog killed the command.
         let gone = event(&output, "gone");
         assert_eq!((&gone["by"], &gone["late_ms"]), (&"guardian".into(), &0.0.into()), "{message}");
         assert!(err(&output).contains("Its watchdog killed the command"), "{message}");
@@ -150,8 +152,8 @@ fn last_beat(scratch: &Scratch, name: &str) -> Duration {
     Duration::from_nanos(beats.max().unwrap_or_else(|| panic!("{name} never was alive")))
 }
 
-/// However the lock is lost, nothing of the command acts after the validity: not even a daemon, if the tool was killed, or
-/// stands still.
+/// However the lock is lost, no process of the command runs after the validity ends, not even a daemon while
+/// the CLI is killed or paused.
 #[test]
 fn no_process_outlives_the_lock() {
     for (number, loss) in LOSSES.into_iter().enumerate() {
@@ -160,7 +162,7 @@ fn no_process_outlives_the_lock() {
     lose(Loss::ToolHangs, true);
 }
 
-/// The same two hundred times, half of them after the loss of the guardian, with the shortest distance to the end.
+/// Kills the watchdog first in half of the runs, and prints the smallest margin for each kind of loss.
 #[test]
 #[ignore = "takes minutes; part of make soak"]
 fn no_process_outlives_the_lock_in_200_runs() {
@@ -174,7 +176,7 @@ fn no_process_outlives_the_lock_in_200_runs() {
     }
 }
 
-/// A command that heeds the request to stop has the time until shortly before the end to do so.
+/// A command that handles the stop signal has until shortly before the end of validity to exit.
 #[test]
 fn the_stop_signal_precedes_sigkill() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());

@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use crate::support::*;
 use harness::{Cluster, Server};
 
-/// The steps of a pipeline, each a process of its own, with a file between them.
+/// The steps of a pipeline: separate processes that share a parts file.
 struct Steps {
     cluster: Cluster,
     scratch: Scratch,
@@ -57,7 +57,7 @@ fn a_lock_passes_from_process_to_process() {
     assert!(code(&again) == 78 && err(&again).contains("acquire"), "{again:?}");
 }
 
-/// Invariant: a lock that was lost is told as lost, whether it ended by itself or was taken. The lock of another holder is not touched.
+/// Invariant: a lock that expired or was taken over is reported as lost. The new holder's key is not touched.
 #[test]
 fn a_lost_lock_is_reported() {
     let steps = Steps::new();
@@ -94,7 +94,7 @@ fn an_outage_keeps_the_parts_file_for_a_retry() {
     assert!(!steps.is_held());
 }
 
-/// Invariant: an extension that cannot be written down costs nothing. The lock is held, and the file of before is as good.
+/// Invariant: if an extension cannot be saved, the lock stays held and the previous file stays usable.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_full_disk_during_extend_keeps_the_lock_and_its_file() {
@@ -167,7 +167,7 @@ fn acquire_releases_the_lock_if_no_parts_file_is_written() {
     assert!(!steps.scratch.path("lock").exists());
 }
 
-/// Without its file a lock cannot be released. It ends by itself, and that is said.
+/// A lock whose file is damaged cannot be released. The error says that it expires by itself.
 #[test]
 fn a_damaged_parts_file_error_explains_that_the_lock_expires() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());

@@ -1,4 +1,4 @@
-//! The tool as a process: the first one of a container, with too few files, beside others that are not its own.
+//! The CLI as a process: as PID 1 of a container, under resource limits, and beside unrelated processes.
 
 use std::process::Command;
 use std::thread;
@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 use crate::support::*;
 use harness::Cluster;
 
-/// The tool as process 1 of a container; `None` if the system gives none to the user of the tests.
+/// The CLI as PID 1 of a container; `None` if this user cannot create one.
 fn first_process(cluster: &Cluster, args: &[&str]) -> Option<Command> {
     contained(&cli(cluster, args))
 }
@@ -31,7 +31,7 @@ fn contained(inner: &Command) -> Option<Command> {
     Some(command)
 }
 
-/// The tool inside of the container, as soon as it is there.
+/// Waits for the CLI to start inside the container, and returns its process ID.
 fn inner(outer: Pid) -> Pid {
     let mut found = None;
     eventually("the tool is up", || {
@@ -48,7 +48,7 @@ fn inner(outer: Pid) -> Pid {
     found.expect("it is up")
 }
 
-/// Whether a request to end is blocked or listened to.
+/// Whether the process blocks or handles SIGTERM.
 fn keeps_term(pid: Pid) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let masks =
@@ -57,7 +57,8 @@ fn keeps_term(pid: Pid) -> bool {
     masks.into_iter().any(has_term)
 }
 
-/// Invariant: whenever a container is asked to end, it does: before the lock is had, when it is, and while the command runs.
+/// Invariant: a container exits on a termination signal at any stage: before the lock is acquired, once it
+/// is, and while the command runs.
 fn the_first_process_ends(runs: u64) {
     let cluster = Cluster::start(3);
 
@@ -122,8 +123,8 @@ fn an_unrelated_orphan_is_not_killed() {
     assert!(gone > killed && !message.contains("hangs in the kernel"), "{message}");
 }
 
-/// Invariant: the command has ended, and its number passes to a stranger at once, while the tool waits for what the command left. The
-/// tool neither signals the stranger nor waits for it.
+/// Invariant: if the command's process ID is reused while the CLI waits for its background processes, the CLI
+/// neither signals nor waits for the new process.
 #[test]
 fn a_reused_pid_is_neither_signalled_nor_awaited() {
     let runs = std::env::var("REDQUORUM_STRANGERS").unwrap_or("20".to_owned());
@@ -131,7 +132,7 @@ fn a_reused_pid_is_neither_signalled_nor_awaited() {
     let number = scratch.path("number");
     let mut inner = cli(&cluster, &["run", "--wait-for-all", "job", "--", "sh", "-c"]);
     inner.arg("echo $$ > $0; (setsid sleep 0.3 >/dev/null 2>&1 &)").arg(&number);
-    // The number is free once the tool has fetched the command. The next process gets the one after the last.
+    // The ID is free once the CLI has reaped the command. The next process gets `ns_last_pid` plus one.
     let script = "runs=$1; shift; same=0; run=0
         while [ $run -lt $runs ]; do
             run=$((run + 1)); : > $0; \"$@\" & tool=$!
@@ -159,7 +160,7 @@ fn a_reused_pid_is_neither_signalled_nor_awaited() {
     assert!(same > 0);
 }
 
-/// Invariant: a guardian that is killed gets a successor, also after an upgrade put another program in the place of the tool.
+/// Invariant: a killed watchdog is respawned, even after an upgrade has replaced the CLI's executable.
 #[cfg(target_os = "linux")]
 #[test]
 fn the_watchdog_is_respawned_after_the_executable_is_replaced() {
@@ -183,7 +184,8 @@ fn the_watchdog_is_respawned_after_the_executable_is_replaced() {
     assert_eq!(event(&running.end(), "guardian_lost")["replaced"], true);
 }
 
-/// Invariant: a guardian that is killed while the tool waits for the lock gets a successor when the command begins.
+/// Invariant: a watchdog that is killed while the CLI waits for the lock is respawned when the command
+/// starts.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_watchdog_that_is_killed_early_is_replaced() {
@@ -204,7 +206,8 @@ fn a_watchdog_that_is_killed_early_is_replaced() {
     assert_eq!(code(&running.end()), 143);
 }
 
-/// Invariant: a system that gives too few files is told of, with a code; nothing panics, and no lock is left.
+/// Invariant: running out of file descriptors gives an error and an exit code, without a panic or a leftover
+/// lock.
 #[test]
 fn file_descriptor_exhaustion_is_an_error() {
     let cluster = Cluster::start(3);
@@ -240,7 +243,7 @@ fn file_descriptor_exhaustion_is_an_error() {
     assert!(refused > 0, "no limit was too low");
 }
 
-/// Invariant: so is a system that gives too few threads or processes.
+/// Invariant: running out of threads or processes is an error too.
 #[test]
 fn thread_exhaustion_is_an_error() {
     let cluster = Cluster::start(3);

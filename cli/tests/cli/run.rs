@@ -1,4 +1,4 @@
-//! `run`: what the command gets, what becomes of its end, and Ctrl-C at each stage.
+//! `run`: the command's environment, its exit code, and Ctrl-C at each stage.
 
 use std::io::Write as _;
 use std::process::Stdio;
@@ -10,7 +10,6 @@ use crate::support::*;
 use crate::terminal::Terminal;
 use harness::{Cluster, Server};
 
-/// What a command finds in its environment, it can hand on; what it writes and reads passes through; its code is the tool's.
 #[test]
 fn environment_streams_and_exit_code_pass_through() {
     let cluster = Cluster::start(3);
@@ -34,7 +33,6 @@ fn environment_streams_and_exit_code_pass_through() {
     }
 }
 
-/// A token that comes from another lock is not taken for this one's.
 #[test]
 fn an_inherited_fencing_token_is_not_passed_to_the_command() {
     let cluster = Cluster::start(1);
@@ -43,8 +41,7 @@ fn an_inherited_fencing_token_is_not_passed_to_the_command() {
     assert_eq!(out(&run_to_end(command)), "[]\n");
 }
 
-/// Each way to end has its code: a signal, a command that is missing or cannot be run, a held lock, too few nodes, a wrong
-/// call, no nodes.
+/// Covers a signal, a missing or non-executable command, a held lock, no quorum, a usage error, and no nodes.
 #[test]
 fn each_outcome_has_its_exit_code() {
     let cluster = Cluster::start(3);
@@ -56,7 +53,7 @@ fn each_outcome_has_its_exit_code() {
     assert_eq!(code(&run(&["job", "--", "sh", "-c", "kill -34 $$"])), 128 + 34);
     assert_eq!(code(&run(&["job", "--", "redquorum-no-such-command"])), 127);
     assert_eq!(code(&run(&["job", "--", "/dev/null"])), 126);
-    // As other wrappers do, the tool gives a script without its first line to the shell.
+    // Like other wrappers, the CLI runs a script without a shebang line through the shell.
     let scratch = Scratch::new();
     let script = scratch.path("script");
     std::fs::write(&script, "exit $1\n").expect("a script");
@@ -107,7 +104,7 @@ fn nodes_in_their_restart_delay_form_no_quorum() {
     assert!(err(&output).contains("--no-restart-delay"), "{}", err(&output));
 }
 
-/// A signal that the tool gets reaches the whole group, and the command's answer to it is the tool's end.
+/// A signal to the CLI reaches the command's whole process group, and the CLI exits with the command's code.
 #[test]
 fn signals_reach_the_whole_process_group() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
@@ -126,7 +123,7 @@ fn signals_reach_the_whole_process_group() {
     assert!(message.contains("child") && message.contains("command"), "{message}");
 }
 
-/// Ctrl-C while waiting: nothing has run, nothing stays in line.
+/// The command does not run, and the waiter leaves the queue.
 #[test]
 fn ctrl_c_while_waiting_ends_the_wait() {
     let cluster = Cluster::start(3);
@@ -166,7 +163,8 @@ fn ctrl_c_while_holding_ends_the_command() {
     }
 }
 
-/// Invariant: Ctrl-C ends a script as it does without the tool: while a command of it runs, and while the tool waits for the lock.
+/// Invariant: Ctrl-C ends a script as it does without the CLI, both while the command runs and while the CLI
+/// waits for the lock.
 #[test]
 fn ctrl_c_also_ends_the_calling_script() {
     let cluster = Cluster::start(1);
@@ -210,7 +208,8 @@ fn ctrl_c_while_releasing_keeps_the_exit_code() {
     cluster.iter().for_each(Server::freeze);
     std::fs::write(&go, "").expect("write a file");
     eventually("the command ends", || scratch.read("trace").contains("ending"));
-    // It waits for answers that do not come; signals go to it until it has noticed that its command is gone.
+    // The CLI waits for replies that never come. It forwards signals until it notices that the command has
+    // exited.
     let pid = running.pid();
     let asking = std::thread::spawn(move || {
         for _ in 0..200 {
@@ -228,7 +227,7 @@ fn ctrl_c_while_releasing_keeps_the_exit_code() {
     assert_eq!(code(&output), 3, "{output:?}");
 }
 
-/// What the command leaves behind is said, and with --wait-for-all the lock is kept for it.
+/// Leftover processes are reported. With --wait-for-all the lock is held until they exit.
 #[test]
 fn wait_for_all_flag_holds_the_lock_until_background_processes_exit() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
@@ -271,8 +270,8 @@ fn wait_for_all_flag_forwards_termination_signals_to_daemons() {
     assert_eq!((code(&running.end()), scratch.read("trace").as_str()), (4, "up\nasked\n"));
 }
 
-/// Invariant: children of the tool that are not its command's are neither awaited nor ended. A shell that became the tool leaves it
-/// such children, and their orphans.
+/// Invariant: the CLI neither waits for nor kills children that it inherited from a shell that exec'd it, or
+/// their orphans.
 #[test]
 #[cfg(target_os = "linux")]
 fn inherited_children_are_neither_awaited_nor_killed() {
@@ -325,15 +324,15 @@ fn inherited_children_are_neither_awaited_nor_killed() {
     }
 }
 
-/// Invariant: a daemon of the command that changes its title, and so writes over its mark, is the command's: the lock is kept for it,
-/// and it is killed.
+/// Invariant: a daemon that changes its process title, which overwrites its environment, still counts as the
+/// command's: the lock is held for it, and it is killed.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_daemon_that_overwrites_its_environment_is_still_tracked() {
     let (cluster, scratch) = (Cluster::start(1), Scratch::new());
     let daemon =
         "exit if fork; setsid; $0 = 'worker: busy'; open F, '>', $ARGV[0]; print F $$; close F; sleep 20";
-    // The tool has a child that is not the command's.
+    // The CLI has a child that is not the command's.
     let mut command = std::process::Command::new("sh");
     command.args(["-c", "sleep 5 >/dev/null 2>&1 & exec \"$@\"", "sh", env!("CARGO_BIN_EXE_redquorum")]);
     command.args(["--no-restart-delay", "run", "--wait-for-all", "--max-hold", "3s", "job", "--"]);
@@ -347,7 +346,7 @@ fn a_daemon_that_overwrites_its_environment_is_still_tracked() {
     assert!(!is_alive(daemon), "it is left");
 }
 
-/// Invariant: addresses, which hold passwords, are not the command's to know, unless it is told to pass them on.
+/// Invariant: node addresses may contain passwords, so the command gets them only with --pass-nodes.
 #[test]
 fn node_addresses_reach_the_command_only_with_the_pass_nodes_flag() {
     let cluster = Cluster::start(1);
@@ -371,7 +370,7 @@ fn node_addresses_reach_the_command_only_with_the_pass_nodes_flag() {
     assert_eq!(code(&inner(&["--pass-nodes"])), 0);
 }
 
-/// Invariant: the tool knows passwords, and no dump of it has them, even if it crashes while dumps are on.
+/// Invariant: the CLI has passwords in memory, so it dumps no core even if core dumps are enabled.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_crash_leaves_no_core_dump_with_passwords() {
@@ -401,7 +400,6 @@ fn a_crash_leaves_no_core_dump_with_passwords() {
     assert_eq!((ended.signal(), ended.core_dumped()), (Some(Signal::SIGABRT as i32), false));
 }
 
-/// A command that outlives the longest hold is stopped.
 #[test]
 fn max_hold_stops_the_command() {
     let cluster = Cluster::start(3);
@@ -426,7 +424,7 @@ fn max_hold_stops_the_command() {
     assert!(left > 0.0, "{output:?}");
 }
 
-/// Invariant: a time to wait also covers nodes that are down when the wait begins, and is over when it is over.
+/// Invariant: --wait also covers nodes that are down at the start, and ends at its limit.
 #[test]
 fn wait_flag_also_waits_for_nodes_that_are_down() {
     let cluster = Cluster::start(3);
@@ -449,7 +447,7 @@ fn wait_flag_also_waits_for_nodes_that_are_down() {
     assert!(took > Duration::from_millis(4_900), "{took:?}");
 }
 
-/// Invariant: the command runs for as long as it may, not less, whatever the TTL; and it is told which limit ended it.
+/// Invariant: the command gets all of --max-hold, whatever the TTL, and the error names that limit.
 #[test]
 fn max_hold_is_not_shortened_by_the_grace_period() {
     let cluster = Cluster::start(3);
@@ -465,7 +463,7 @@ fn max_hold_is_not_shortened_by_the_grace_period() {
     assert!(cluster.iter().all(|server| !server.exists("job")), "it is released at once");
 }
 
-/// A held lock is one line. With -v it has the nodes, with -q there is the exit code alone.
+/// A held lock is reported in one line. -v adds the nodes, and -q leaves only the exit code.
 #[test]
 fn verbosity_controls_how_a_held_lock_is_reported() {
     let cluster = Cluster::start(3);
@@ -483,7 +481,7 @@ fn verbosity_controls_how_a_held_lock_is_reported() {
     assert!(message(&["-v"], 75).contains(&port) && !usual.contains(&port));
 }
 
-/// A key may be anything, also what looks like a flag; and one that is missing is told.
+/// A key may look like a flag. A missing key is a usage error.
 #[test]
 fn a_key_may_begin_with_a_dash() {
     let cluster = Cluster::start(1);
@@ -500,11 +498,11 @@ fn a_key_may_begin_with_a_dash() {
     }
 }
 
-/// Invariant: a request to stop for the tool alone stops the tool and its command, and no other process of its group.
+/// Invariant: SIGTSTP to the CLI suspends it and its command, but no other process of its group.
 #[test]
 fn sigtstp_suspends_only_run_and_its_command() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
-    // The tool in a job with another process, under a shell that could let it go on.
+    // The CLI shares a job with another process, under a shell with job control.
     let inner = cli(&cluster, &["run", "--ttl", "60s", "job", "--", "sleep", "60"]);
     let script = "set -m; (sh -c 'while :; do date +%s%N > $0; sleep 0.01; done' $0/beat & exec \"$@\") & echo $! > $0/pid; \
                   while [ -e $0/pid ]; do sleep 0.05; done";
@@ -543,8 +541,8 @@ fn a_ttl_or_grace_that_leaves_no_time_is_refused() {
     assert_eq!(code(&run(&["--grace", "0"])), 0);
 }
 
-/// Invariant: a call inside of a run's command is told at once if it would wait for itself: if that run holds the lock, or one around
-/// it. It gets another lock, and the same name on other nodes.
+/// Invariant: a nested call fails at once if an enclosing run holds its lock. It can still acquire another
+/// lock, or the same name on other nodes.
 #[test]
 fn a_nested_run_on_the_same_lock_fails_at_once() {
     let (cluster, others, scratch) = (Cluster::start(3), Cluster::start(1), Scratch::new());
@@ -582,7 +580,7 @@ fn the_full_grace_period_applies_after_max_hold() {
     }
 }
 
-/// Waiting alone does not help if nodes are in trouble, too: they are named beside the restart delay.
+/// Waiting does not help if nodes have also failed, so the error names them beside the restart delay.
 #[test]
 fn a_restart_delay_error_also_names_failed_nodes() {
     let cluster = Cluster::just_started(3);
@@ -610,7 +608,8 @@ fn no_longer_ttl_is_suggested_when_another_client_removes_the_key() {
     }
 }
 
-/// Invariant: a command that runs as another user cannot be stopped. The tool says that it goes on, and leaves the lock to its TTL.
+/// Invariant: a command that runs as another user cannot be stopped. The CLI reports that it is still
+/// running, and lets the lock expire.
 #[cfg(target_os = "linux")]
 #[test]
 fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
@@ -622,7 +621,7 @@ fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
     const NOBODY: [&str; 4] = ["--reuid=65534", "--regid=65534", "--clear-groups", "--"];
     const ROOT: [&str; 4] = ["--reuid=0", "--regid=0", "--clear-groups", "--"];
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
-    // As `sudo` does: a program with the rights of its owner, who is root.
+    // A setuid-root program, like `sudo`.
     let becomes_root = scratch.path("setpriv");
     let program = becomes_root.to_str().expect("a path");
     let may = |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).is_ok();

@@ -29,7 +29,8 @@ fn the_published_schema_is_up_to_date() {
     assert!(generated == schema(), "run: cargo run -p redquorum-cli -- schema > docs/cli.schema.json");
 }
 
-/// Every line of the tool's own on standard error is an event of the schema. The command may write others.
+/// Every line that the CLI itself writes to standard error is a valid event. The command may write other
+/// lines.
 #[track_caller]
 pub fn assert_events(output: &std::process::Output) {
     for event in events(output) {
@@ -54,11 +55,11 @@ fn checked(name: Option<&str>, output: &std::process::Output) -> Vec<String> {
         assert_as(&format!("event_{name}"), &event);
         name
     });
-    // On a busy machine an answer to the release may be late.
+    // On a busy machine a reply to the release may be late.
     events.filter(|name| name != "unconfirmed").collect()
 }
 
-/// Each command, with locks that are free, held and not known, and nodes that are away.
+/// Each command, with locks that are free, held and not known, and nodes that are down.
 #[test]
 fn command_output_matches_the_schema() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());

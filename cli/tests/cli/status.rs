@@ -1,4 +1,4 @@
-//! `status` and `nodes`: what they show, to people and to machines.
+//! `status` and `nodes`: their text and JSON output.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -15,7 +15,7 @@ fn json(output: &std::process::Output) -> Value {
     serde_json::from_str(&out(output)).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
-/// A lock is free, then held with a holder and a remaining time; both are told, and --free tells by the code.
+/// A held lock is shown with its holder and remaining TTL. With --free, the exit code gives the state.
 #[test]
 fn status_distinguishes_free_from_held() {
     let cluster = Cluster::start(3);
@@ -45,7 +45,8 @@ fn status_distinguishes_free_from_held() {
     assert_eq!(code(&waiter.end()), 0);
 }
 
-/// Invariant: a node that refuses locks is told, also beside clients that run. They are not waited for.
+/// Invariant: `nodes` reports a node that refuses locks even while other clients run, without waiting for
+/// them.
 #[test]
 fn a_node_that_refuses_locks_is_reported_while_clients_run() {
     let (cluster, is_over) = (Cluster::start(3), AtomicBool::new(false));
@@ -53,7 +54,7 @@ fn a_node_that_refuses_locks_is_reported_while_clients_run() {
     let list = "redquorum:lists";
     eventually("a client has written down its nodes", || cluster.iter().all(|server| server.exists(list)));
     cluster[0].command(&["CONFIG", "SET", "maxmemory", "512kb"]);
-    // A service that goes on to take locks says again and again which nodes it has.
+    // Simulates a running service, which keeps refreshing its node list record.
     let renew = |server: &Server| {
         let renewed = "local now = redis.call('TIME') for _, entry in ipairs(redis.call('ZRANGE', KEYS[1], 0, -1)) do \
                        redis.call('ZADD', KEYS[1], now[1] * 1000000 + now[2], entry) end";
@@ -75,8 +76,8 @@ fn a_node_that_refuses_locks_is_reported_while_clients_run() {
     assert_eq!(shown.matches("OOM").count(), 1, "{shown}");
 }
 
-/// Invariant: a lock is called free or held only if a majority of the nodes says so whose word counts. Else it is not known, with null
-/// and a code of its own.
+/// Invariant: a lock is reported as free or held only if a majority of eligible nodes agrees. Otherwise its
+/// state is unknown, with `null` and a separate exit code.
 #[test]
 fn free_or_held_requires_a_majority_of_eligible_nodes() {
     let cluster = Cluster::start(5);
@@ -97,7 +98,7 @@ fn free_or_held_requires_a_majority_of_eligible_nodes() {
     assert_is("unknown", Value::Null, 69);
     put(4, "one");
     assert_is("held", true.into(), 75);
-    // The one that is away may have been the third.
+    // The node that is down may have been the holder's third.
     cluster[4].kill9();
     assert_is("unknown", Value::Null, 69);
     cluster.iter().take(4).for_each(|server| drop(server.command(&["DEL", "job"])));
@@ -114,7 +115,7 @@ fn free_or_held_requires_a_majority_of_eligible_nodes() {
     assert_eq!((code(&output), &json(&output)["held"]), (69, &Value::Null), "{output:?}");
 }
 
-/// A key that never expires is told as such, on a majority and on one node alone, with the command that frees it.
+/// A key without a TTL is reported with a command that deletes it, whether a majority or one node has it.
 #[test]
 fn a_key_without_a_ttl_is_reported_with_a_delete_command() {
     let cluster = Cluster::start(3);
@@ -177,7 +178,7 @@ fn a_duplicate_server_is_reported() {
     }
 }
 
-/// Servers tell for how many whole seconds they have been up, and no more is shown.
+/// Servers report their uptime in whole seconds, so no fraction is shown.
 #[test]
 fn the_nodes_subcommand_shows_uptime_in_whole_seconds() {
     let cluster = Cluster::just_started(1);
@@ -186,7 +187,7 @@ fn the_nodes_subcommand_shows_uptime_in_whole_seconds() {
     assert!(row.is_match(&shown), "{shown}");
 }
 
-/// Nodes that are away are shown with the others. Without a quorum there is an exit code.
+/// Nodes that are down are shown with the others. Without a quorum there is an exit code.
 #[test]
 fn unreachable_nodes_are_listed() {
     let cluster = Cluster::start(3);

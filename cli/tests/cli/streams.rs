@@ -11,7 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use crate::support::*;
 use harness::Cluster;
 
-/// What may be the matter with a stream.
+/// The possible states of a standard stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Well,
@@ -26,10 +26,10 @@ enum State {
 
 const STATES: [State; 5] = [State::Well, State::Closed, State::Full, State::Gone, State::Unread];
 
-/// As much as a pipe takes.
+/// The capacity of a pipe.
 const PIPE: usize = 64 * 1024;
 
-/// A stream in this state. The reader has to live as long as the tool.
+/// A stream in this state. The reader has to live as long as the CLI.
 fn stream(state: State, readers: &mut Vec<PipeReader>) -> Stdio {
     match state {
         State::Well | State::Closed => {
@@ -46,7 +46,7 @@ fn stream(state: State, readers: &mut Vec<PipeReader>) -> Stdio {
     }
 }
 
-/// Runs the tool with its streams in these states.
+/// Runs the CLI with its streams in these states.
 fn with(states: [State; 3], command: &Command) -> i32 {
     let closed: String = (0..3)
         .filter(|stream| states[*stream] == State::Closed)
@@ -63,7 +63,7 @@ fn with(states: [State; 3], command: &Command) -> i32 {
     status.code().unwrap_or_else(|| panic!("ended by a signal: {status}"))
 }
 
-/// Each run of a command, with everything drawn: states, how much is said, and how long it takes.
+/// Runs a command repeatedly, with random stream states, verbosity and duration.
 fn streams_change_nothing(runs: u32) {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let trace = scratch.path("trace");
@@ -102,7 +102,6 @@ fn broken_streams_do_not_affect_the_lock_in_1000_runs() {
     streams_change_nothing(harness::soak_size(1_000));
 }
 
-/// What only looks has its code, too, whatever becomes of standard error.
 #[test]
 fn a_broken_stderr_does_not_change_exit_codes() {
     let cluster = Cluster::start(3);
@@ -126,7 +125,7 @@ fn broken_streams_do_not_affect_a_parts_file_lock() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let file = scratch.path("lock");
     let parts = ["--parts", file.to_str().expect("a path")];
-    // Who asks for a token and does not read it is waited for, as by every program.
+    // A caller that asks for a token and does not read it blocks the CLI, as it would any program.
     for output in STATES.into_iter().filter(|state| *state != State::Unread) {
         for error in STATES {
             let is_held = || cluster.iter().filter(|server| server.exists("job")).count() > 1;

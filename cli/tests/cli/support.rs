@@ -1,4 +1,4 @@
-//! How the tests call the tool, and wait for what it does.
+//! Helpers that run the CLI and wait for its effects.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use harness::Cluster;
 
-/// How long anything may take that only has to happen.
+/// The timeout for conditions that only have to hold eventually.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The CLI with these nodes and none of the user's configuration.
@@ -26,12 +26,12 @@ pub fn cli_with(urls: &[String], args: &[&str]) -> Command {
     command
 }
 
-/// The tool without nodes.
+/// The CLI without nodes.
 pub fn cli_without_nodes(args: &[&str]) -> Command {
     cli_at(env!("CARGO_BIN_EXE_redquorum"), args)
 }
 
-/// The same, of a copy of the program.
+/// Like [`cli_without_nodes`], for the executable at this path.
 pub fn cli_at(program: &str, args: &[&str]) -> Command {
     // As from a shell's prompt: a signal that is ignored when the tool starts stays ignored, as in a background job.
     let mut command = Command::new(if cfg!(target_os = "linux") { "env" } else { program });
@@ -59,7 +59,7 @@ pub fn wrap(wrapper: &mut Command, inner: &Command) {
     }
 }
 
-/// As a shell counts it: on a terminal, the tool ends by Ctrl-C or Ctrl-\\ itself, and by no other signal.
+/// The exit code as a shell reports it. SIGINT and SIGQUIT are the only signals that the CLI may die of.
 pub fn code(output: &Output) -> i32 {
     use std::os::unix::process::ExitStatusExt as _;
 
@@ -82,13 +82,13 @@ pub fn run_to_end(mut command: Command) -> Output {
     command.output().expect("the tool runs")
 }
 
-/// Starts it, with its output kept.
+/// Spawns it with its output captured.
 pub fn spawn(mut command: Command) -> Running {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the tool runs");
     Running { child: Some(child), stderr: Vec::new() }
 }
 
-/// A tool that runs; killed when the test ends before it.
+/// A running CLI process, killed if the test ends first.
 pub struct Running {
     child: Option<Child>,
     /// What has been read of standard error.
@@ -146,7 +146,7 @@ impl Drop for Running {
     }
 }
 
-/// The second process of the tool.
+/// The CLI's watchdog process.
 pub fn watchdog(cli: Pid) -> Option<Pid> {
     let children = std::fs::read_to_string(format!("/proc/{cli}/task/{cli}/children")).ok()?;
     let is_watchdog = |pid: &&str| {
@@ -156,13 +156,13 @@ pub fn watchdog(cli: Pid) -> Option<Pid> {
     children.split_whitespace().find(is_watchdog)?.parse().ok().map(Pid::from_raw)
 }
 
-/// Whether a process is there and has not ended: an ended one may wait for its parent to notice.
+/// Whether a process exists and is not a zombie.
 pub fn is_alive(pid: Pid) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(')').is_some_and(|(_, rest)| !rest.trim().starts_with('Z'))
 }
 
-/// Waits until something is so.
+/// Waits until a condition holds.
 #[track_caller]
 pub fn eventually(what: &str, mut so: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
@@ -172,7 +172,7 @@ pub fn eventually(what: &str, mut so: impl FnMut() -> bool) {
     }
 }
 
-/// The events that `run --json` told on standard error, in order.
+/// The events that `run --json` wrote to standard error, in order.
 pub fn events(output: &Output) -> Vec<Value> {
     err(output).lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }

@@ -1,4 +1,4 @@
-//! A terminal for tests, which types and reads as a person does.
+//! A tmux terminal that tests can type into and read.
 
 use std::process::{Command, Output};
 use std::thread;

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use crate::{Proxy, Server, ServerBuilder, eventually};
 
-/// N servers that know nothing of each other. Derefs to a slice of [`Server`].
+/// N independent servers. Derefs to a slice of [`Server`].
 pub struct Cluster {
     servers: Vec<Server>,
 }
 
 impl Cluster {
-    /// Starts `n` servers, all at once: five come up in the time of one or two.
+    /// Starts `n` servers in parallel.
     pub fn start(n: usize) -> Self {
         Self::start_with(n, |_| Server::builder())
     }
@@ -22,7 +22,7 @@ impl Cluster {
         Self::start_with(n, |_| Server::builder().just_started())
     }
 
-    /// Starts `n` servers, the i-th as `build(i)` says.
+    /// Starts `n` servers, the i-th configured by `build(i)`.
     pub fn start_with(n: usize, build: impl Fn(usize) -> ServerBuilder) -> Self {
         let servers = thread::scope(|scope| {
             let starting: Vec<_> = (0..n)
@@ -31,7 +31,7 @@ impl Cluster {
                     scope.spawn(move || builder.start())
                 })
                 .collect();
-            // All are joined before the first panic goes on, so that the others are dropped in order.
+            // Join all threads before propagating a panic, so that the servers that did start are dropped.
             let ended: Vec<_> = starting.into_iter().map(thread::ScopedJoinHandle::join).collect();
             ended
                 .into_iter()
@@ -51,7 +51,7 @@ impl Cluster {
         self.servers.iter().map(Server::url).collect()
     }
 
-    /// The same with a user and a password.
+    /// The address of each server, with a user and a password.
     pub fn urls_as(&self, user: &str, password: &str) -> Vec<String> {
         self.servers.iter().map(|server| server.url_with(Some(user), Some(password), 0)).collect()
     }
@@ -68,7 +68,7 @@ impl Cluster {
         self.servers.iter().map(Proxy::start).collect()
     }
 
-    /// What each server holds under `key`, in order. A server that is down holds nothing.
+    /// The value of `key` on each server, in order. `None` also for a server that is down.
     pub fn values(&self, key: &str) -> Vec<Option<String>> {
         self.servers.iter().map(|server| server.is_running().then(|| server.get(key)).flatten()).collect()
     }
@@ -79,10 +79,9 @@ impl Cluster {
         eventually(within, &what, || self.values(key).iter().all(Option::is_some)).await;
     }
 
-    /// Waits until no server holds `key`. If that takes longer than `within`, it panics and says what each server still
-    /// holds.
+    /// Waits until no server has `key`. After `within`, panics with the remaining values.
     ///
-    /// Read over the harness's own connections, past every proxy. No server may be frozen meanwhile.
+    /// Reads over the harness's own connections, which bypass all proxies. No server may be frozen.
     pub async fn no_key(&self, key: &str, within: Duration) {
         let mut values = Vec::new();
         let gone = async {

@@ -1,9 +1,9 @@
-//! Programs whose wall clock is moved, by a library that stands between them and the C library.
+//! Shifts the wall clock of child processes by preloading libfaketime.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The library that moves a process's clock, if it is installed.
+/// The path of libfaketime, if it is installed.
 pub fn faketime() -> Option<PathBuf> {
     if let Some(path) = std::env::var_os("REDQUORUM_FAKETIME") {
         return Some(path.into());
@@ -17,13 +17,13 @@ pub fn faketime() -> Option<PathBuf> {
     candidates.into_iter().find(|candidate| candidate.is_file())
 }
 
-/// Lets `library` move the wall clock of the program by what the file `clock` says, in seconds with a sign.
+/// Preloads `library` to offset the program's wall clock by the signed seconds in the file `clock`.
 ///
-/// The file is read at every look, so that the clock steps when it changes. The steady clock stays as it is, as when an
-/// administrator sets the wall clock.
+/// The file is read on every clock call, so changing it steps the clock. The monotonic clock is unaffected,
+/// as when an administrator sets the time.
 ///
-/// The C library is named as well, so that memory comes from there: jemalloc asks for the time before the library that
-/// changes it is ready.
+/// libc is preloaded too, so that its allocator is used: jemalloc reads the time before libfaketime is
+/// initialised.
 pub fn with_clock_in<'c>(command: &'c mut Command, library: &Path, clock: &Path) -> &'c mut Command {
     forget_the_dead();
     command.env("LD_PRELOAD", format!("{}:libc.so.6", library.display()));
@@ -31,15 +31,15 @@ pub fn with_clock_in<'c>(command: &'c mut Command, library: &Path, clock: &Path)
     command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("DONT_FAKE_MONOTONIC", "1")
 }
 
-/// Moves the clock in a file by this number of seconds from now on.
+/// Sets the offset in a clock file, in seconds.
 pub fn set_clock(clock: &Path, seconds: f64) {
-    // The file has to be whole at any moment, since it is read while it is written.
+    // Replace the file atomically, because it is read concurrently.
     let next = clock.with_extension("next");
     std::fs::write(&next, format!("{seconds:+.3}\n")).expect("a file for the clock");
     std::fs::rename(next, clock).expect("a file for the clock");
 }
 
-/// Lets the clock in a file stand still from now on.
+/// Freezes the clock in a clock file at the current time.
 pub fn stop_clock(clock: &Path) {
     let now = Command::new("date").arg("+%Y-%m-%d %H:%M:%S").output().expect("the time").stdout;
     let next = clock.with_extension("next");
@@ -47,8 +47,8 @@ pub fn stop_clock(clock: &Path) {
     std::fs::rename(next, clock).expect("a file for the clock");
 }
 
-/// Removes what the library left in shared memory for processes that were killed. A later process with the number of one of
-/// them would not start.
+/// Removes the shared memory that libfaketime left behind for killed processes. A process that reused one of
+/// their IDs would fail to start.
 fn forget_the_dead() {
     for entry in Path::new("/dev/shm").read_dir().into_iter().flatten().flatten() {
         let name = entry.file_name();
@@ -56,7 +56,7 @@ fn forget_the_dead() {
             name.strip_prefix("faketime_shm_").or_else(|| name.strip_prefix("sem.faketime_sem_"))
         });
         if number.is_some_and(|number| !Path::new("/proc").join(number).exists()) {
-            // Another test may be quicker.
+            // Another test may have removed it already.
             let _ = std::fs::remove_file(entry.path());
         }
     }

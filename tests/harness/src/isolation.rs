@@ -1,14 +1,15 @@
-//! Tests that need a process of their own, since they look at something that a process has only once, such as its memory.
+//! Runs a test in its own process, for tests of process-wide state such as memory use.
 
 use std::process::{Command, Output};
 use std::{env, io};
 
-/// Set in such a process, to the name of the test.
+/// Set to the test's name in the child process.
 const INSIDE: &str = "REDQUORUM_TEST_ALONE";
 
-/// Whether the test is alone in its process. If not, it runs once more in such a process, and panics here if it fails there.
+/// Returns true in the test's own process. Otherwise reruns the test in one, panics if it fails there, and
+/// returns false.
 ///
-/// `name` is the test's whole name, with its modules.
+/// `name` is the test's full path, including its modules.
 #[track_caller]
 pub fn alone(name: &str) -> bool {
     if env::var_os(INSIDE).is_some_and(|inside| inside == name) {

@@ -1,11 +1,11 @@
-//! Real servers, and real faults in front of them, for the integration tests.
+//! Real servers and fault injection for the integration tests.
 //!
-//! The harness knows server processes, sockets and bytes. Of locks it knows only the marker, and it uses no item of the library,
-//! so that an error in the library cannot hide itself.
+//! The harness deals in server processes, sockets and bytes. It knows nothing of locks except the marker, and
+//! does not use the library, so that a bug in the library cannot mask itself.
 //!
-//! Calls need no runtime, and block for milliseconds; only forming or changing a [`Group`] or a [`Sharded`] cluster takes
-//! seconds. A [`Proxy`] runs on a thread of its own, so neither a busy
-//! test runtime nor paused tokio time changes the faults that it makes.
+//! Calls need no runtime, and block for milliseconds; only forming or changing a [`Group`] or a [`Sharded`]
+//! cluster takes seconds. A [`Proxy`] runs on its own thread, so neither a busy test runtime nor paused tokio
+//! time affects its faults.
 
 mod cluster;
 mod faketime;
@@ -46,7 +46,7 @@ pub use soak::soak_size;
 pub use stand_in::{Quirk, StandIn};
 pub use tls::Certificate;
 
-/// The top folder of the project, in which cargo, make and the scripts run.
+/// The workspace root, in which cargo, make and the scripts run.
 pub fn top() -> &'static Path {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));
     own.ancestors().nth(2).expect("it is two folders down")
@@ -54,9 +54,9 @@ pub fn top() -> &'static Path {
 
 /// Waits until `condition` is true. Panics with `what` if that takes longer than `within`.
 ///
-/// Between two looks it sleeps 5 ms on tokio's clock: short against every timeout of the library,
-/// long enough to leave the cores to the servers. It looks once more at the very end, so a test
-/// machine that stood still does not fail a condition that has come true meanwhile.
+/// Polls every 5 ms on tokio's clock, which is short compared with the library's timeouts and leaves CPU time
+/// for the servers. The last check comes after the deadline, so a pause of the machine does not fail a
+/// condition that became true meanwhile.
 pub async fn eventually(within: Duration, what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + within;
     loop {

@@ -1,4 +1,4 @@
-//! A subscriber that keeps all log lines.
+//! A `tracing` subscriber that records all log lines.
 
 use std::fmt::{self, Write as _};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
@@ -15,8 +15,9 @@ pub struct LogCapture {
     is_full: bool,
 }
 
-/// While there is only one subscriber, `tracing` asks the thread that reaches a log line first whether it has one. A thread of
-/// another test has none, and then the line stays silent for all threads. So there are always two subscribers.
+/// With a single subscriber, `tracing` caches whether a callsite is enabled from the first thread that
+/// reaches it. If that is another test's thread without a subscriber, the callsite stays disabled for all
+/// threads. A permanent second subscriber prevents this.
 static ANOTHER: LazyLock<Dispatch> =
     LazyLock::new(|| Dispatch::new(LogCapture { text: Arc::default(), is_full: false }));
 
@@ -34,7 +35,7 @@ impl LogCapture {
         (logs.clone(), tracing::subscriber::set_default(logs))
     }
 
-    /// A log that cannot be written to, as with a closed standard error: it panics at each warning.
+    /// A subscriber that panics on each warning or error, like one whose output cannot be written.
     pub fn full() -> Self {
         Self { is_full: true, ..Self::default() }
     }

@@ -1,9 +1,8 @@
-//! A loopback TCP port that stays reserved, also while no process listens on it.
+//! A loopback TCP port that stays reserved even while nothing listens on it.
 //!
-//! Tests run side by side, and each takes ports. A test could find a free port by binding port 0 and closing it again. But
-//! the kernel may then give the port to another test before the server comes up, or while the server is down on purpose. So
-//! the socket that found the port stays bound for as long as the port is used. It does not listen, so it refuses
-//! connections, and the kernel gives the port to no other process.
+//! Tests run in parallel. If a test found a free port by binding port 0 and closing the socket, the kernel
+//! could give the port to another test before the server starts, or while it is down on purpose. So the
+//! socket stays bound for as long as the port is used. It does not listen, so connections are refused.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -23,8 +22,8 @@ impl Port {
         let socket = bind(0)?;
         let number = socket.local_addr()?.port();
 
-        // Linux lets a listener join a port that is bound with SO_REUSEADDR, as long as no other one listens there. Other
-        // systems do not: there the port is only a good guess.
+        // Linux lets a listener bind a port that is already bound with SO_REUSEADDR, unless another socket
+        // listens on it. Other systems do not, so the port is not reserved there.
         let _reservation = cfg!(target_os = "linux").then_some(socket);
 
         Ok(Self { number, _reservation })
@@ -41,7 +40,7 @@ impl Port {
     }
 }
 
-/// A listener whose port refuses from the moment that it is dropped.
+/// A listener whose port refuses connections as soon as it is dropped.
 pub struct Listener(TcpListener);
 
 impl Listener {
@@ -53,9 +52,9 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        // Closing is not enough. While another thread starts a process, that process has a copy of each descriptor until it
-        // becomes another program, and would listen for that long. Some systems cannot shut a listener down: the call fails
-        // there, and closing has to be enough.
+        // Closing is not enough: a child that another thread forks holds a copy of the descriptor until it
+        // calls exec, and keeps the socket listening. On systems that cannot shut down a listener, the call
+        // fails and only the close remains.
         let _ = shutdown(&self.0, Shutdown::Both);
     }
 }

@@ -1,11 +1,10 @@
-//! A TCP proxy in front of one server that breaks the connection in chosen ways.
+//! A TCP proxy that injects network faults in front of one server.
 //!
-//! It knows only bytes, and for counting replies the end of each ([`ReplyFramer`]). So everything except `drop_next_replies`
-//! works with TLS too.
+//! It forwards opaque bytes, and parses reply boundaries ([`ReplyFramer`]) only to count replies. So
+//! everything except `drop_next_replies` also works with TLS.
 //!
-//! One rule holds throughout: **no fault makes a stream that a network could not make**. A connection
-//! that has lost bytes never carries later ones, because a client would take the next answer for the
-//! missing one; it is reset instead.
+//! **No fault produces a stream that a real network could not produce.** A connection that has lost bytes is
+//! reset instead of carrying later ones, because a client would mistake the next reply for the missing one.
 
 use std::collections::VecDeque;
 use std::future::{pending, ready};
@@ -28,32 +27,32 @@ use crate::Server;
 use crate::port::{Listener, Port};
 use crate::replies::ReplyFramer;
 
-/// Pieces under way in one direction of one connection, of at most 64 KiB each; then reading pauses.
+/// Maximum of queued chunks (up to 64 KiB each) per connection and direction, at which reading pauses.
 const QUEUE_BOUND: usize = 1024;
 
-/// What happens to the bytes of one direction, from the moment they arrive.
+/// How the proxy treats incoming bytes in one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// They go on at once.
+    /// Forwards them at once.
     Pass,
-    /// They go on that much later. This is latency, not a narrow pipe: what arrives together leaves
-    /// together. Bytes once under way reach the other side also when the sender closes meanwhile.
+    /// Forwards them after this delay, without limiting bandwidth. Queued bytes are delivered even if the
+    /// sender closes meanwhile.
     Delay(Duration),
-    /// The same with up to 30 % more or less, at random.
+    /// Like `Delay`, with a random variation of up to 30 %.
     Jitter(Duration),
-    /// They are read and thrown away, for good: a connection that lost any is reset at the first byte
-    /// that would have to follow. Closing still goes through.
+    /// Discards them. A connection that has lost bytes is reset when a later byte would be forwarded. A close
+    /// is still forwarded.
     Drop,
-    /// They wait, and so does a close. They go on when the mode changes, even if the sender is gone by then,
-    /// like lost packets that TCP sends again.
+    /// Holds back bytes and closes until the mode changes, then delivers them even if the sender is gone,
+    /// like TCP retransmissions.
     Hold,
 }
 
-/// A fault proxy on a port of its own; passes everything until told otherwise.
+/// A fault-injecting proxy on its own port. Initially it forwards everything.
 ///
-/// It lives on its own thread, so its methods are plain and need no runtime. Each has taken effect when
-/// it returns: the next byte, the next connection meets the new state. When the proxy is dropped, its
-/// port refuses and its connections are reset.
+/// It runs on its own thread, so its methods are synchronous and need no runtime. Each change applies to the
+/// first byte or connection after the call returns. Dropping the proxy closes its port and resets its
+/// connections.
 pub struct Proxy {
     port: u16,
     url: String,
@@ -70,18 +69,18 @@ pub struct Traffic {
     pub accepted: u64,
     /// Connections open now.
     pub open: u64,
-    /// What went to the server.
+    /// From clients to the server.
     pub requests: Flow,
-    /// What came from it.
+    /// From the server to clients.
     pub replies: Flow,
 }
 
-/// Bytes of one direction.
+/// Byte counts for one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Flow {
-    /// Read from the sender: forwarded, lost or still under way.
+    /// Read from the sender, whether forwarded, dropped or still queued.
     pub received: u64,
-    /// Handed on to the receiver, and neither lost nor under way.
+    /// Written to the receiver.
     pub forwarded: u64,
 }
 
@@ -129,12 +128,12 @@ impl Proxy {
 
     // Bytes.
 
-    /// What happens to the bytes from clients.
+    /// Sets the mode for bytes from clients.
     pub fn requests(&self, mode: Mode) {
         self.modes.send_modify(|modes| modes.requests = mode);
     }
 
-    /// What happens to the bytes from the server.
+    /// Sets the mode for bytes from the server.
     pub fn replies(&self, mode: Mode) {
         self.modes.send_modify(|modes| modes.replies = mode);
     }
@@ -145,25 +144,24 @@ impl Proxy {
         self.modes.send_modify(|modes| (modes.requests, modes.replies) = (Mode::Hold, Mode::Hold));
     }
 
-    /// Ends every fault: bytes pass, connections are accepted, no replies are left to swallow.
+    /// Clears all faults.
     pub fn pass(&self) {
         self.drop_next_replies(0);
         self.modes.send_replace(Modes::default());
         self.accept();
     }
 
-    /// Swallows the next `n` whole replies, over all connections. The connection that lost one stays
-    /// open and silent, and is reset when a further reply on it would have to pass.
+    /// Drops the next `n` complete replies, counted over all connections. A connection that lost one stays
+    /// open and silent, and is reset when a later reply would be forwarded on it.
     ///
-    /// Pushes (RESP3) are not replies, and pass. RESP2 messages cannot be told from replies.
+    /// RESP3 pushes do not count as replies. RESP2 pub/sub messages do, since they look the same.
     pub fn drop_next_replies(&self, n: u64) {
         self.shared.losses.store(n, Relaxed);
     }
 
     // Connections.
 
-    /// For that long after it was accepted, each new connection carries nothing; then it passes what
-    /// the modes say. Zero switches it off.
+    /// Stalls each new connection for `delay` after accepting it. Zero disables the delay.
     pub fn slow_connect(&self, delay: Duration) {
         self.modes.send_modify(|modes| modes.connect_delay = delay);
     }
@@ -173,7 +171,7 @@ impl Proxy {
         self.order(Order::Reset);
     }
 
-    /// Refuses new connections. Open ones go on; see [`reset`](Self::reset).
+    /// Refuses new connections. Open ones are unaffected; see [`reset`](Self::reset).
     pub fn refuse(&self) {
         self.order(Order::Refuse);
     }
@@ -183,8 +181,8 @@ impl Proxy {
         self.order(Order::Accept);
     }
 
-    /// Leads new connections to another server, like a virtual address that has moved. Open ones stay with the old server;
-    /// see [`reset`](Self::reset).
+    /// Routes new connections to another server, like a virtual address that has moved. Open ones stay with
+    /// the old server; see [`reset`](Self::reset).
     pub fn leads_to(&self, server: &Server) {
         self.shared.upstream.store(server.port(), Relaxed);
     }
@@ -196,14 +194,14 @@ impl Proxy {
         wait.recv().expect("the proxy's thread is running");
     }
 
-    // What passed.
+    // Statistics.
 
     /// How many round trips a client has begun while replies were delayed.
     pub fn round_trips(&self) -> u64 {
         self.shared.round_trips.load(Relaxed)
     }
 
-    /// What has passed so far.
+    /// The traffic counters so far.
     pub fn traffic(&self) -> Traffic {
         Traffic {
             accepted: self.shared.accepted.load(Relaxed),
@@ -216,10 +214,10 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        // The thread ends with the channel, and all connections with the runtime on it.
+        // Closing the channel ends the thread, whose runtime drops all connections.
         drop(self.orders.take());
         if let Some(thread) = self.thread.take() {
-            // Either it panicked, and said so, or it ended well. Only the test's own outcome counts.
+            // A panic of the thread has already been printed. Only the test's own outcome counts.
             let _ = thread.join();
         }
     }
@@ -238,7 +236,7 @@ impl Default for Modes {
     }
 }
 
-/// Orders for which the caller waits. The other settings are looked up at the next byte.
+/// Commands that the caller waits for. Other settings are shared state, read as bytes arrive.
 #[derive(Debug)]
 enum Order {
     Accept,
@@ -257,7 +255,7 @@ struct Shared {
     round_trips: AtomicU64,
     /// When the last round trip began. Requests within the reply delay belong to it.
     round_began: Mutex<Option<Instant>>,
-    /// Replies still to be swallowed.
+    /// Number of replies still to drop.
     losses: AtomicU64,
 }
 
@@ -269,7 +267,7 @@ struct Counter {
 
 impl Counter {
     fn read(&self) -> Flow {
-        // In this order, so that no more is ever forwarded than was received.
+        // Load in this order, so that `forwarded` never exceeds `received`.
         let forwarded = self.forwarded.load(Relaxed);
         Flow { received: self.received.load(Relaxed), forwarded }
     }
@@ -309,12 +307,12 @@ impl Front {
     }
 }
 
-/// The next client; never ends while there is no listener, or none that works.
+/// Accepts the next client. Stays pending without a working listener.
 async fn accept(listener: Option<&Listener>) -> TcpStream {
     match listener {
         None => pending().await,
         Some(listener) => loop {
-            // An error concerns the connection that was being made, and that client knows of it.
+            // An accept error affects only that connection, and its client sees the failure.
             if let Ok(client) = listener.accept().await {
                 return client;
             }
@@ -322,9 +320,9 @@ async fn accept(listener: Option<&Listener>) -> TcpStream {
     }
 }
 
-/// One client's connection, and the server's that belongs to it.
+/// A client connection and its upstream connection.
 ///
-/// Ends in a reset whenever it is dropped before both sides have closed: aborting its task is enough.
+/// Dropping it before both sides have closed resets them, so aborting its task is enough.
 struct Connection {
     client: TcpStream,
     server: Option<TcpStream>,
@@ -347,7 +345,7 @@ impl Connection {
         }
     }
 
-    /// Carries bytes until both sides have closed; an error ends in a reset.
+    /// Forwards bytes until both sides have closed. An error causes a reset.
     async fn carry(&mut self) -> io::Result<()> {
         let delay = self.modes.borrow().connect_delay;
         if !delay.is_zero() {
@@ -392,12 +390,12 @@ struct Pump<'a> {
     direction: Direction,
     modes: watch::Receiver<Modes>,
     shared: &'a Shared,
-    /// Bytes under way and when they are due, in order.
+    /// Queued chunks with their delivery times, in order.
     queue: VecDeque<(Instant, Vec<u8>)>,
     framer: ReplyFramer,
-    /// Whether the reply that is being read is one to swallow.
+    /// Whether the current reply is being dropped.
     swallowing: bool,
-    /// Whether bytes are missing, so that none may follow.
+    /// Whether bytes were dropped, so that no later ones may be forwarded.
     lost: bool,
 }
 
@@ -407,8 +405,8 @@ impl<'a> Pump<'a> {
         Self { direction, modes, shared, queue: VecDeque::new(), framer, swallowing: false, lost: false }
     }
 
-    /// Moves bytes until the sender has closed and all that it sent is through, then closes towards the
-    /// receiver. The error says that the connection must be reset.
+    /// Forwards bytes until the sender has closed and the queue is empty, then shuts down the write side. An
+    /// error means that the connection must be reset.
     async fn run(mut self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
         let mut buffer = vec![0; 64 * 1024];
         let (mut reading, mut writing) = (true, true);
@@ -427,16 +425,17 @@ impl<'a> Pump<'a> {
             tokio::select! {
                 changed = self.modes.changed() => changed.map_err(io::Error::other)?,
                 read = from.read(&mut buffer), if reading && room && !held => match read {
-                    // A connection that was torn off counts as closed: the bytes before that must still arrive.
+                    // Treat a reset as a close, so that the queued bytes are still delivered.
                     Ok(0) | Err(_) => reading = false,
                     Ok(n) => self.take(&buffer[..n])?,
                 },
                 () = at(due), if !held => {
                     let (_, bytes) = self.queue.pop_front().expect("something was due");
                     if writing {
-                        // Counted first: a client that has read the bytes must find them counted.
+                        // Count before writing, so that the counter includes all bytes that a client has
+                        // read.
                         self.counter().forwarded.fetch_add(bytes.len() as u64, Relaxed);
-                        // Once the receiver is gone, reading goes on: the sender's end must be noticed.
+                        // Keep reading after the receiver is gone, to notice when the sender closes.
                         writing = to.write_all(&bytes).await.is_ok();
                     }
                 }
@@ -444,7 +443,7 @@ impl<'a> Pump<'a> {
         }
     }
 
-    /// Decides, under the mode of this very moment, what becomes of the bytes that were just read.
+    /// Queues or drops the bytes just read, according to the current mode.
     fn take(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.counter().received.fetch_add(bytes.len() as u64, Relaxed);
         match self.direction {
@@ -462,7 +461,7 @@ impl<'a> Pump<'a> {
         }
     }
 
-    /// As [`take`](Self::take), reply by reply, without those that are to be swallowed.
+    /// Like [`take`](Self::take), but omits the replies that are to be dropped.
     fn take_replies(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         let mut passing = Vec::with_capacity(bytes.len());
         while let Some(&first) = bytes.first() {
@@ -471,7 +470,7 @@ impl<'a> Pump<'a> {
                 self.swallowing =
                     first != b'>' && self.shared.losses.fetch_update(Relaxed, Relaxed, count_down).is_ok();
                 if self.swallowing {
-                    // The bytes before the lost reply still pass, so they go first.
+                    // Forward the bytes that precede the dropped reply first.
                     self.admit(&std::mem::take(&mut passing))?;
                     self.lost = true;
                 }
@@ -519,11 +518,11 @@ impl<'a> Pump<'a> {
     }
 }
 
-/// Ends at the time `due`, and never if nothing is due.
+/// Sleeps until `due`, or forever if it is `None`.
 async fn at(due: Option<Instant>) {
     match due {
         None => pending().await,
-        // The timer counts in milliseconds, upwards; what is due now must not wait for one.
+        // The timer rounds up to a millisecond, so bypass it for bytes that are already due.
         Some(due) if due <= Instant::now() => ready(()).await,
         Some(due) => sleep_until(due).await,
     }

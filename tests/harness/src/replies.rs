@@ -1,7 +1,7 @@
-//! Finds the place in a stream at which one reply ends and the next begins.
+//! Finds reply boundaries in a RESP2 or RESP3 byte stream.
 //!
-//! It knows just enough of the protocol (RESP2 and RESP3) to find the end of a top-level reply. Garbage never makes it panic
-//! or stall: an unknown type counts as one line.
+//! It parses just enough to find the end of each top-level reply. Invalid input never makes it panic or
+//! stall: an unknown type counts as one line.
 
 /// Finds the ends of top-level replies in a byte stream that arrives in arbitrary pieces, from
 /// the beginning of the stream on.
@@ -31,7 +31,7 @@ impl ReplyFramer {
         self.remaining == 0
     }
 
-    /// Takes bytes up to the end of the current reply, at most all of them, and says how many it took.
+    /// Consumes bytes up to the end of the current reply, and returns how many it consumed.
     pub fn advance(&mut self, bytes: &[u8]) -> usize {
         let mut taken = 0;
         while taken < bytes.len() {
@@ -78,7 +78,7 @@ impl ReplyFramer {
             b'$' | b'=' | b'!' if !null => self.part = Part::Body(length.saturating_add(2)),
             b'*' | b'~' | b'>' => self.finish_value(length),
             b'%' => self.finish_value(length.saturating_mul(2)),
-            // An attribute stands before the value that it describes, which is then still to come.
+            // An attribute precedes the value that it describes, so one more value follows.
             b'|' => self.finish_value(length.saturating_mul(2).saturating_add(1)),
             _ => self.finish_value(0),
         }
@@ -96,7 +96,7 @@ impl ReplyFramer {
         taken
     }
 
-    /// One value is done, and it holds `more` values that follow.
+    /// Completes a value that has `more` nested values.
     fn finish_value(&mut self, more: u64) {
         self.remaining = (self.remaining - 1).saturating_add(more);
     }

@@ -1,8 +1,7 @@
-//! One real server process, and the ways in which it can fail.
+//! A real server process, with methods that inject faults.
 //!
-//! The harness speaks to a server over a Unix socket of its own and as a user of its own. So a test may
-//! cut, slow or encrypt the TCP port, set a password or lock the default user out, and still look at
-//! what the server holds.
+//! The harness connects over a separate Unix socket as its own user. So a test can block, slow or encrypt the
+//! TCP port, set a password or disable the default user, and still inspect the server's data.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write as _;
@@ -21,21 +20,21 @@ use tempfile::TempDir;
 use crate::port::Port;
 use crate::tls::{Certificate, Tls};
 
-/// A healthy server answers within 50 ms. The rest is for a machine that is busy building.
+/// A healthy server replies within 50 ms. The rest is margin for a loaded machine.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
-/// One that writes to a busy disk before it answers may take seconds.
+/// A server that syncs to a busy disk before it replies may take seconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 const USER: &str = "harness";
 const PASSWORD: &str = "harness";
 
-/// Becomes the server, and leaves a watcher behind that ends the server with the test process.
+/// A shell script that execs the server after forking a watcher, which kills it when the test process ends.
 ///
-/// The watcher blocks on a pipe whose other end only the test process holds. The pipe closes when that process ends, however
-/// it ends, and the watcher kills the server with SIGKILL, which ends a frozen one too. A line on the pipe instead of its
-/// end says that the server is gone already. Its process id may then belong to another process, and the watcher leaves it
-/// alone. PR_SET_PDEATHSIG would need unsafe code here, and fires when the *thread* that started the server ends, not the
-/// process. The watcher ignores what a terminal sends to the whole group at Ctrl-C.
+/// The watcher blocks on a pipe whose write end only the test process holds. However that process ends, the
+/// pipe closes and the watcher sends SIGKILL, which also ends a frozen server. Reading a line instead of EOF
+/// means that the server is already gone; its process ID may have been reused, so the watcher does nothing.
+/// PR_SET_PDEATHSIG would need unsafe code, and fires when the parent *thread* ends, not the process. The
+/// watcher ignores the signals that a terminal sends to the process group.
 ///
 /// `$0` is the server's directory. The watcher removes it, since the test process no longer can.
 const LAUNCH: &str = r#"
@@ -47,7 +46,7 @@ exec 3<&0 </dev/null
 exec "$@" 3<&-
 "#;
 
-/// How to start a [`Server`]; made by [`Server::builder`].
+/// Options for starting a [`Server`]; created by [`Server::builder`].
 #[derive(Default)]
 #[must_use]
 pub struct ServerBuilder {
@@ -76,7 +75,8 @@ impl ServerBuilder {
         self
     }
 
-    /// Starts it by a configuration file that it may rewrite, and that a restart reads again. Else all is on its command line.
+    /// Starts it from a configuration file, which it may rewrite and which a restart rereads. By default all
+    /// options are on the command line.
     pub fn config_file(mut self) -> Self {
         self.config_file = true;
         self
@@ -88,13 +88,14 @@ impl ServerBuilder {
         self.just_started().config_file()
     }
 
-    /// Moves the server's wall clock by what the file `clock` says, with the `library` of [`super::faketime()`].
+    /// Offsets the server's wall clock by the value in the file `clock`, using the `library` from
+    /// [`super::faketime()`].
     pub fn clock_in(mut self, library: impl Into<PathBuf>, clock: impl Into<PathBuf>) -> Self {
         self.clock = Some((library.into(), clock.into()));
         self
     }
 
-    /// Another server program than the one that the environment names.
+    /// Uses this executable instead of [`server_binary`].
     pub fn binary(mut self, path: impl Into<PathBuf>) -> Self {
         self.binary = Some(path.into());
         self
@@ -106,8 +107,8 @@ impl ServerBuilder {
         self
     }
 
-    /// Keeps every write across crashes and restarts (`appendfsync always`). Without it a server
-    /// forgets everything when it ends.
+    /// Persists every write across crashes and restarts (`appendfsync always`). By default a server has no
+    /// persistence.
     pub fn aof(mut self) -> Self {
         self.aof = true;
         self
@@ -118,13 +119,13 @@ impl ServerBuilder {
         self.tls_with(Certificate::Good)
     }
 
-    /// The same with a certificate of this kind.
+    /// Like [`tls`](Self::tls), with this kind of certificate.
     pub fn tls_with(mut self, certificate: Certificate) -> Self {
         self.tls = Some(certificate);
         self
     }
 
-    /// Starts the server and waits until it answers. If it does not, this panics with the server's log.
+    /// Starts the server and waits until it replies. Panics with the server's log if it does not.
     pub fn start(self) -> Server {
         self.try_start().unwrap_or_else(|log| panic!("the server did not start: {log}"))
     }
@@ -146,7 +147,7 @@ impl ServerBuilder {
             dir: Some(dir),
             process: Mutex::new(None),
         };
-        // If a port cannot be reserved, another process may have taken it.
+        // On systems without port reservation, another process may have taken the port.
         for _ in 0..3 {
             match server.launch(!self.just_started) {
                 Err(log) if log.contains("Address already in use") => {
@@ -165,22 +166,22 @@ impl ServerBuilder {
     }
 }
 
-/// A server process on a port of its own; killed when dropped, and when the test process dies.
+/// A server process on its own port; killed when dropped, and when the test process dies.
 ///
-/// All methods block until they have done what their name says. A method that asks the server panics while the server is
-/// frozen or down: such a test has lost track of its own faults.
+/// All methods block until they have taken effect. Methods that query the server panic if it is frozen or
+/// down, which indicates a bug in the test.
 pub struct Server {
     binary: Mutex<PathBuf>,
     args: Vec<String>,
     aof: bool,
     tls: Option<Tls>,
-    /// The library that moves its wall clock, and the file that says by how much.
+    /// The path of libfaketime, and the file with the clock offset.
     clock: Option<(PathBuf, PathBuf)>,
     config_file: bool,
     sentinel: bool,
     host: Option<String>,
     port: Port,
-    /// `None` once kept for reading after a failed test.
+    /// `None` once the directory is preserved for debugging a failed test.
     dir: Option<TempDir>,
     /// `None` while the server is down.
     process: Mutex<Option<Process>>,
@@ -194,19 +195,19 @@ struct Process {
 }
 
 impl Server {
-    /// Starts a plain server: no persistence, no password, no TLS, and a day in service.
+    /// Starts a server without persistence, password or TLS, which reports a day of uptime.
     pub fn start() -> Self {
         Self::builder().start()
     }
 
-    /// To start one in another way.
+    /// A builder for a server with other options.
     pub fn builder() -> ServerBuilder {
         ServerBuilder::default()
     }
 
     /// Whether the server program that the environment names was built with TLS.
     pub fn supports_tls() -> bool {
-        // Newer servers know the directives in any case, so only a start tells.
+        // Newer servers accept the TLS directives even without TLS support, so try to start one.
         match Self::builder().tls().try_start() {
             Ok(_) => true,
             Err(log) => {
@@ -269,7 +270,7 @@ impl Server {
         fs::read_to_string(self.log_file()).unwrap_or_default()
     }
 
-    /// Whether its process lives, frozen or not.
+    /// Whether the process is running, frozen or not.
     pub fn is_running(&self) -> bool {
         self.process().is_some()
     }
@@ -282,12 +283,12 @@ impl Server {
         let process = self.process();
         let pid = process.as_ref().expect("the server is running").pid();
         kill_process(pid, Signal::STOP).expect("freeze the server");
-        // A signal is only sent when kill returns. The stop is reported once every thread stands still.
+        // `kill` returns before the signal takes effect. `waitpid` returns once all threads have stopped.
         let status = waitpid(Some(pid), WaitOptions::UNTRACED).expect("wait for the server to stop");
         assert!(status.is_some_and(|(_, status)| status.stopped()), "the server ended instead of stopping");
     }
 
-    /// Lets a frozen server go on (SIGCONT).
+    /// Resumes a frozen server (SIGCONT).
     pub fn thaw(&self) {
         let process = self.process();
         let pid = process.as_ref().expect("the server is running").pid();
@@ -301,7 +302,7 @@ impl Server {
         }
     }
 
-    /// Ends the server in an orderly way. Does nothing while it is down.
+    /// Shuts the server down gracefully. Does nothing while it is down.
     pub fn stop(&self) {
         self.shut_down(&["SHUTDOWN"]);
     }
@@ -313,19 +314,19 @@ impl Server {
         self.launch(false).unwrap_or_else(|log| panic!("the server did not start again: {log}"));
     }
 
-    /// Restarts the server at once, and empty, even if it was told to keep its data.
+    /// Restarts the server without its data, even if it has persistence.
     pub fn wipe(&self) {
         self.shut_down(&["SHUTDOWN", "NOSAVE"]);
         fs::remove_dir_all(self.data_dir()).expect("remove the server's data");
         self.restart();
     }
 
-    /// Copies what it keeps, as a backup does while it runs.
+    /// Copies its data directory while it runs.
     pub fn back_up(&self, to: &Path) {
         copy(&self.data_dir(), to);
     }
 
-    /// Kills it and starts it again with what such a copy holds.
+    /// Kills it and restarts it from a copy made by [`back_up`](Self::back_up).
     pub fn restore(&self, from: &Path) {
         self.kill9();
         fs::remove_dir_all(self.data_dir()).expect("remove the server's data");
@@ -333,8 +334,8 @@ impl Server {
         self.restart();
     }
 
-    /// Puts another server program in its place, on the same port with the same arguments, and empty: no server reads
-    /// what a newer one left.
+    /// Restarts it with another executable, on the same port with the same arguments. The data is wiped,
+    /// because older servers cannot read the files of newer ones.
     pub fn replace(&self, binary: impl Into<PathBuf>) {
         *self.binary.lock().unwrap_or_else(PoisonError::into_inner) = binary.into();
         self.wipe();
@@ -358,14 +359,14 @@ impl Server {
         }
     }
 
-    // What it holds.
+    // Queries.
 
-    /// The answer to a command; panics on an error answer.
+    /// Runs a command and returns the reply. Panics on an error reply.
     pub fn command<A: ToRedisArgs>(&self, command: &[A]) -> Value {
         self.try_command(command).unwrap_or_else(|error| panic!("command on {}: {error}", self.url()))
     }
 
-    /// The answer to a command, errors of the server included.
+    /// Runs a command and returns the reply or error.
     pub fn try_command<A: ToRedisArgs>(&self, command: &[A]) -> RedisResult<Value> {
         self.query(command)
     }
@@ -375,12 +376,12 @@ impl Server {
         self.ask(&["GET", key])
     }
 
-    /// The number of the fencing counter that has this name.
+    /// The value of the fencing counter with this name.
     pub fn fencing_counter(&self, name: impl AsRef<[u8]>) -> Option<u64> {
         self.ask::<Option<f64>, &[u8]>(&[b"ZSCORE", name.as_ref(), b"n"]).map(|number| number as u64)
     }
 
-    /// Sets the number of such a counter, whatever was there.
+    /// Overwrites the fencing counter with this name.
     pub fn set_fencing_counter(&self, name: impl AsRef<[u8]>, number: u64) {
         let name = name.as_ref();
         self.command(&[b"DEL", name]);
@@ -419,7 +420,7 @@ impl Server {
         self.commandstats_of([command])[0]
     }
 
-    /// The same for several commands at one moment.
+    /// Like [`commandstats`](Self::commandstats), for several commands from one snapshot.
     pub fn commandstats_of<const N: usize>(&self, commands: [&str; N]) -> [u64; N] {
         let info: String = self.ask(&["INFO", "commandstats"]);
         commands.map(|command| {
@@ -440,7 +441,7 @@ impl Server {
         self.info_number("stats", "total_connections_received")
     }
 
-    /// Which server it is.
+    /// The server's product and version.
     pub fn version(&self) -> Version {
         let valkey = self.info("server", "valkey_version");
         let is_valkey = valkey.is_some();
@@ -450,7 +451,7 @@ impl Server {
         Version { is_valkey, major: part(), minor: part() }
     }
 
-    /// How long the server has been up, as it says itself: in whole seconds.
+    /// The uptime that the server reports, in whole seconds.
     pub fn uptime(&self) -> Duration {
         Duration::from_secs(self.info_number("server", "uptime_in_seconds"))
     }
@@ -484,12 +485,12 @@ impl Server {
         let was_kept = kept.is_some();
         let mut connection = kept.map_or_else(|| self.connect(), Ok)?;
         let mut answer = cmd.query::<T>(&mut connection);
-        // A test may kill all connections; ours then ended before the command was written.
+        // A test may have killed all connections, including the cached one, before this command was sent.
         if was_kept && answer.as_ref().is_err_and(redis::RedisError::is_connection_dropped) {
             connection = self.connect()?;
             answer = cmd.query(&mut connection);
         }
-        // After a timeout the answer may still come, and would be taken for that of the next command.
+        // After a timeout the reply may still arrive, and would be mistaken for that of the next command.
         if !answer.as_ref().is_err_and(|error| error.is_io_error() || error.is_connection_dropped()) {
             process.connection = Some(connection);
         }
@@ -505,7 +506,7 @@ impl Server {
         let _ = self.try_command(&["SET", "redquorum:node", &marker]);
     }
 
-    /// Starts the process and waits until it answers; otherwise says what the log holds.
+    /// Starts the process and waits until it replies. On failure, returns the log.
     fn launch(&self, backdated: bool) -> Result<(), String> {
         let mut process = self.process();
         assert!(process.is_none(), "the server is running");
@@ -556,7 +557,7 @@ impl Server {
         }
     }
 
-    /// The command line as a file, unless there is one from an earlier start.
+    /// Writes the options to a configuration file, unless an earlier start left one.
     fn write_config(&self) -> PathBuf {
         let path = self.dir().join("server.conf");
         let mut text = String::new();
@@ -666,7 +667,7 @@ impl Process {
     }
 
     fn kill(&mut self) {
-        // An error means that the process has ended by itself, which is as good.
+        // An error means that the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -679,14 +680,14 @@ impl Drop for Process {
     }
 }
 
-/// Which server it is, as far as tests need to tell versions apart.
+/// A server's product and version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Version {
     /// Valkey, not Redis.
     pub is_valkey: bool,
-    /// The first number of the version.
+    /// The major version.
     pub major: u32,
-    /// The second one.
+    /// The minor version.
     pub minor: u32,
 }
 
@@ -697,7 +698,7 @@ impl Version {
     }
 }
 
-/// The server program that tests run: `REDQUORUM_REDIS_SERVER`, or else what the PATH holds.
+/// The server executable for tests: `REDQUORUM_REDIS_SERVER`, or else one found in `PATH`.
 pub fn server_binary() -> PathBuf {
     if let Some(path) = env::var_os("REDQUORUM_REDIS_SERVER").filter(|path| !path.is_empty()) {
         return path.into();
@@ -710,7 +711,7 @@ pub fn server_binary() -> PathBuf {
         .expect("a server program: run scripts/servers.sh default, or set REDQUORUM_REDIS_SERVER")
 }
 
-/// Copies a folder. A file that goes away meanwhile, as when a server rewrites its own, makes it start again.
+/// Copies a directory. Retries if a file disappears meanwhile, as during an AOF rewrite.
 fn copy(from: &Path, to: &Path) {
     for _ in 0..10 {
         let _ = fs::remove_dir_all(to);

@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
-/// What the certificate of a server is like.
+/// The kind of server certificate to generate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Certificate {
-    /// Good for `localhost` and 127.0.0.1, now.
+    /// Valid for `localhost` and 127.0.0.1.
     Good,
-    /// Good for `localhost`, but for no IP address.
+    /// Valid for `localhost`, but for no IP address.
     NameOnly,
-    /// Good for another name.
+    /// Valid only for another host name.
     OtherName,
-    /// Good for the right names, until some years ago.
+    /// Has the right names, but expired in 2020.
     Expired,
 }
 
