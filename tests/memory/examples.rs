@@ -52,25 +52,22 @@ fn shows(name: &str, lines: &[&str]) {
     }
 }
 
-/// A lock is held, refused to others, and free again.
 #[test]
 fn basic_example_acquires_and_releases_a_lock() {
     shows("basic", &["held for another 9.", "is held by another", "held again, by the votes of: "]);
 }
 
-/// Work under an auto-renewed lock goes on beyond the TTL, and ends with the longest hold.
 #[test]
 fn worker_example_holds_its_lock_beyond_the_ttl() {
     shows("worker", &["step 4, held for", "done: four pages", "dropped the work that hung", "done in time"]);
 }
 
-/// The database refuses the write of an earlier holder.
 #[test]
 fn fencing_example_refuses_the_late_write() {
     shows("fencing", &["the first holder's write is refused", "the report still says \"four pages\""]);
 }
 
-/// Each invoice is booked once. If a worker died or stood still, others book its invoices.
+/// Each invoice is booked once. If a worker dies or is paused, others book its invoices.
 #[test]
 fn invoices_example_books_each_invoice_exactly_once() {
     let lines = [
@@ -108,7 +105,7 @@ fn rw_lock_example_shares_reads_and_excludes_writes() {
     shows("rw_lock", &["held by 2 readers", "the writer must wait", "the writer is alone"]);
 }
 
-/// A closing client ends work and waits, and leaves nothing open.
+/// Closing the client ends its work and its waiters, and leaves no cleanup pending.
 #[test]
 fn shutdown_example_leaves_no_pending_work() {
     shows("shutdown", &["nothing left open", "the task that waited: the client is closed"]);
@@ -127,7 +124,7 @@ fn axum_example_maps_lock_errors_to_http_statuses() {
     shows("axum", &lines);
 }
 
-/// The spans of the library are children of the request's span, and have the nodes' answers.
+/// The spans of the library are children of the request's span, and have the nodes' replies.
 #[test]
 fn opentelemetry_example_nests_acquire_spans_in_requests() {
     let lines = [

@@ -1,4 +1,4 @@
-//! Checks of the public interface as a whole: its types can go to other threads, and errors are small.
+//! Checks that the public types are thread-safe, and that errors are small.
 
 use std::error::Error;
 use std::fmt::{Debug, Display};
@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use redquorum::*;
 
-/// Every public type can be stored anywhere and sent to any thread.
 #[test]
 fn public_types_are_send_and_sync() {
     fn check<T: Send + Sync + Unpin + Debug + 'static>() {}

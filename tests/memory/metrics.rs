@@ -23,8 +23,8 @@ fn shown(text: &str) -> Vec<String> {
     kinds.filter_map(|kind| Some(kind.split_whitespace().next()?.to_owned())).collect()
 }
 
-/// Uses locks with everything that is counted: contention, a wait in the queue, a loss, a lost reply, a young node. Then it
-/// compares the counts. No metric has a name that is not documented, and every documented one is counted.
+/// Triggers each counted event: contention, a wait in the queue, a loss, a lost reply and a node in its
+/// restart delay. The recorded metrics must match the documented ones.
 #[tokio::test(start_paused = true)]
 async fn metrics_are_recorded_under_their_documented_names() {
     let recorder = PrometheusBuilder::new().build_recorder();

@@ -1,11 +1,11 @@
-//! Nodes in memory, as a user's tests see them.
+//! In-memory nodes, as a user's tests see them.
 
 use std::time::Duration;
 
 use redquorum::Redlock;
 use redquorum::testing::MemoryCluster;
 
-/// A client of a part of the nodes goes by their clock, too. Its locks end when their keys do.
+/// A client of a subset of the nodes uses their clock too, so its locks end when their keys expire.
 #[tokio::test(start_paused = true)]
 async fn a_client_of_a_node_subset_shares_the_cluster_clock() {
     let cluster = MemoryCluster::new(4);

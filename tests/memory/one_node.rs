@@ -1,5 +1,5 @@
-//! Rules that a client keeps at a single node, shown without a server. The test decides what one node answers, and when. The
-//! other node is in memory.
+//! Per-node client rules, tested without a real server. The test controls what one node replies, and when.
+//! The other node is in memory.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use tokio::sync::{mpsc, watch};
 /// Enough even on a very busy machine.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A server that does not answer a set, nor any later command, until it is told to go on. Then it refuses the set, as
-/// servers before 7.0 refuse one that asks for the found value.
+/// A mock server that withholds its replies to a set and all later commands until the test resumes it. It
+/// then refuses the set, as servers before 7.0 refuse `SET … NX GET`.
 struct Refusing {
     url: String,
-    /// The names of the commands that came.
+    /// The names of the commands received.
     came: watch::Receiver<Vec<String>>,
     goes_on: watch::Sender<bool>,
 }
@@ -39,7 +39,7 @@ impl Refusing {
         Self { url, came, goes_on }
     }
 
-    /// Waits until this number of these commands have come.
+    /// Waits until it has received `command` this many times.
     async fn has(&mut self, count: usize, command: &str) {
         let has_come =
             self.came.wait_for(|came| came.iter().filter(|name| *name == command).count() >= count);
@@ -95,7 +95,7 @@ fn command(input: &[u8]) -> Option<(String, usize)> {
         let length = number(input, &mut at)?;
         let word = input.get(at..at + length)?;
         at += length + 2;
-        // The client asks with this key what it is allowed to do. The key never exists.
+        // The client uses this key to check its ACL permissions. The key never exists.
         match word {
             b"redquorum:none" => name = Some("RIGHTS".to_owned()),
             word => drop(name.get_or_insert_with(|| String::from_utf8_lossy(word).into_owned())),
@@ -128,7 +128,8 @@ async fn a_refused_set_is_not_retried_after_its_release() {
     assert_eq!(sets, 1, "{came:?}");
 }
 
-/// A node in memory that does not answer is suspect before its connection is given up. It is used again once it answers.
+/// An unresponsive in-memory node becomes suspect before its connection is closed. It is used again once it
+/// replies.
 #[tokio::test(start_paused = true)]
 async fn unresponsive_in_memory_nodes_become_suspect() {
     let reply_timeout = Duration::from_millis(200);
@@ -152,8 +153,8 @@ async fn unresponsive_in_memory_nodes_become_suspect() {
     assert!(matches!(health(), Health::Down(_)), "{:?}", health());
 }
 
-/// A node in memory that hangs executes nothing, whatever other fault it gets. What was sent to it meanwhile is executed when it
-/// goes on.
+/// A hung in-memory node executes nothing, whatever other fault it has. It executes the queued requests when
+/// it resumes.
 #[tokio::test(start_paused = true)]
 async fn a_hung_node_executes_nothing() {
     let cluster = MemoryCluster::new(3);

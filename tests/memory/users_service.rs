@@ -31,7 +31,7 @@ mod service {
     pub enum NotNumbered {
         /// Others are using the lock: try again later.
         Busy,
-        /// Too few nodes answer: an operator has to look at them.
+        /// Too few nodes reply: an operator has to check them.
         Unavailable,
         /// The lock was lost in the middle: try again.
         Interrupted,
@@ -99,8 +99,8 @@ async fn a_hung_minority_does_not_affect_the_service() {
     assert!(started.elapsed() < PRINTING + Duration::from_millis(10), "{:?}", started.elapsed());
 }
 
-/// Without a majority of nodes, customers are told so within their longest waiting time, whatever is wrong with the
-/// nodes. When the fault is over, the service works again.
+/// Without a majority of nodes, customers get an error within their maximum wait, whatever the fault. When it
+/// is over, the service works again.
 #[tokio::test(start_paused = true)]
 async fn the_service_is_unavailable_without_a_majority() {
     for fault in [MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::crash] {
@@ -119,7 +119,7 @@ async fn the_service_is_unavailable_without_a_majority() {
     }
 }
 
-/// The service tells a lock that others hold from an outage.
+/// The service distinguishes contention from an outage.
 #[tokio::test(start_paused = true)]
 async fn contention_is_reported_as_busy() {
     let cluster = MemoryCluster::new(3);
@@ -133,7 +133,8 @@ async fn contention_is_reported_as_busy() {
     assert_eq!(invoices.number().await, Ok(1));
 }
 
-/// If the lock is lost in the middle of a long print, nothing is written, and the customer is told in time.
+/// If the lock is lost in the middle of a long print, nothing is written, and the customer gets an error in
+/// time.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_written_without_the_lock() {
     let cluster = MemoryCluster::new(3);

@@ -12,7 +12,7 @@ use redis::{RedisError, RedisResult};
 /// Longer than any step here takes on a busy machine: it bounds a failing test, not a passing one.
 const SOON: Duration = Duration::from_secs(10);
 
-/// How long a client waits if no answer should come.
+/// How long a client waits if no reply should come.
 const SILENCE: Duration = Duration::from_millis(60);
 
 fn connect(url: &str) -> redis::Connection {
@@ -79,7 +79,6 @@ fn is_timeout<T>(answer: &RedisResult<T>) -> bool {
 
 // Servers.
 
-/// Five servers are independent, and each answers at its own url.
 #[test]
 fn servers_of_a_cluster_are_independent() {
     let cluster = Cluster::just_started(5);
@@ -93,7 +92,6 @@ fn servers_of_a_cluster_are_independent() {
     }
 }
 
-/// The harness reads exactly what the server holds.
 #[test]
 fn the_harness_reads_a_servers_data() {
     let server = Server::builder().just_started().start();
@@ -152,7 +150,6 @@ fn the_harness_keeps_access_when_users_are_removed() {
     assert_eq!(server.info("keyspace", "db3").map(|stats| stats.starts_with("keys=1")), Some(true));
 }
 
-/// A server also listens on a Unix socket.
 #[test]
 fn a_server_answers_on_its_unix_socket() {
     let server = Server::builder().just_started().start();
@@ -162,8 +159,6 @@ fn a_server_answers_on_its_unix_socket() {
     assert!(server.exists("key"));
 }
 
-/// A restart keeps port and arguments, and loses all data. With the append-only file the data stays, also after a crash. A
-/// wipe deletes the data in any case.
 #[test]
 fn data_survives_a_restart_only_with_persistence() {
     let cluster = Cluster::start_with(2, |i| {
@@ -190,7 +185,6 @@ fn data_survives_a_restart_only_with_persistence() {
     ping(&mut connect(&durable.url())).expect("ping");
 }
 
-/// While a server is down, no other process gets its port.
 #[test]
 fn the_port_of_a_server_that_is_down_stays_reserved() {
     let server = Server::builder().just_started().start();
@@ -232,7 +226,6 @@ async fn a_frozen_server_executes_commands_after_it_resumes() {
     assert_eq!(server.dbsize(), 0);
 }
 
-/// The version tells Redis from Valkey and old from new.
 #[test]
 fn a_server_reports_its_version() {
     let version = Server::builder().just_started().start().version();
@@ -358,7 +351,7 @@ async fn a_proxy_can_redirect_new_connections() {
     ask(&mut open, "EXISTS key\r\n", ":0\r\n");
 }
 
-/// A proxy without orders changes nothing, and counts the bytes.
+/// A proxy without faults forwards bytes unchanged, and counts them.
 #[tokio::test]
 async fn a_proxy_forwards_and_counts_bytes() {
     let server = Server::builder().just_started().start();
@@ -468,8 +461,8 @@ async fn commands_execute_although_the_proxy_drops_their_replies() {
     ping(&mut connect(&proxy.url())).expect("a new connection works");
 }
 
-/// A black hole accepts connections and does not answer, on old connections and on new ones. When it ends, all held bytes
-/// arrive.
+/// A black hole accepts connections and does not reply, on old connections and on new ones. When it ends, all
+/// held bytes arrive.
 #[tokio::test]
 async fn a_black_hole_proxy_buffers_traffic_until_it_is_lifted() {
     let server = Server::builder().just_started().start();
@@ -494,7 +487,6 @@ async fn a_black_hole_proxy_buffers_traffic_until_it_is_lifted() {
     eventually(SOON, "the command of the closed connection is executed", || server.exists("gone")).await;
 }
 
-/// Held replies belong to executed commands and arrive late.
 #[tokio::test]
 async fn a_proxy_can_hold_back_replies_and_deliver_them_later() {
     let server = Server::builder().just_started().start();
@@ -510,7 +502,7 @@ async fn a_proxy_can_hold_back_replies_and_deliver_them_later() {
     expect(&mut client, "+OK\r\n");
 }
 
-/// A reset tears all connections off on both sides, and new ones work.
+/// A reset closes both sides of every connection. New connections work.
 #[tokio::test]
 async fn a_reset_closes_all_connections() {
     let server = Server::builder().just_started().start();
@@ -525,7 +517,6 @@ async fn a_reset_closes_all_connections() {
     ask(&mut dial(proxy.port()), "PING\r\n", "+PONG\r\n");
 }
 
-/// A refusing proxy refuses new connections, keeps old ones, and accepts again on the same port.
 #[test]
 fn a_proxy_can_refuse_new_connections_and_accept_them_again() {
     let server = Server::builder().just_started().start();
@@ -562,7 +553,6 @@ fn a_slow_connect_delays_only_the_first_reply() {
     assert!(start.elapsed() < DELAY, "slow only at first");
 }
 
-/// Exactly the next n replies are swallowed. Earlier ones pass, and a later one resets the connection.
 #[test]
 fn exactly_the_requested_number_of_replies_is_dropped() {
     let server = Server::builder().just_started().start();
@@ -581,7 +571,6 @@ fn exactly_the_requested_number_of_replies_is_dropped() {
     assert_eq!(server.get("counter").as_deref(), Some("3"));
 }
 
-/// A push is not a reply: it passes while replies are swallowed.
 #[test]
 fn pushes_are_not_counted_as_replies() {
     let server = Server::builder().just_started().start();
@@ -707,7 +696,7 @@ fn the_framer_tolerates_garbage() {
     }
 }
 
-/// A server looks a day old until it restarts, and its clock is right all along.
+/// The reported uptime is backdated, but the server's clock stays correct.
 #[test]
 fn a_test_server_reports_a_day_of_uptime_until_it_restarts() {
     let (server, day) = (Server::start(), Duration::from_secs(86_400));

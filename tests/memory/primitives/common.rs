@@ -99,7 +99,8 @@ async fn cancellation_leaves_nothing<G: Guard>(make: Make<G>) {
                 drop(held);
             });
             let outcome = cancelled_after(polls, make(&redlock).wait(ms(1_500)).into_future()).await;
-            // By now the silent nodes' connections are given up, so that only the cleanup queue reaches them.
+            // By now the client has closed the silent nodes' connections, so only the cleanup queue reaches
+            // them.
             sleep(ms(2_000)).await;
             drop(outcome);
 

@@ -7,7 +7,6 @@ use super::support::{KEY, WEATHERS, Weather, cancelled_after, nothing_is_left, s
 /// More polls than any operation needs in these scenarios. A longer wait is cut there.
 const MOST_POLLS: usize = 40;
 
-/// An acquire that is dropped at any await leaves nothing behind.
 #[tokio::test(start_paused = true)]
 async fn an_acquire_cancelled_at_any_await_leaves_no_key() {
     for weather in WEATHERS {
@@ -27,7 +26,6 @@ async fn an_acquire_cancelled_at_any_await_leaves_no_key() {
     }
 }
 
-/// If a release is dropped at any await, the lock is released all the same.
 #[tokio::test(start_paused = true)]
 async fn a_release_cancelled_at_any_await_still_releases() {
     for weather in WEATHERS.into_iter().filter(|weather| *weather != Weather::Contended) {
@@ -98,8 +96,8 @@ async fn close_at_any_time_ends_every_wait() {
                 matches!(outcome, Ok(()) | Err(redquorum::AcquireError::Closed)),
                 "{weather:?}: {outcome:?}"
             );
-            // The client waits until the deadline for a node that does not answer a set, and half a second more for the
-            // connections.
+            // The client waits until the deadline for a node that does not reply to a set, and half a second
+            // more for the connections.
             assert!(took <= Duration::from_millis(20_500), "{weather:?}: {took:?}");
             assert!(matches!(redlock.try_acquire(KEY).await, Err(redquorum::AcquireError::Closed)));
             super::support::heal(&cluster);

@@ -8,7 +8,7 @@ use redquorum::{AcquireError, BuildError, InvalidRequest, ResumeError};
 
 use super::support::{KEY, cancelled_after, holders, spawn_close, start};
 
-/// Close says "all settled" only if that is true: a debt that no task has taken up yet counts.
+/// `close` returns true only if all cleanups are done, including pending ones that no task has started yet.
 #[tokio::test(start_paused = true)]
 async fn close_counts_cleanups_that_have_not_started() {
     let (cluster, [redlock]) = start(3).await;
@@ -31,7 +31,7 @@ async fn close_counts_cleanups_that_have_not_started() {
     assert_eq!(holders(&cluster), 0, "settled means deleted");
 }
 
-/// A closing client serves no new requests, so it is not ready, although its nodes are well.
+/// A closing client serves no new requests, so it is not ready, although its nodes are healthy.
 #[tokio::test(start_paused = true)]
 async fn has_quorum_is_false_while_the_client_closes() {
     let (cluster, [redlock]) = start(3).await;
@@ -57,7 +57,7 @@ async fn a_closing_client_grants_no_lock() {
             assert!(guard.is_ok());
             break;
         }
-        // The task of the acquire is busy elsewhere while its answers come and the client closes.
+        // The acquiring task is not polled while its replies arrive and the client closes.
         let closing = spawn_close(&redlock, Duration::from_secs(1));
         tokio::time::sleep(Duration::from_millis(100)).await;
 
@@ -86,7 +86,7 @@ async fn a_closing_client_refuses_to_resume_a_lock() {
     assert!(closing.await.unwrap());
 }
 
-/// A client whose runtime has ended says so at once, instead of waiting for answers that cannot come.
+/// A client whose runtime has ended fails at once, instead of waiting for replies that cannot arrive.
 #[test]
 fn client_of_an_ended_runtime_is_closed() {
     let build = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -102,7 +102,6 @@ fn client_of_an_ended_runtime_is_closed() {
     assert!(started.elapsed() < Duration::from_secs(1));
 }
 
-/// An auto-renewed lock whose client's runtime has ended is left to its TTL, and close says so.
 #[test]
 fn close_returns_false_if_the_runtime_ended_while_a_renewed_lock_was_held() {
     let build = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -119,8 +118,8 @@ fn close_returns_false_if_the_runtime_ended_while_a_renewed_lock_was_held() {
     assert!(guard.is_valid());
 }
 
-/// A name that servers refuse is refused at once. Otherwise the client would have no name there, and the doctor would not
-/// see it in a change of nodes.
+/// A client name that servers would reject is refused at once. Otherwise its connections would be unnamed,
+/// and `doctor` would miss the client during a node change.
 #[tokio::test(start_paused = true)]
 async fn an_invalid_client_name_is_refused() {
     let cluster = MemoryCluster::new(3);
@@ -133,8 +132,8 @@ async fn an_invalid_client_name_is_refused() {
     assert!(redlock.client_name().starts_with("billing-1.example:eu/west@"));
 }
 
-/// If foreign code panics in a task of the client, the client closes, and says so to all who ask. It does not go on without
-/// that task.
+/// If foreign code panics in one of the client's tasks, the client closes instead of running without that
+/// task.
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_a_task_closes_the_client() {
     let (cluster, [redlock]) = start(3).await;

@@ -7,7 +7,6 @@ use redquorum::testing::MemoryCluster;
 use super::support::{KEY, nothing_is_left, start};
 use harness::LogCapture;
 
-/// A guard dropped on a plain thread, outside every runtime, releases its lock.
 #[tokio::test(start_paused = true)]
 async fn dropping_a_guard_outside_a_runtime_releases() {
     let (cluster, [redlock]) = start(3).await;
@@ -18,7 +17,6 @@ async fn dropping_a_guard_outside_a_runtime_releases() {
     nothing_is_left(&cluster, &redlock, "plain thread").await;
 }
 
-/// If a result is open for a while and then settled, there is no warning.
 #[tokio::test(start_paused = true)]
 async fn completed_cleanups_cause_no_warning() {
     let (logs, _listening) = LogCapture::start();
@@ -32,7 +30,6 @@ async fn completed_cleanups_cause_no_warning() {
     assert!(!logs.text().contains("left to their TTL"), "{}", logs.text());
 }
 
-/// A panic while the lock is held releases it while unwinding.
 #[tokio::test(start_paused = true)]
 async fn dropping_a_guard_while_unwinding_releases() {
     let (cluster, [redlock]) = start(3).await;
@@ -130,7 +127,7 @@ async fn dropping_the_last_handle_ends_all_tasks() {
     }
 }
 
-/// Close waits for guards that are still held, up to its deadline, and says whether all was settled.
+/// `close` waits for held guards until its deadline, and returns whether all cleanups completed.
 #[tokio::test(start_paused = true)]
 async fn close_waits_for_guards() {
     let (cluster, [redlock]) = start(3).await;

@@ -155,8 +155,8 @@ fn a_client_outlives_its_runtime_on_every_executor() {
     }
 }
 
-/// A client that was built in another test's runtime says which of the two has ended. A wait ends when that runtime
-/// ends.
+/// The error says that the runtime in which the client was built has ended. Waiters get it as soon as that
+/// happens.
 #[test]
 fn using_a_client_from_an_ended_runtime_explains_the_error() {
     let server = harness::Server::start();
@@ -212,7 +212,8 @@ fn waiters_end_with_the_runtime_of_the_client() {
     }
 }
 
-/// A thread may wait by the handle of the client's runtime, and that may end meanwhile. Tokio's own timers would panic.
+/// A thread may be in `block_on` on the client's runtime handle while that runtime shuts down. Tokio's own
+/// timers would panic.
 #[test]
 fn block_on_during_runtime_shutdown_returns_an_error() {
     let server = harness::Server::start();
@@ -245,7 +246,7 @@ fn block_on_during_runtime_shutdown_returns_an_error() {
     }
 }
 
-/// A runtime that exists, but runs nothing, holds up no call of a guard. What was left to do is done when it goes on.
+/// A runtime that exists but is not driven blocks no guard call. The remaining work is done when it resumes.
 #[test]
 fn a_stalled_runtime_does_not_block_guard_calls() {
     let server = harness::Server::start();
@@ -276,7 +277,6 @@ fn a_stalled_runtime_does_not_block_guard_calls() {
     assert_eq!([KEY, "own", "transferred"].map(|key| server.exists(key)), [false, false, true]);
 }
 
-/// A runtime without timers or I/O is refused with an error that says what is missing, and nothing else happens.
 #[test]
 fn a_runtime_without_timers_or_io_is_refused() {
     let server = harness::Server::start();
@@ -309,8 +309,8 @@ async fn extend_and_release_fail_at_once_after_close() {
     assert!(matches!(released, Err(ReleaseError::Closed { .. })), "{released:?}");
 }
 
-/// Tries in a loop without a pause leave their thread to other tasks now and then. Otherwise a client in the same runtime
-/// could never connect again.
+/// A tight loop of attempts yields to other tasks now and then. Otherwise a client on the same runtime could
+/// never reconnect.
 #[test]
 fn a_busy_try_acquire_loop_does_not_prevent_reconnecting() {
     ends("a loop of tries", || {

@@ -1,4 +1,4 @@
-//! Fenced locks: the second round that a token may take, and the token through the whole life of a lock.
+//! Fenced locks: the second round that a token may need, and the token from acquire to release.
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -11,14 +11,15 @@ use super::support::{KEY, WEATHERS, Weather, cancelled_after, heal, nothing_is_l
 
 const MOST_POLLS: usize = 40;
 
-/// This far behind, only counters make tokens rise.
+/// A clock offset so far behind that only the counters make tokens increase.
 const BEHIND: i64 = -i64::MAX;
 
 async fn client(cluster: &MemoryCluster) -> Redlock {
     cluster.builder().wall_clock_off(BEHIND).build().await.unwrap()
 }
 
-/// A client whose next fenced acquire needs a raise: two of five nodes stand at a greater number than the others.
+/// A client whose next fenced acquire must raise counters: two of five nodes have a higher one than the
+/// others.
 async fn at_odds(cluster: &MemoryCluster) -> (Redlock, FencingToken) {
     let redlock = client(cluster).await;
     let mut last = None;
@@ -111,7 +112,6 @@ async fn renewed_locks_keep_their_token() {
     assert_eq!(lost.await, Lost::Released);
 }
 
-/// Work under a lock is told its token.
 #[tokio::test(start_paused = true)]
 async fn scoped_work_receives_its_token() {
     let cluster = MemoryCluster::new(3);

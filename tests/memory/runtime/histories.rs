@@ -19,7 +19,7 @@ const SEEDS: u64 = 150;
 /// The same while nodes change. Each takes longer.
 const SEEDS_CHANGING: u64 = 50;
 
-/// The notes of an independent witness: which lock was valid, and when.
+/// An independent record of which lock was valid, and when.
 #[derive(Default)]
 struct Witness {
     holders: Vec<(usize, Instant)>,
@@ -27,7 +27,7 @@ struct Witness {
 }
 
 impl Witness {
-    /// Never two valid leases. Told of each grant with the moment up to which it is valid.
+    /// Records a grant with the end of its validity, and checks that no other lease is valid.
     fn granted(&mut self, client: usize, guard: &LockGuard, seed: u64) {
         let now = Instant::now();
         self.holders.retain(|(_, until)| *until > now);
@@ -130,7 +130,8 @@ async fn history(seed: u64, changing: bool) -> usize {
     witness.borrow().grants
 }
 
-/// All clients go over to other lists of nodes without end. Each step begins when every client has taken the one before.
+/// Keeps moving all clients to other node lists. Each step begins when every client has taken the previous
+/// one.
 async fn change(cluster: MemoryCluster, clients: Vec<Redlock>, seed: u64) {
     let mut random = StdRng::seed_from_u64(!seed);
     let mut present: Vec<_> = cluster.nodes().iter().collect();
@@ -156,7 +157,7 @@ async fn change(cluster: MemoryCluster, clients: Vec<Redlock>, seed: u64) {
     }
 }
 
-/// One client's life: acquire, hold, extend, overrun, release, drop, cancel.
+/// One client's random workload: acquire, hold, extend, overrun, release, drop, cancel.
 async fn live(client: usize, redlock: Redlock, ttl: Duration, seed: u64, witness: Rc<RefCell<Witness>>) {
     let mut random = StdRng::seed_from_u64(seed ^ ((client as u64 + 1) << 32));
     for _ in 0..random.random_range(5..30) {

@@ -8,7 +8,8 @@ use redquorum::{ExtendError, Lost, ReleaseError};
 
 use super::support::{KEY, start};
 
-/// Invariant (rule 8): with all nodes hung, the loss is told by the end of validity, and at most 5 ms before it.
+/// Invariant (rule 8): with all nodes hung, the loss is reported by the end of validity, and at most 5 ms
+/// before it.
 #[tokio::test(start_paused = true)]
 async fn loss_is_reported_by_expiry_when_all_nodes_hang() {
     let (cluster, [redlock]) = start(3).await;
@@ -60,8 +61,8 @@ async fn the_lost_future_resolves_before_the_release_is_sent() {
     assert_eq!(cluster.node(0).executed(), executed, "the node's task has not even run");
 }
 
-/// If a majority does not have the holder's value, the lock is lost. The extension says so at once, and so do the
-/// watchers' futures.
+/// If a majority lacks the holder's value, the lock is lost. Both the extension and the `lost()` futures
+/// report that at once.
 #[tokio::test(start_paused = true)]
 async fn a_key_missing_on_a_majority_is_a_loss() {
     let (cluster, [redlock]) = start(3).await;
@@ -90,7 +91,7 @@ async fn extension_restores_a_missing_key() {
 
     guard.extend(Duration::from_secs(10)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(1)).await;
-    // The late answers of a confirmed extension are read at the next one.
+    // The late replies of a confirmed extension are read at the next one.
     guard.extend(Duration::from_secs(10)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(1)).await;
 

@@ -1,4 +1,4 @@
-//! Locks that go from one client to another as parts.
+//! Transferring locks between clients as parts.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use super::support::{
     KEY, TTL, cancelled_after, client, heal, holders, nothing_is_left, start, start_with_ttl,
 };
 
-/// A lock goes from one client to the other without being free for a moment, whether either side keeps it alive or not.
-/// The first guard is then over.
+/// A lock is never free during a transfer, whether or not either side auto-renews it. The transfer ends the
+/// first guard.
 #[tokio::test(start_paused = true)]
 async fn a_lock_is_never_free_during_a_transfer() {
     for (renewed_before, renewed_after) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -130,8 +130,8 @@ async fn into_parts_fails_for_a_lost_lock() {
     nothing_is_left(&cluster, &redlock, "no parts").await;
 }
 
-/// Taking apart and resuming may be dropped at any await. The lock is then released or in the parts, and never kept
-/// alive without an owner.
+/// `into_parts` and `resume` may be cancelled at any await. The lock is then released or in the parts, and
+/// never renewed without an owner.
 #[tokio::test(start_paused = true)]
 async fn a_transfer_cancelled_at_any_await_leaves_no_key() {
     for polls in 0..8 {
@@ -159,7 +159,6 @@ async fn a_transfer_cancelled_at_any_await_leaves_no_key() {
     }
 }
 
-/// Taking a lock apart waits for outstanding replies, and no longer.
 #[tokio::test(start_paused = true)]
 async fn into_parts_waits_only_for_outstanding_replies() {
     for millis in [0, 5] {

@@ -78,7 +78,7 @@ async fn grants_follow_the_order_of_arrival() {
     assert_eq!(waiting(&cluster), 0);
 }
 
-/// The first waiter that a name ever had gets the lock a round trip later than others.
+/// A key's very first waiter gets the lock one round trip later than subsequent waiters do.
 #[tokio::test(start_paused = true)]
 async fn the_first_waiter_is_handed_the_lock() {
     for nodes in [1, 3, 5] {
@@ -97,7 +97,8 @@ async fn the_first_waiter_is_handed_the_lock() {
     }
 }
 
-/// A wait that ends leaves the queue and says who held the lock. It does not delay the next in the queue.
+/// A waiter that times out leaves the queue, and its error names the holder. It does not delay the next
+/// waiter.
 #[tokio::test(start_paused = true)]
 async fn a_timed_out_waiter_leaves_the_queue() {
     let (cluster, [redlock]) = start_delayed(3).await;
@@ -120,8 +121,8 @@ async fn a_timed_out_waiter_leaves_the_queue() {
     nothing_is_left(&cluster, &redlock, "a wait that ended").await;
 }
 
-/// A client that waits for a lock which it holds itself is told so, by the error and, in a long wait, by the log. Another
-/// client is not.
+/// If a client waits for a lock that it holds itself, the error says so, and a long wait also logs it.
+/// Neither happens for another client.
 #[tokio::test(start_paused = true)]
 async fn waiting_for_a_lock_held_by_the_same_client_is_reported() {
     let (_cluster, [redlock, other]) = start_delayed(3).await;
@@ -231,7 +232,7 @@ async fn a_dead_queue_node_delays_waiters_by_about_a_second() {
     }
 }
 
-/// If a server forbids wake-ups, waiters look by themselves, and still get the lock in turn.
+/// If a server forbids wake-ups, waiters poll, and still get the lock in order.
 #[tokio::test(start_paused = true)]
 async fn waiters_poll_if_wake_ups_are_forbidden() {
     let cluster = cluster_of(3);
@@ -257,8 +258,8 @@ async fn waiters_poll_if_wake_ups_are_forbidden() {
     assert!(granted - released < ms(200), "{:?}", granted - released);
 }
 
-/// Wake-ups may be forbidden while a client waits. From its next connection on it looks by itself, and the lock is not free
-/// for longer than with a client that began to wait afterwards.
+/// Wake-ups may become forbidden while a client waits. It polls from its next connection on, so the hand-over
+/// is as fast as for a client that began to wait afterwards.
 #[tokio::test(start_paused = true)]
 async fn a_waiter_notices_that_wake_ups_are_forbidden() {
     for moment in 0..10 {
@@ -280,7 +281,7 @@ async fn a_waiter_notices_that_wake_ups_are_forbidden() {
     }
 }
 
-/// After a lost wake-up, the waiter finds the lock by its next look, within a second.
+/// After a lost wake-up, the waiter finds the lock by its next poll, within a second.
 #[tokio::test(start_paused = true)]
 async fn a_lost_wake_up_delays_a_waiter_by_about_a_second() {
     let (cluster, [redlock, other]) = start_delayed(3).await;
@@ -289,7 +290,7 @@ async fn a_lost_wake_up_delays_a_waiter_by_about_a_second() {
     tokio::time::sleep(ms(50)).await;
 
     let released = Instant::now();
-    // The release is executed everywhere, but its answers and its wake-up are lost.
+    // The release is executed everywhere, but its replies and its wake-up are lost.
     cluster.nodes().iter().for_each(|node| node.lose_replies());
     drop(holder);
     tokio::time::sleep(ms(5)).await;
@@ -331,7 +332,7 @@ async fn a_waiter_that_is_not_polled_does_not_stall_its_client() {
     }
 }
 
-/// The same holds if that waiter took the lead from one that had read its answer first.
+/// The same holds if that waiter took the lead from one that had read its reply first.
 #[tokio::test(start_paused = true)]
 async fn an_unpolled_future_that_took_over_queue_polling_does_not_stall_others() {
     let (cluster, [redlock, other]) = start_delayed(3).await;
@@ -383,7 +384,7 @@ async fn a_future_that_is_polled_again_keeps_its_queue_position() {
     }
 }
 
-/// If another kind of client holds the lock, waiters look at a slow pace, and get the lock at the latest after its TTL.
+/// If another library holds the lock, waiters poll slowly, and get the lock when it expires at the latest.
 #[tokio::test(start_paused = true)]
 async fn a_lock_held_by_another_library_is_waited_for() {
     let (cluster, [redlock]) = start_delayed(3).await;
@@ -410,7 +411,6 @@ async fn a_lock_held_by_another_library_is_waited_for() {
     assert!(granted - deleted < ms(150), "{:?}", granted - deleted);
 }
 
-/// Idle waiters of one client together look once a second, however many they are.
 #[tokio::test(start_paused = true)]
 async fn idle_waiters_share_one_poll_a_second() {
     let (cluster, [redlock, other]) = start_delayed(3).await;

@@ -1,4 +1,4 @@
-//! A running client goes over to other nodes, and its locks stay on the earlier ones.
+//! A running client moves to other nodes, while its held locks stay on the old ones.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 
 use super::support::{KEY, TTL, cancelled_after, client, start_with_ttl};
 
-/// A client of five nodes can go over to these.
+/// The nodes to which a client of five nodes can move.
 fn fewer(cluster: &MemoryCluster) -> &[MemoryNode] {
     &cluster.nodes()[..3]
 }
@@ -129,7 +129,6 @@ async fn waiting_acquires_switch_to_the_new_lists() {
     }
 }
 
-/// The longest timeout is a timeout like any other.
 #[tokio::test(start_paused = true)]
 async fn the_maximum_connect_timeout_is_accepted() {
     let cluster = MemoryCluster::new(5);
@@ -138,7 +137,6 @@ async fn the_maximum_connect_timeout_is_accepted() {
     redlock.change_nodes(cluster.nodes(), fewer(&cluster)).await.unwrap();
 }
 
-/// If the new nodes are away, nothing changes.
 #[tokio::test(start_paused = true)]
 async fn unreachable_new_nodes_leave_the_list_unchanged() {
     let cluster = MemoryCluster::new(5);
@@ -152,7 +150,7 @@ async fn unreachable_new_nodes_leave_the_list_unchanged() {
     redlock.acquire(KEY).await.unwrap().release().await.unwrap();
 }
 
-/// Every await of a change may be its last. The client works on, and the change can be made again.
+/// A change may be cancelled at any await. The client keeps working, and the change can be repeated.
 #[tokio::test(start_paused = true)]
 async fn change_nodes_can_be_cancelled_at_any_await() {
     for polls in 0.. {
@@ -177,7 +175,7 @@ async fn change_nodes_can_be_cancelled_at_any_await() {
     }
 }
 
-/// Closing ends a change, whatever it waits for, and no lock is born afterwards.
+/// Closing aborts a change at any stage, and no lock is granted afterwards.
 #[tokio::test(start_paused = true)]
 async fn closing_aborts_a_reconfiguration() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
@@ -213,7 +211,6 @@ async fn acquires_are_not_blocked_while_new_nodes_connect() {
     assert!(redlock.has_quorum());
 }
 
-/// Changes leave nothing behind: no task, and so no connection.
 #[tokio::test(start_paused = true)]
 async fn a_thousand_reconfigurations_leak_no_task() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
@@ -276,7 +273,7 @@ async fn change_nodes_waits_until_every_new_node_can_vote() {
     nodes[2].crash();
     redlock.acquire(KEY).await.unwrap().release().await.unwrap();
 
-    // A node that was away before is not waited for.
+    // A node that was down before is not waited for.
     let started = tokio::time::Instant::now();
     redlock.change_nodes(&nodes[1..], []).await.unwrap();
     assert!(started.elapsed() < TTL, "{:?}", started.elapsed());

@@ -1,4 +1,5 @@
-//! Auto-renewed locks are held across TTLs, their loss is told in time, and no request is sent for them once they are over.
+//! Auto-renewed locks are held across TTLs, their loss is reported in time, and no request is sent for them
+//! once they are over.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use super::support::{
 
 const TICK: Duration = Duration::from_millis(1);
 
-/// After this time every debt of a lock with the default TTL has ended, also one from a connection that was given up.
+/// After this time no cleanup is pending for a lock with the default TTL, even after a connection was
+/// abandoned.
 const SETTLED: Duration = Duration::from_secs(15);
 
 async fn acquire_renewed(redlock: &Redlock) -> LockGuard {
@@ -29,8 +31,8 @@ async fn acquire_many_renewed(redlock: &Redlock, count: u64) -> Vec<LockGuard> {
     guards
 }
 
-/// An extension by hand returns its own result, and not that of the renewal task, which may be under way. So at any
-/// time, a guard that is told "extended" has the validity that it asked for.
+/// A manual extension returns its own result, not that of a renewal that is in flight. So whenever it
+/// succeeds, the guard has the requested validity.
 #[tokio::test(start_paused = true)]
 async fn a_manual_extension_grants_the_requested_validity() {
     for millis in 100..400 {
@@ -47,7 +49,7 @@ async fn a_manual_extension_grants_the_requested_validity() {
     }
 }
 
-/// A holder that extends by hand again and again, each time to less than the TTL, keeps its lock alive as any other.
+/// Repeated manual extensions to less than the TTL do not stop the lock's auto-renewal.
 #[tokio::test(start_paused = true)]
 async fn short_manual_extensions_do_not_stop_renewal() {
     let (_cluster, [redlock]) = start_with_ttl(3).await;
@@ -110,8 +112,8 @@ async fn a_renewed_lock_survives_an_outage_shorter_than_its_validity() {
     }
 }
 
-/// Invariant (rule 8): with all nodes hung, the loss is told by the end of the last confirmed validity, and at most 5 ms before
-/// it.
+/// Invariant (rule 8): with all nodes hung, the loss is reported by the end of the last confirmed validity,
+/// and at most 5 ms before it.
 #[tokio::test(start_paused = true)]
 async fn loss_is_reported_no_later_than_the_last_confirmed_expiry() {
     for moment in (0..1_000).step_by(37) {
@@ -136,8 +138,8 @@ async fn loss_is_reported_no_later_than_the_last_confirmed_expiry() {
     }
 }
 
-/// If a majority answers "not yours", the next extension tells the loss, with its reason. Another client's key is not
-/// touched, and the client's own keys are undone.
+/// If a majority lacks the holder's value, the next renewal reports the loss and its reason. The client
+/// deletes its remaining keys, and does not touch another client's.
 #[tokio::test(start_paused = true)]
 async fn a_key_missing_or_replaced_on_a_majority_is_a_loss_at_the_next_renewal() {
     for (rival, reason) in [(false, Lost::Forgotten), (true, Lost::TakenOver)] {
@@ -160,13 +162,13 @@ async fn a_key_missing_or_replaced_on_a_majority_is_a_loss_at_the_next_renewal()
         assert_eq!(cluster.node(2).holder(KEY), None);
         assert_eq!(cluster.node(0).holder(KEY).is_some(), rival);
         nothing_is_sent(&cluster, "lost").await;
-        // Which of the two is told depends on which answers come first.
+        // Which of the two errors is returned depends on which replies arrive first.
         let released = guard.release().await;
         assert!(matches!(released, Err(ReleaseError::TakenOver { .. } | ReleaseError::Expired { .. })));
     }
 }
 
-/// Late answers can bring a loss as well, without a wait for the next extension.
+/// Late replies can also prove a loss, before the next extension.
 #[tokio::test(start_paused = true)]
 async fn replies_after_an_unconfirmed_extension_can_still_prove_a_loss() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -185,7 +187,7 @@ async fn replies_after_an_unconfirmed_extension_can_still_prove_a_loss() {
     assert!(matches!(second, ExtendError::Lost { .. }), "{second}");
 }
 
-/// An auto-renewed lock heals: nodes that lost it, or that another client held at first, have it after one extension.
+/// One renewal restores the key on nodes that lost it, or on which another client held it at first.
 #[tokio::test(start_paused = true)]
 async fn renewal_restores_missing_keys() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
@@ -202,7 +204,6 @@ async fn renewal_restores_missing_keys() {
     assert!(guard.is_valid());
 }
 
-/// After a loss, the same client can have and keep the same lock again.
 #[tokio::test(start_paused = true)]
 async fn a_lost_lock_can_be_acquired_and_renewed_again() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -222,8 +223,8 @@ async fn a_lost_lock_can_be_acquired_and_renewed_again() {
     assert!(guard.is_valid() && holders(&cluster) == 3, "nor does its end touch the new one");
 }
 
-/// A holder is told of the loss a little early. An extension in the last moment does not give the lock back to it, and
-/// others get it.
+/// A loss is reported slightly before expiry. A last-moment extension does not revive the lock, and others
+/// can acquire it.
 #[tokio::test(start_paused = true)]
 async fn a_reported_loss_is_final() {
     // In each run the renewal task tries at other moments, at times within the last four milliseconds.
@@ -244,8 +245,8 @@ async fn a_reported_loss_is_final() {
     }
 }
 
-/// A stuck holder loses its lock at the maximum hold. The loss is told by then, and the lock is free for others at
-/// once.
+/// A stuck holder loses its lock at the maximum hold. The loss is reported by then, and the lock is free for
+/// others at once.
 #[tokio::test(start_paused = true)]
 async fn max_hold_ends_a_renewed_lock() {
     for on_builder in [false, true] {
@@ -268,8 +269,7 @@ async fn max_hold_ends_a_renewed_lock() {
     }
 }
 
-/// The client's maximum hold applies to every lock that is kept alive, in whatever order the request's settings were
-/// made.
+/// The client's maximum hold applies to every auto-renewed lock, whatever the order of the request's options.
 #[tokio::test(start_paused = true)]
 async fn the_clients_max_hold_applies_regardless_of_the_order_of_request_options() {
     let cluster = MemoryCluster::new(3);
@@ -283,7 +283,6 @@ async fn the_clients_max_hold_applies_regardless_of_the_order_of_request_options
     assert_eq!(lost, Ok(Lost::MaxHoldReached));
 }
 
-/// Settings with which a lock cannot be kept alive are refused before anything is sent.
 #[tokio::test(start_paused = true)]
 async fn settings_that_prevent_renewal_are_refused() {
     let cluster = MemoryCluster::new(3);
@@ -331,7 +330,6 @@ async fn nothing_is_sent_after_the_guard_is_dropped() {
     }
 }
 
-/// A thousand guards whose keys are gone leave neither work nor traffic behind when they are released or dropped.
 #[tokio::test(start_paused = true)]
 async fn a_thousand_lost_guards_leak_no_task_or_cleanup() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -353,7 +351,6 @@ async fn a_thousand_lost_guards_leak_no_task_or_cleanup() {
     assert!(redlock.close(TTL).await, "nothing is waited for");
 }
 
-/// If the acquire of an auto-renewed lock is dropped at any await, nothing keeps the lock alive.
 #[tokio::test(start_paused = true)]
 async fn an_acquire_cancelled_at_any_await_is_not_renewed() {
     for weather in WEATHERS {
@@ -398,7 +395,6 @@ async fn a_renewed_locks_release_cancelled_at_any_await_still_releases() {
     }
 }
 
-/// An extension by hand that is dropped at any await leaves the lock held and auto-renewed.
 #[tokio::test(start_paused = true)]
 async fn renewal_continues_after_an_extension_is_cancelled_at_any_await() {
     for polls in 0..6 {
@@ -417,8 +413,8 @@ async fn renewal_continues_after_an_extension_is_cancelled_at_any_await() {
     }
 }
 
-/// When the client closes, auto-renewed locks are renewed until its deadline. Then their holders are told, and the
-/// locks are released before the connections end.
+/// When the client closes, auto-renewed locks are renewed until its deadline. Then their holders are
+/// notified, and the locks are released before the connections end.
 #[tokio::test(start_paused = true)]
 async fn close_keeps_renewing_locks_until_its_deadline_and_then_releases_them() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -434,7 +430,7 @@ async fn close_keeps_renewing_locks_until_its_deadline_and_then_releases_them() 
     assert!(!guard.is_valid());
     sleep(TICK).await;
     assert_eq!(holders(&cluster), 0);
-    // The client is closed, and says so: another attempt would be useless.
+    // The error must show that a retry would be useless.
     let refused = guard.extend(TTL).await.unwrap_err();
     assert!(matches!(refused, ExtendError::Expired { .. }), "{refused}");
     assert!(guard.release().await.is_err());
@@ -491,8 +487,8 @@ async fn dropping_the_last_guard_of_a_dropped_client_ends_its_tasks() {
     assert_eq!(tasks(), before);
 }
 
-/// When its guard ends, an auto-renewed lock goes to the first in the queue, whether the next holder keeps it alive or
-/// not. Until then it is extended, also while others wait.
+/// When its guard ends, an auto-renewed lock goes to the first in the queue, whether the next holder
+/// auto-renews it or not. Until then it is extended, also while others wait.
 #[tokio::test(start_paused = true)]
 async fn a_renewed_lock_passes_to_the_first_waiter_on_release() {
     for released in [false, true] {
@@ -541,7 +537,8 @@ async fn ten_thousand_renewed_locks_batch_their_requests() {
     }
 }
 
-/// A guard's report has the answers that came after the acquire, whether the lock is kept alive or not.
+/// A guard's report includes replies that arrived after the acquire returned, whether or not the lock is
+/// auto-renewed.
 #[tokio::test(start_paused = true)]
 async fn late_replies_appear_in_the_report() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -555,7 +552,7 @@ async fn late_replies_appear_in_the_report() {
     }
 }
 
-/// An extension by hand that no node takes has failed at once, and not after the reply timeout.
+/// A manual extension that no node accepts fails at once, not after the reply timeout.
 #[tokio::test(start_paused = true)]
 async fn an_extension_that_no_node_accepts_fails_at_once() {
     let cluster = MemoryCluster::new(3);
@@ -587,8 +584,7 @@ async fn a_backlog_of_extensions_does_not_block_releases() {
     assert!(released.iter().all(Result::is_ok), "{:?}", released.iter().find(|released| released.is_err()));
 }
 
-/// An extension that is asked for after the holder was told of the loss, and before the validity ends, is refused. It
-/// does not wait without end.
+/// An extension between the report of the loss and the end of validity is refused, instead of hanging.
 #[tokio::test(start_paused = true)]
 async fn an_extension_after_the_loss_is_refused() {
     for (fault, millis) in [MemoryNode::hang, MemoryNode::crash, MemoryNode::lose_replies]

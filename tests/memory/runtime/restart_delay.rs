@@ -49,8 +49,8 @@ async fn acquire_sleeps_until_a_quorum_can_vote() {
     guard.release().await.unwrap();
 }
 
-/// A caller that will not wait long enough is told at once, with the time that is missing. So is a caller that tries
-/// only once.
+/// If the wait is shorter than the restart delay, the error comes at once and gives the remaining delay. The
+/// same holds for a single attempt.
 #[tokio::test(start_paused = true)]
 async fn a_wait_shorter_than_the_restart_delay_fails_at_once() {
     let cluster = MemoryCluster::new(3);
@@ -68,7 +68,7 @@ async fn a_wait_shorter_than_the_restart_delay_fails_at_once() {
     }
 }
 
-/// If a node comes back with its memory, the wait for nodes without memory ends.
+/// If a node returns with its data, the client stops waiting for the nodes that lost theirs.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_returns_with_its_data_ends_the_wait() {
     let cluster = MemoryCluster::new(3);
@@ -119,7 +119,6 @@ async fn a_wiped_node_allows_no_second_holder() {
     }
 }
 
-/// Closing ends a wait for young nodes at once.
 #[tokio::test(start_paused = true)]
 async fn closing_ends_the_wait_for_the_restart_delay() {
     let cluster = MemoryCluster::new(3);
@@ -136,8 +135,8 @@ async fn closing_ends_the_wait_for_the_restart_delay() {
     assert!(cluster.nodes().iter().all(|node| node.keys().is_empty()));
 }
 
-/// A client may meet a lock whose TTL is longer than its restart delay. It then warns once, whether it waits for the
-/// lock or looks at it. If the delay covers the lock, there is no warning.
+/// A client may meet a lock whose TTL is longer than its restart delay. It then warns once, whether it waits
+/// for the lock or inspects it. If the delay covers the lock, there is no warning.
 #[tokio::test(start_paused = true)]
 async fn a_restart_delay_shorter_than_a_ttl_causes_one_warning() {
     let cluster = MemoryCluster::new(3);

@@ -89,7 +89,8 @@ async fn work_does_not_start_without_the_lock() {
     let Err(WithLockError::Acquire(AcquireError::Held { .. })) = result else { panic!("{result:?}") };
 }
 
-/// Invariant (rule 8): with all nodes hung, the work is dropped by the end of validity, and the reason is told.
+/// Invariant (rule 8): with all nodes hung, the work is dropped by the end of validity, and the error gives
+/// the reason.
 #[tokio::test(start_paused = true)]
 async fn with_lock_cancels_the_work_before_a_lost_lock_expires() {
     struct Dropped(Arc<AtomicBool>);
@@ -181,7 +182,6 @@ async fn work_that_outlasts_its_lock_returns_an_error() {
     }
 }
 
-/// A panic of the work passes through, and the lock is released.
 #[tokio::test(start_paused = true)]
 async fn a_panic_in_the_work_releases_the_lock() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
@@ -220,7 +220,7 @@ async fn with_lock_cancelled_at_any_await_leaves_no_key() {
     }
 }
 
-/// A closed client drops the work, tells why, and releases the lock within the deadline.
+/// Closing the client cancels the work with `Lost::Closed`, and releases the lock.
 #[tokio::test(start_paused = true)]
 async fn closing_the_client_cancels_the_work_of_with_lock() {
     let (cluster, [redlock]) = start_with_ttl(3).await;

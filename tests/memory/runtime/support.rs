@@ -28,7 +28,7 @@ pub async fn cancelled_after<F: Future>(polls: usize, future: F) -> Option<F::Ou
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Weather {
     Fair,
-    /// Nodes answer after different times.
+    /// Nodes reply with different delays.
     Slow,
     OneHung,
     OneLosesReplies,
@@ -74,7 +74,7 @@ impl Weather {
 
 pub const KEY: &str = "k";
 
-/// The life of locks in tests of what goes on over many TTLs.
+/// The TTL for tests that run over many TTLs.
 pub const TTL: Duration = Duration::from_secs(1);
 
 /// A client of these nodes, with that TTL.
@@ -125,11 +125,11 @@ pub fn heal(cluster: &MemoryCluster) {
     }
 }
 
-/// When the faults are over, no key of the client is left on any node within seconds, far below the TTL. Every debt
-/// ends at the latest when its key must have expired. Then the lock can be acquired.
+/// Heals all faults, and checks that the client's keys are gone within seconds, far below the TTL, that the
+/// lock can be acquired, and that every pending cleanup ends by the time its key must have expired.
 pub async fn nothing_is_left(cluster: &MemoryCluster, redlock: &Redlock, what: &str) {
     heal(cluster);
-    // Within two seconds a dead connection is given up and made anew, and the undo arrives.
+    // Within two seconds the client replaces a dead connection, and the undo arrives.
     within(Duration::from_millis(3_500), what, || holders(cluster) == 0).await;
     let again = redlock.lock(KEY).wait(Duration::from_secs(1)).await;
     assert!(again.is_ok(), "{what}: {again:?}");

@@ -1,7 +1,7 @@
-//! The wall clock of whole processes jumps and is wrong. Validity, waiting and tokens do not depend on it.
+//! Validity, waiting and tokens do not depend on a process's wall clock, which here jumps or is wrong.
 //!
-//! libfaketime moves the clock of a child process: it stands between the program and the C library. `scripts/faketime.sh`
-//! installs it. Without it, these tests are skipped.
+//! libfaketime shifts the clock of a child process. `scripts/faketime.sh` installs it; without it, these
+//! tests are skipped.
 
 #![cfg(target_os = "linux")]
 
@@ -20,7 +20,7 @@ use rustix::time::{ClockId, clock_gettime};
 const HOUR: i64 = 3_600;
 const YEAR: i64 = 365 * 24 * HOUR;
 
-/// Long enough that a busy machine keeps it alive, short enough to see it end.
+/// Long enough to be renewed on a busy machine, and short enough to wait for its expiry.
 const TTL: Duration = Duration::from_secs(2);
 
 /// Starts this program again, as the child that the test `role` needs. If there is a library for it, the child's clock is in

@@ -1,7 +1,7 @@
-//! The in-memory node answers exactly as a real server does, for random sequences of operations.
+//! The in-memory node replies exactly as a real server does, for random sequences of operations.
 //!
-//! Everything that runs on in-memory nodes relies on this: the simulations, the demo, users' own tests. `make test-matrix`
-//! runs it against each supported server.
+//! Everything that runs on in-memory nodes relies on this: the simulations, the demo, users' own tests.
+//! `make test-matrix` runs it against each supported server.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant as Wall, SystemTime, UNIX_EPOCH};
@@ -42,11 +42,12 @@ enum Step {
     FlushScripts,
 }
 
-/// Lives that are long enough not to end during a run, and different enough to tell a lengthened key from an unchanged one.
+/// TTLs that outlast a run, and differ enough to distinguish an extended key from an unchanged one.
 const TTLS: [u64; 3] = [60_000, 120_000, 240_000];
 
-/// Numbers before the time, an hour and ten years ahead of it, and close to the end. They differ from each other and from
-/// the time by far more than two clocks may differ here. In microseconds, counted from the beginning of the test.
+/// Counter values in microseconds from the start of the test: in the past, an hour and ten years ahead, and
+/// close to the maximum. They differ from each other and from the current time by far more than the two
+/// clocks can.
 const NUMBERS: [i64; 5] = [-1_000_000_000_000, -5_000_000_000, 3_600_000_000, 315_360_000_000_000, i64::MAX];
 
 fn number(which: usize) -> u64 {
@@ -204,8 +205,8 @@ impl Pair {
         self.compare()
     }
 
-    /// Whether two answers are the same, as far as this server can tell. Before Redis 7.0 a refused set does not name the
-    /// holder. A native compare-and-delete does not say why it deleted nothing.
+    /// Whether two replies match, allowing for what this server cannot report. Before Redis 7.0 a refused set
+    /// does not name the holder. A native compare-and-delete does not report why it deleted nothing.
     fn agree(&self, operation: &Operation, expected: &Reply, real: &Reply) -> bool {
         let version = self.server.version();
         match (expected, real) {
@@ -216,7 +217,7 @@ impl Pair {
                     && !version.at_least((7, 0), (0, 0));
                 (named || unnamed) && close(expected, real)
             }
-            // A set found the client's own value: this round made it, or the server does not tell.
+            // A set found the client's own value: this round made it, or the server does not report that.
             (Reply::Granted | Reply::Fenced(_), Reply::Held(real)) => {
                 matches!(operation, Operation::Set { .. } | Operation::SetFenced { .. })
                     && real.value == HolderValue::Unnamed
@@ -238,7 +239,7 @@ impl Pair {
         }
     }
 
-    /// Whether both have the same keys, with the same values and lives.
+    /// Whether both have the same keys, with the same values and TTLs.
     fn compare(&mut self) -> Result<(), TestCaseError> {
         let now = self.now();
         for key in keys() {
@@ -265,14 +266,14 @@ impl Pair {
 }
 
 impl Pair {
-    /// Whether both have the same number, for the same time.
+    /// Whether both fencing counters have the same value and TTL.
     fn compare_counters(&mut self, key: &Key, now: Instant) -> Result<(), TestCaseError> {
         let expected = self.store.counter(key, now);
         let real = self.server.fencing_counter(counter(key));
         prop_assert_eq!(expected.is_some(), real.is_some(), "the counter of {} is on one side only", key);
         let (Some(expected), Some(number)) = (expected, real) else { return Ok(()) };
         prop_assert!(near(expected.number, number), "{key}: expected {}, real {number}", expected.number);
-        // A new counter gets its end right after the answer.
+        // A new counter gets its TTL right after the reply.
         let started = Wall::now();
         let mut left = self.server.pttl(counter(key)).unwrap_or_default();
         while left == Duration::MAX && started.elapsed() < Duration::from_secs(10) {
@@ -305,7 +306,7 @@ fn like(expected: Option<&Holder>, real: Option<&Holder>) -> bool {
     }
 }
 
-/// Whether two lives are the same within two seconds. The TTLs in the test differ by a minute.
+/// Whether two remaining TTLs are within two seconds. The TTLs in the test differ by a minute.
 fn close(expected: &Holder, real: &Holder) -> bool {
     match (expected.remaining, real.remaining) {
         (Some(expected), Some(real)) => expected.abs_diff(real) < Duration::from_secs(2),
@@ -313,8 +314,8 @@ fn close(expected: &Holder, real: &Holder) -> bool {
     }
 }
 
-/// For every sequence of operations, foreign writes and script flushes, both nodes give the same answers and keep the
-/// same data.
+/// For every sequence of operations, foreign writes and script flushes, both nodes give the same replies and
+/// keep the same data.
 #[test]
 fn in_memory_node_matches_a_real_server() {
     let server = Server::start();

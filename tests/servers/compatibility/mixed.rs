@@ -1,8 +1,9 @@
-//! One lock over servers of different versions, Redis and Valkey. It makes no difference which of them keeps what. A node
-//! may become another server while a client runs.
+//! One lock over servers of different versions, Redis and Valkey. A node may change its version while a
+//! client runs.
 //!
-//! The programs are those that `scripts/servers.sh matrix` installs in `target/servers`. With fewer than two versions there
-//! is nothing to mix, and the tests say so. With `REDQUORUM_MIXED=required`, as in `make test-matrix`, that is a failure.
+//! The programs are those that `scripts/servers.sh matrix` installs in `target/servers`. With fewer than two
+//! versions there is nothing to mix, and the tests are skipped. With `REDQUORUM_MIXED=required`, as in
+//! `make test-matrix`, that is a failure.
 
 use std::future::IntoFuture;
 use std::path::PathBuf;
@@ -24,7 +25,7 @@ struct Line {
 }
 
 impl Line {
-    /// Whether a refused `SET` answers with the holder's value.
+    /// Whether a refused `SET` returns the holder's value.
     fn names_holders(&self) -> bool {
         !self.name.starts_with("redis-6.")
     }
@@ -104,14 +105,14 @@ async fn a_lock_works_across_mixed_server_versions() {
     cluster.no_key("kept", SOON).await;
 }
 
-/// A node of any version can keep the queue for a key. The waiters get the lock in the order in which they came, each
-/// as soon as the last holder has released.
+/// A node of any version can host the queue for a key. The waiters get the lock in the order in which they
+/// came, each as soon as the last holder has released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_queue_works_on_every_server_version() {
     const WAITERS: usize = 4;
     let Some(lines) = lines() else { return };
     let cluster = mixed(&lines, 5);
-    // With long timeouts: a client without an answer in time would wait at another node, or in no queue.
+    // With long timeouts: a client without a reply in time would wait at another node, or in no queue.
     let patient = async || connected(builder(cluster.urls()).reply_timeout(PATIENT)).await;
     let (holder, one, other) = tokio::join!(patient(), patient(), patient());
     let mut kept = [0; 5];
@@ -144,7 +145,7 @@ async fn the_queue_works_on_every_server_version() {
             let (guard, at) = waiting.await.expect("no panic");
             let guard = guard.expect("handed over");
             assert!(at >= released, "on {}: overtaken", lines[keeper % lines.len()].name);
-            // After a lost wake-up, the waiter looks a second later.
+            // After a lost wake-up, the waiter polls a second later.
             assert!(at - released < ms(1_100) + SLACK, "on {}", lines[keeper % lines.len()].name);
             released = tokio::time::Instant::now();
             guard.release().await.expect("released");
@@ -154,7 +155,6 @@ async fn the_queue_works_on_every_server_version() {
     assert!(kept.iter().all(|keys| *keys >= 2), "{kept:?} lines of {WAITERS}");
 }
 
-/// A refusal names the holder, even if some of the nodes cannot tell who holds a key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     let Some(lines) = lines() else { return };
@@ -162,7 +162,7 @@ async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     let (Some(unable), true) = (unable.first(), !able.is_empty()) else {
         return harness::skip("no line here answers a SET without the value found");
     };
-    // Three refusals decide, so at least one of them is from a node that can tell.
+    // Three refusals decide, so at least one of them is from a node that names the holder.
     let of = |i: usize| if i < 2 { unable } else { able[i % able.len()] };
     let cluster = Cluster::start_with(5, |i| Server::builder().binary(&of(i).program));
     let (one, other) = tokio::join!(client(cluster.urls()), client(cluster.urls()));
@@ -194,8 +194,8 @@ async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     cluster.no_key("k", SOON).await;
 }
 
-/// A node may become an older or a newer server while a client runs. The client finds out again what the server can do.
-/// A held lock stays held, no caller notices, and no key is left.
+/// A node may become an older or a newer server while a client runs. The client detects the server's
+/// capabilities again. A held lock stays held, no caller notices, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_may_change_version_under_a_running_client() {
     use clients::undelayed::builder;
@@ -239,7 +239,8 @@ async fn a_node_may_change_version_under_a_running_client() {
         let known = format!("{maker} {}.{}.", version.major, version.minor);
         let told = plain.nodes()[0].version.clone().unwrap_or_default();
         assert!(told.starts_with(&known), "{}: {told}", line.name);
-        // Each new connection asks once for the right to such a command. The busy client goes on to use it.
+        // Each new connection tests once whether it may run such a command. The busy client then keeps using
+        // it.
         let native = || cluster[0].commandstats("delifeq") + cluster[0].commandstats("delex");
         let before = native();
         if version.at_least((8, 4), (9, 0)) {
@@ -285,7 +286,7 @@ async fn refusal_names(holder: &Redlock, other: &Redlock, index: usize) -> bool 
             if let Outcome::Held { holder, .. } = &report.nodes()[index].outcome {
                 return holder.is_some();
             }
-            // The round was decided before this node answered, or the node does not have the key yet.
+            // The round was decided before this node replied, or the node does not have the key yet.
             tokio::time::sleep(ms(2)).await;
         }
     };

@@ -53,8 +53,8 @@ fn client(cluster: &Cluster, way: Refused) -> RedlockBuilder {
     builder(urls(cluster, way)).reply_timeout(ms(1_000))
 }
 
-/// Refuses scripts, like a proxy with a list of allowed ones. The server gives the refusal in its place, so that answers stay in
-/// order.
+/// Refuses scripts, like a proxy with a list of allowed ones. The server gives the refusal in its place, so
+/// that replies stay in order.
 fn refuse_scripts(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let is_script = words[0].eq_ignore_ascii_case(b"eval") || words[0].eq_ignore_ascii_case(b"evalsha");
     let refusal = [&b"EVAL"[..], b"return redis.error_reply('ERR script is not on the list')", b"0"];
@@ -203,7 +203,8 @@ async fn refused_before_a_set(cluster: &Cluster, redlock: &Redlock) {
     assert_eq!(before, after, "nothing was set");
 }
 
-/// If the server has no such commands, a lock is refused before the first SET, and the error names the missing right.
+/// If the server has no such commands, a lock is refused before the first SET, and the error names the
+/// missing ACL permission.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_fails_before_set_if_the_server_cannot_release() {
     let Some(program) = server_where(|version| !has_set_ifeq(version)) else {
@@ -219,7 +220,8 @@ async fn acquire_fails_before_set_if_the_server_cannot_release() {
     }
 }
 
-/// One node without scripts takes part as far as it can. Its missing rights change nothing for the other nodes.
+/// One node without scripts takes part as far as it can. Its missing permissions change nothing for the other
+/// nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_without_scripts_does_not_affect_the_others() {
     let cluster = servers(&server_binary(), Refused::Forbidden);

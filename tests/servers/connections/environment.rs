@@ -1,5 +1,5 @@
-//! Changes around a running client: rights and passwords are taken away and given back, its process has no descriptor left,
-//! or the network delivers bytes one by one.
+//! Changes in a running client's environment: ACL permissions and passwords are revoked and restored, its
+//! process runs out of file descriptors, or the network delivers one byte at a time.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -11,8 +11,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const KEY: &str = "surrounded";
 
-/// If a right is taken away while a client runs, the operations that need it fail in time, and the error names the
-/// right. Once it is given back, they work again, without a new client. At one node alone, its loss changes nothing.
+/// While an ACL permission is revoked, operations that need it fail promptly with an error that names it.
+/// They work again on the same client once it is restored. Revoking it on a single node has no effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn permissions_can_be_revoked_and_restored_at_runtime() {
     let cluster = Cluster::start(3);
@@ -132,7 +132,7 @@ async fn child_process_exhausts_its_file_descriptors() {
     println!("and with them again");
 }
 
-/// A process without a free descriptor is told that no node can be reached, and goes on once it has some.
+/// A process without a free file descriptor reports that no node is reachable, and recovers once it has some.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_recovers_from_file_descriptor_exhaustion() {
     let cluster = Cluster::start(3);

@@ -1,4 +1,4 @@
-//! What a node that stood still for long is left with once it goes on.
+//! Cleanup of the keys that a node sets when it resumes after a long pause.
 
 use std::time::{Duration, Instant};
 
@@ -7,16 +7,17 @@ use clients::{SOON, acquired, lock_keys, ms};
 use harness::{Cluster, eventually};
 use redquorum::{LockGuard, Redlock};
 
-/// Longer than what cleaning up may take, so that a ghost is not gone by itself.
+/// Longer than a cleanup may take, so that a leftover key does not expire by itself.
 const TTL: Duration = Duration::from_secs(3);
 
-/// Longer than a debt lasts that counts from the set, and from the last extension that the node was sent.
+/// Longer than a pending cleanup would last if it counted from the set, or from the last extension sent to
+/// the node.
 const HELD: Duration = Duration::from_millis(6_500);
 
 async fn extended_by_hand(guard: &mut LockGuard) {
     let started = Instant::now();
     while started.elapsed() < HELD {
-        // On a busy machine an answer may come late. The next extension follows long before the lock ends.
+        // On a busy machine a reply may come late. The next extension follows long before the lock ends.
         let _ = guard.extend(TTL).await;
         assert!(guard.is_valid(), "two of three nodes are well");
         tokio::time::sleep(ms(500)).await;
@@ -58,8 +59,8 @@ async fn life(kind: &str, redlock: Redlock, other: Redlock, key: String) {
     }
 }
 
-/// A set that a frozen node executes when it goes on is deleted again within a second, however long its lock was held
-/// since, and however the lock ended. The free lock can then be had with another node down.
+/// A set that a frozen node executes when it resumes is deleted within a second, however long the lock was
+/// held and however it ended. The lock can then be acquired with another node down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_set_executed_after_a_node_unfreezes_is_cleaned_up() {
     ghosts_are_cleared(10).await;
@@ -88,7 +89,7 @@ async fn ghosts_are_cleared(each: usize) {
     for life in lives {
         life.await.expect("no panic");
     }
-    // By now a debt would have ended, too, that counts from the release.
+    // By now a pending cleanup that counted from the release would have expired too.
     tokio::time::sleep(TTL + ms(1_500)).await;
 
     cluster[0].thaw();
@@ -114,9 +115,9 @@ async fn ghosts_are_cleared(each: usize) {
     }
 }
 
-/// A lock whose set n1 was sent and has not answered, released again.
+/// Acquires and releases a lock while n1 is frozen, which leaves its set without a reply.
 async fn leave_a_set_unanswered(cluster: &Cluster, redlock: &Redlock, ttl: Duration) {
-    // The release of the lock that showed all votes has reached n1, too. That lock lives longer.
+    // The lock that checked the nodes' votes has a longer TTL, so wait until its release has reached n1.
     eventually(SOON, "n1 has no lock", || lock_keys(&cluster[0]).is_empty()).await;
     cluster[0].freeze();
     redlock
@@ -131,8 +132,8 @@ async fn leave_a_set_unanswered(cluster: &Cluster, redlock: &Redlock, ttl: Durat
     eventually(SOON, "the outcome is open", || redlock.pending_cleanups() > 0).await;
 }
 
-/// Once a node says that it has forgotten the earlier connection, one answer settles the debt. It does not matter how long
-/// the key could live.
+/// Once a node confirms that the earlier connection is closed, one reply completes the pending cleanup,
+/// whatever the key's TTL.
 #[tokio::test]
 async fn one_reply_completes_a_cleanup_once_the_old_connection_is_closed() {
     let cluster = Cluster::start(3);
@@ -148,7 +149,7 @@ async fn one_reply_completes_a_cleanup_once_the_old_connection_is_closed() {
     assert!(began.elapsed() < SOON, "closing took {:?}", began.elapsed());
 }
 
-/// A node whose process is gone, or that says nothing, is waited for no longer than a key could live.
+/// `close` waits for a dead or silent node only until its key must have expired.
 #[tokio::test]
 async fn closing_does_not_wait_for_a_node_that_is_gone() {
     for is_killed in [true, false] {

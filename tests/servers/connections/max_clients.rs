@@ -59,8 +59,8 @@ async fn full_of_clients(number: u64, time: Duration) {
     assert_eq!(full.connected_clients(), number, "one connection each");
 }
 
-/// An error that cannot be an answer to HELLO causes no second connection, whatever its text. After an error that can
-/// be one, the client tries the old protocol once.
+/// An error that cannot be a reply to HELLO causes no second connection, whatever its text. After an error
+/// that can be one, the client tries the old protocol once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_possible_hello_error_causes_a_second_connection() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};

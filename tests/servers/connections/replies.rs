@@ -12,7 +12,7 @@ use clients::{
 use harness::{Cluster, Mode, Proxy, eventually};
 use redquorum::{AcquireError, ReleaseError};
 
-/// This long after the fault is over, no key is left of a request without an answer.
+/// This long after the fault is over, no key is left of a request without a reply.
 const SETTLED: Duration = Duration::from_secs(2);
 
 fn urls(proxies: &[Proxy]) -> Vec<String> {
@@ -39,7 +39,8 @@ async fn lost_replies_leave_no_key() {
     cluster.no_key("k", SETTLED).await;
 }
 
-/// A release goes to every node that may have the key, also to one that does not answer. It waits only for a quorum.
+/// A release goes to every node that may have the key, also to one that does not reply. It waits only for a
+/// quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn release_reaches_the_node_whose_reply_was_lost() {
     let cluster = Cluster::start(3);
@@ -193,7 +194,8 @@ async fn a_set_executed_after_a_node_unfreezes_is_released() {
     }
 }
 
-/// If a node was already known to be silent, the release is not skipped: it is a debt, and reaches the node once it answers.
+/// A release is not skipped for a node that is known to be silent. It becomes a pending cleanup, and reaches
+/// the node once that replies again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pending_release_reaches_a_node_that_recovers() {
     // Three stages: silent but still trusted, suspect, and with the connection given up.
@@ -238,7 +240,8 @@ async fn a_release_that_overtook_its_set_is_repeated() {
     cluster.no_key("k", SETTLED).await;
 }
 
-/// A connection breaks before a set is answered. The next connection carries the undo, and an attempt with a new owner.
+/// A connection breaks before the reply to a set. The next connection carries the undo, and an attempt with a
+/// new owner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reset_connection_leaves_no_key() {
     let cluster = Cluster::start(3);
@@ -265,7 +268,6 @@ async fn a_reset_connection_leaves_no_key() {
     cluster.no_key("k", SETTLED).await;
 }
 
-/// A guard that is dropped outside any runtime releases all the same.
 #[test]
 fn a_guard_dropped_on_a_plain_thread_releases() {
     let cluster = Cluster::start(3);
@@ -283,7 +285,6 @@ fn a_guard_dropped_on_a_plain_thread_releases() {
     drop(redlock);
 }
 
-/// A guard that is dropped during a panic releases its lock, and so does the guard of an aborted task.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn guards_of_panicking_and_aborted_tasks_release() {
     let cluster = Cluster::start(3);
@@ -306,8 +307,8 @@ async fn guards_of_panicking_and_aborted_tasks_release() {
     cluster.no_key("aborted", SETTLED).await;
 }
 
-/// Calls that are sent together each get their own answer: granted, held by a named client, or an error. If a server forgot
-/// its scripts, only the calls that need one are sent again.
+/// Calls that are sent together each get their own reply: granted, held by a named client, or an error. If a
+/// server forgot its scripts, only the calls that need one are sent again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pipelined_commands_get_their_own_replies() {
     const KEYS: usize = 120;

@@ -1,5 +1,5 @@
-//! Crowds of waiters whose node fails, refuses, or comes back. They go to another node's queue and return, in order and
-//! without a storm of requests. No holder of a lock is harmed.
+//! Many waiters whose queue node fails, refuses writes, or returns. They move to another node's queue and
+//! back, in order and without a storm of requests. The holder keeps its lock.
 
 use std::future::IntoFuture;
 use std::sync::{Arc, Mutex};
@@ -96,9 +96,9 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
     ("READONLY", &["REPLICAOF", "127.0.0.1", "1"], &["REPLICAOF", "NO", "ONE"]),
 ];
 
-/// The queue's node refuses for a while. The waiters wait at the next node meanwhile, come back, and keep their
-/// places. Afterwards a newcomer stands behind them, and no waiter asks more often than usual. A node that
-/// was a replica gets a new marker, so the queue may be at another node from then on.
+/// The queue's node refuses for a while. The waiters wait at the next node meanwhile, come back, and keep
+/// their places. Afterwards a newcomer queues behind them, and no waiter polls more often than usual. A node
+/// that was a replica gets a new marker, so the queue may be at another node from then on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_keep_their_order_while_the_queue_node_briefly_refuses_writes() {
     use clients::undelayed::client;
@@ -173,7 +173,8 @@ async fn a_flushed_node_slows_no_hand_over() {
     cluster[0].command(&["FLUSHALL"]);
     let is_new = || cluster[0].get("redquorum:node").is_some_and(|new| new != marker);
     eventually(SOON, "a new marker", is_new).await;
-    // All have looked again. The first of each queue may have the vote of the flushed node, and wait no more.
+    // All have polled again. The first waiter of each queue may have the flushed node's vote, and no longer
+    // be queued.
     tokio::time::sleep(ms(1_500)).await;
     for number in 0..KEYS {
         let count = |server: &Server| queued(server, &format!("marked-{number}"));
@@ -184,7 +185,7 @@ async fn a_flushed_node_slows_no_hand_over() {
     let freed = Instant::now();
     futures::future::join_all(held.into_iter().map(LockGuard::release)).await;
     futures::future::join_all(waiters).await.into_iter().for_each(|turn| turn.expect("a turn"));
-    // Without a wake-up, each of four turns would wait for a look, which is made once a second.
+    // Without a wake-up, each of four turns would wait for a poll, which is made once a second.
     assert!(freed.elapsed() < ms(1_000) + SLACK, "{:?}", freed.elapsed());
 }
 
@@ -207,7 +208,7 @@ async fn crowd(waiters: usize, clients: usize, slack: u64) {
         redlocks.push(builder(cluster.urls()).build().await.expect("a quorum"));
     }
     let turns = Turns::default();
-    // On a busy machine answers are late, and the client asks again.
+    // On a busy machine replies are late, and the client asks again.
     let bound = (3 * waiters as u64 + 10 * clients as u64) * slack;
     let check = |cost: &Cost| check(cost, bound, ms(5_000 * slack));
 
@@ -240,7 +241,7 @@ async fn crowd(waiters: usize, clients: usize, slack: u64) {
 }
 
 fn check(cost: &Cost, bound: u64, longest: Duration) {
-    // Each client also looks once a second in any case, and the holder extends.
+    // Each client also polls once a second in any case, and the holder extends.
     let besides = 10 * (1 + cost.one_line.as_secs());
     assert!(cost.scripts <= bound + besides, "{cost:?}");
     assert!(cost.one_line < longest, "{cost:?}");
@@ -278,8 +279,8 @@ async fn measured<T>(
     (done, Cost { scripts: count() - before, one_line, ping })
 }
 
-/// A crowd of 1 000 moves with about three scripts for each waiter. Beside other tests, answers come late, and four times
-/// as many are allowed. A storm takes twenty times as many.
+/// A crowd of 1 000 moves with about three scripts for each waiter. Beside other tests, replies come late,
+/// and four times as many are allowed. A storm takes twenty times as many.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_waiters_change_queue_node_with_few_requests() {
     crowd(1_000, 5, 4).await;
@@ -292,14 +293,14 @@ async fn very_many_waiters_change_queue_node_with_few_requests() {
     crowd(harness::soak_size(20_000), 5, 1).await;
 }
 
-/// The first in the queue tries once a second to claim a key without an end, whether the queue's node has the key or
-/// not.
+/// The first in the queue tries once a second to claim a key without a TTL, whether the queue's node has the
+/// key or not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_without_a_ttl_is_polled_once_a_second() {
     tokio::join!(endless_lock(true), endless_lock(false));
 }
 
-/// Three of five nodes have a key without an end. The queue's node may be one of them. Five clients wait.
+/// Three of five nodes have a key without a TTL. The queue's node may be one of them. Five clients wait.
 async fn endless_lock(at_the_queue: bool) {
     let cluster = Cluster::start(5);
     let holder = held_on_all(&client(cluster.urls()).await, KEY).await;
@@ -326,7 +327,7 @@ async fn endless_lock(at_the_queue: bool) {
     tokio::time::sleep(ms(4_000)).await;
     let asked: Vec<_> = cluster.iter().zip(before).map(|(server, before)| scripts(server) - before).collect();
     println!("queue's node {keeper}, keys without an end on {endless:?}, scripts in 4 s: {asked:?}");
-    // One look of each waiter, and the claims of the first in the queue.
+    // One poll of each waiter, and the claims of the first in the queue.
     assert!(asked.iter().all(|asked| *asked <= 4 * 5 * 2), "{asked:?}");
     assert!(turns.lock().expect("a list").is_empty());
 

@@ -105,8 +105,8 @@ async fn contenders_never_overlap() {
     eventually(SOON, "nothing left", || keys_left(&cluster) == 0).await;
 }
 
-/// The first waiter that a name ever had is handed the lock, and does not wait for its own next look. The client that
-/// released the lock may be dropped at once.
+/// A key's very first waiter is handed the lock without waiting for its next poll. The releasing client may
+/// be dropped at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_waiter_is_handed_the_lock() {
     for nodes in [1, 3] {
@@ -130,15 +130,16 @@ async fn the_first_waiter_is_handed_the_lock() {
             waits.push(granted - released);
             guard.release().await.expect("released");
         }
-        // Its own next look would come after a second at most, and half of one on average.
+        // Its own next poll would come after a second at most, and half of one on average.
         waits.sort_unstable();
         assert!(waits[2] < ms(200), "{nodes} nodes: {waits:?}");
         eventually(SOON, "nothing left", || keys_left(&cluster) == 0).await;
     }
 }
 
-/// A lock is released while the first waiter of a client is never polled again. The other waiter of that client has the
-/// lock within two seconds. Fifty locks, released at any moment between two looks.
+/// A lock is released while the first waiter of a client is never polled again. The other waiter of that
+/// client has the lock within two seconds. Fifty locks, released at any moment between two of its polls of
+/// the queue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a figure, for a quiet machine"]
 async fn an_unpolled_waiter_delays_the_next_one_by_at_most_two_seconds() {
@@ -228,8 +229,8 @@ async fn a_killed_holders_lock_passes_on_at_expiry() {
     guard.release().await.expect("released");
 }
 
-/// A live waiter stands behind waiters of a stopped process. It waits for one failed hand-over and a look. Behind a
-/// thousand waiters of a killed process, it does not wait longer.
+/// A live waiter is queued behind waiters of a stopped process. It waits for one failed hand-over and a poll.
+/// Behind a thousand waiters of a killed process, it does not wait longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_of_stopped_and_killed_processes_are_skipped() {
     for (waiters, signal) in [(5, rustix::process::Signal::STOP), (1_000, rustix::process::Signal::KILL)] {
@@ -258,7 +259,6 @@ async fn waiters_of_stopped_and_killed_processes_are_skipped() {
     }
 }
 
-/// If an ACL forbids channels, waiters look by themselves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_poll_if_channels_are_forbidden() {
     let cluster = Cluster::start(3);
@@ -310,8 +310,8 @@ async fn the_queue_node_may_die_and_come_back() {
     guard.release().await.expect("released");
 }
 
-/// A node whose clock stands still keeps no queue. No entry would ever end there, so a waiter that hangs would block
-/// the others.
+/// A node whose clock is frozen hosts no queue. Entries would never expire there, so a hung waiter would
+/// block the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_with_a_frozen_clock_hosts_no_queue() {
     let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
@@ -369,7 +369,7 @@ async fn grants_follow_the_order_of_arrival() {
     assert_eq!(*order.lock().expect("a lock"), (0..40).collect::<Vec<_>>());
 }
 
-/// Without the newer protocol, waiters cannot be woken, and get their turns by looking.
+/// Over RESP2, waiters cannot be woken, so they poll.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_poll_over_resp2() {
     let cluster = Cluster::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));

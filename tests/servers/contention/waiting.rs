@@ -48,8 +48,8 @@ async fn one_attempt_sends_one_set_per_node() {
     assert!(all_sets(&cluster).iter().zip(&before).all(|(now, before)| now - before == 1));
 }
 
-/// The caller's limit holds even if no node answers, in whatever way the nodes fail. Once they answer, the lock can be
-/// acquired again.
+/// The caller's limit holds even if no node replies, in whatever way the nodes fail. Once they reply, the
+/// lock can be acquired again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_wait_limit_holds_when_no_node_replies() {
     let cluster = Cluster::start(3);
@@ -146,7 +146,6 @@ async fn a_dropped_waiter_sends_no_more_requests() {
     assert_eq!(cluster.values("k"), vec![Some("somebody".to_owned()); 3]);
 }
 
-/// Closing the client ends every wait with "closed", at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_ends_every_wait() {
     let cluster = Cluster::start(3);

@@ -7,7 +7,7 @@ use redquorum::{AcquireError, LeaderError, NodeVote};
 use super::contender::Contenders;
 use super::{PATIENCE, TTL, builder, client, confirmed, endpoint, group_of};
 
-/// Promotes server 1 and moves server 2 to it. Server 0 is not told.
+/// Promotes server 1 and moves server 2 to it. Server 0 remains a primary too.
 fn promote(group: &Group) {
     group[1].command(&["REPLICAOF", "NO", "ONE"]);
     group[2].follow(&group[1]);

@@ -27,7 +27,7 @@ use wire::{Manner, Wire};
 /// The name on the servers, which every client here can use.
 const KEY: &str = "redlock:shared";
 
-/// The documented pause between two looks at a lock that another library holds.
+/// The documented poll interval for a lock that another library holds.
 const LOOK: Duration = ms(100);
 
 /// A kind of client.
@@ -55,7 +55,7 @@ impl Kind {
     }
 }
 
-/// The packages of other languages. If they are missing, a line says so.
+/// The packages of other languages. Reports a skip if they are missing.
 fn packages() -> Option<PathBuf> {
     let packages = python::packages();
     if packages.is_none() {
@@ -259,7 +259,7 @@ async fn clients_of_different_libraries_respect_each_others_locks() {
         assert!(!other.acquire(ms(50)).await, "{kind:?} got in");
         assert!(everywhere() && quorum_value(cluster) == ours && guard.is_valid(), "{kind:?} took it away");
         guard.release().await.expect("still ours");
-        // A release ends with the answer that decides. A late node may still have the key, and refuse.
+        // A release returns with the deciding reply. A slower node may still have the key, and refuse.
         eventually(SOON, "our key is gone from all nodes", || nothing_left(cluster)).await;
 
         assert!(other.acquire(SOON).await, "{kind:?} does not get in");
@@ -286,8 +286,8 @@ fn names_holders(server: &Server) -> bool {
     server.version().at_least((7, 0), (0, 0))
 }
 
-/// A client of another kind wakes no waiters when it releases. A waiter in this library's queue still gets the lock
-/// within one look of 100 ms, whatever the other's value looks like.
+/// A client of another kind wakes no waiters when it releases. A waiter in this library's queue still gets
+/// the lock within one poll interval of 100 ms, whatever the other's value looks like.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_acquires_after_another_library_releases() {
     let check = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
@@ -302,8 +302,8 @@ async fn a_waiter_acquires_after_another_library_releases() {
                 tokio::time::sleep(ms(2)).await;
             }
             if waiting.is_finished() {
-                // The other's lock had not reached the queue's node yet, so the waiter got that node's vote, and does not
-                // wait in the queue. Or the machine stood still, and the lock expired.
+                // The other's lock had not reached the queue's node yet, so the waiter got that node's vote,
+                // and does not wait in the queue. Or the machine was paused, and the lock expired.
                 let _ = waiting.await.expect("no panic");
                 other.release().await;
                 continue;
@@ -329,8 +329,8 @@ async fn a_waiter_acquires_after_another_library_releases() {
     with_each(check, TTL).await;
 }
 
-/// If the lock of another kind of client expires, a waiter gets it after its life and one look at the latest. The late
-/// release does not affect the next holder. The same is true the other way round.
+/// If the lock of another kind of client expires, a waiter gets it within its TTL and one poll interval. The
+/// late release does not affect the next holder. The same is true the other way round.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_lock_passes_between_libraries() {
     let life = ms(700);

@@ -1,4 +1,4 @@
-//! Clients of other languages, each in a process of its own. The test sends it orders line by line.
+//! Clients of other languages, each in a process of its own. The test sends it commands line by line.
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::{Path, PathBuf};

@@ -117,7 +117,7 @@ fn threads_never_hold_a_lock_together_on_real_servers() {
     assert_eq!(held.load(Ordering::SeqCst), 80);
 }
 
-/// A wait ends at its limit, and says who held the lock.
+/// A wait times out at its limit with a contention error.
 #[test]
 fn a_wait_ends_at_its_limit() {
     let (_cluster, redlock) = memory();
@@ -132,7 +132,6 @@ fn a_wait_ends_at_its_limit() {
     assert!(took < SLACK, "{took:?}");
 }
 
-/// A guard that is dropped on another thread, while the client is busy elsewhere, releases its lock.
 #[test]
 fn a_guard_dropped_on_another_thread_releases() {
     for keep in [false, true] {
@@ -180,7 +179,6 @@ fn blocking_calls_work_inside_a_runtime() {
     }
 }
 
-/// A lock that is kept alive is held beyond its TTL, although no thread of the caller does anything.
 #[test]
 fn a_renewed_lock_outlives_its_ttl() {
     let cluster = MemoryCluster::new(3);
@@ -194,7 +192,8 @@ fn a_renewed_lock_outlives_its_ttl() {
     guard.release().expect("held until now");
 }
 
-/// Invariant (rule 8): with all nodes hung, a holder that waits for the loss is told by the end of validity.
+/// Invariant (rule 8): with all nodes hung, a holder that waits for the loss is notified by the end of
+/// validity.
 #[test]
 fn loss_is_reported_by_the_end_of_validity() {
     let cluster = MemoryCluster::new(3);
@@ -209,8 +208,8 @@ fn loss_is_reported_by_the_end_of_validity() {
     assert!(took + ms(5) >= validity && took < validity + SLACK, "{took:?} of {validity:?}");
 }
 
-/// If the lock is lost in the middle of the work, the guard tells the work. The work runs to its end, and the call
-/// returns an error, not the result.
+/// If the lock is lost during the work, the guard reports it. The work runs to its end, and the call returns
+/// an error that carries its output.
 #[test]
 fn scoped_work_is_notified_of_a_loss() {
     let cluster = MemoryCluster::new(3);
@@ -257,7 +256,7 @@ fn a_panic_in_blocking_work_releases_the_lock() {
     redlock.acquire(KEY).expect("free again").release().expect("held until now");
 }
 
-/// Closing ends the waits of all threads at once, and says whether all releases are settled.
+/// `close` ends the waits of all threads at once, and returns whether all releases completed.
 #[test]
 fn close_ends_blocking_waits() {
     let (_cluster, redlock) = memory();
@@ -317,7 +316,7 @@ fn dropping_the_last_guard_of_a_dropped_client_waits_for_the_release() {
     }
 }
 
-/// The end of a client waits only a short time for a node that does not answer. The other nodes are free by then.
+/// Dropping a client waits only briefly for an unresponsive node. The other nodes are free by then.
 #[test]
 fn dropping_a_client_waits_only_briefly_for_an_unresponsive_node() {
     let cluster = Cluster::start(3);
@@ -379,7 +378,6 @@ fn threads() -> usize {
     names.filter(|name| name.trim() == "redquorum").count()
 }
 
-/// Wrong settings and unreachable nodes give the same errors as in the async interface.
 #[test]
 fn build_errors_match_the_async_api() {
     assert!(matches!(Redlock::builder().build_blocking(), Err(BuildError::NoNodes)));
@@ -396,7 +394,6 @@ fn build_errors_match_the_async_api() {
     redlock.acquire(KEY).expect("the nodes are back").release().expect("held until now");
 }
 
-/// Extend and release tell a lost lock from a held one.
 #[test]
 fn extend_and_release_report_a_lost_lock() {
     let (cluster, redlock) = memory();
@@ -414,7 +411,6 @@ fn extend_and_release_report_a_lost_lock() {
     assert!(matches!(released, Err(ReleaseError::Expired { .. })), "{released:?}");
 }
 
-/// Fencing tokens rise from thread to thread.
 #[test]
 fn fencing_tokens_increase_across_threads() {
     let (_cluster, redlock) = memory();
@@ -494,7 +490,6 @@ fn waits_follow_the_clients_clock() {
     });
 }
 
-/// Types that threads share can be shared.
 #[test]
 fn blocking_types_are_send_and_sync() {
     fn check<T: Send + Sync + Unpin + 'static>() {}

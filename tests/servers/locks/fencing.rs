@@ -41,7 +41,7 @@ fn counter(server: &Server) -> Option<(u64, Duration)> {
     Some((number, server.pttl(COUNTER)?))
 }
 
-/// The longest life of a counter of `k`. A new counter has no end until its client has seen that it is new.
+/// The longest TTL of any counter of `k`. A new counter has no TTL until its client has seen that it is new.
 async fn longest_life(cluster: &Cluster) -> Duration {
     let lives = || cluster.iter().filter_map(counter).map(|(_, life)| life);
     eventually(SOON, "each counter has an end", || lives().all(|life| life < Duration::MAX)).await;
@@ -95,8 +95,8 @@ async fn fencing_tokens_increase_while_nodes_are_wiped_in_turn() {
     }
 }
 
-/// Tokens rise while nodes are away in turn, so that their counters fall behind. The counter of each node that grants
-/// is raised.
+/// Tokens rise while nodes are down in turn, so that their counters fall behind. The counter of each node
+/// that grants is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_while_nodes_are_down_in_turn() {
     let cluster = Cluster::start(3);
@@ -143,8 +143,8 @@ async fn a_wrong_client_clock_advances_tokens_by_at_most_ten_seconds() {
     }
 }
 
-/// Close to 2^53, the acquire and each node's answer say that tokens are used up, and the attempt leaves no key. The
-/// same lock can still be acquired without a token.
+/// Close to 2^53, the acquire and each node's reply report that tokens are exhausted, and the attempt leaves
+/// no key. The lock can still be acquired without a token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exhausted_counters_are_an_error() {
     let cluster = Cluster::start(3);
@@ -203,7 +203,7 @@ async fn a_forged_counter_on_one_node_does_not_exhaust_tokens() {
         }
     }
 
-    // When the other nodes are away, there is no quorum without this node, and the error says why.
+    // When the other nodes are down, there is no quorum without this node, and the error says why.
     cluster[0].kill9();
     cluster[1].kill9();
     cluster[2].set_fencing_counter(COUNTER, END - 4);
@@ -302,8 +302,8 @@ async fn counters_are_kept_for_their_retention() {
     assert!(token(&short, "k").await > first);
 }
 
-/// Extensions keep the counter for as long as the lock is held, both by hand and when it is kept alive. They also bring
-/// a lost counter back, whether the lock's key was lost too or not.
+/// Manual and automatic extensions keep the counter for as long as the lock is held. They also restore a lost
+/// counter, whether or not the lock's key was lost too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extensions_renew_and_restore_the_counter() {
     let cluster = Cluster::start(3);
@@ -319,7 +319,7 @@ async fn extensions_renew_and_restore_the_counter() {
     let (mut guard, first) = take(&redlock, "k").await;
     cluster[0].command(&["DEL", COUNTER]);
     cluster[1].command(&["DEL", "k", COUNTER]);
-    // An extension ends with the second answer. A node that answers later is healed by the next extension.
+    // An extension returns with the second reply. A node that replies later is repaired by the next one.
     let started = std::time::Instant::now();
     while !everywhere(first) {
         assert!(started.elapsed() < SOON, "the counters are back");
@@ -446,7 +446,7 @@ async fn fencing_leaves_one_expiring_counter_per_key() {
     for server in cluster.iter() {
         for key in counters(server) {
             assert!(key.starts_with("app:"), "{key}");
-            // A new counter gets its end right after the claim.
+            // A new counter gets its TTL right after the claim.
             let ends = || server.pttl(&key).is_some_and(|life| life <= Duration::from_secs(8 * 86_400));
             eventually(SOON, "it ends", ends).await;
         }

@@ -185,7 +185,6 @@ async fn timeouts_that_contradict_the_ttl_are_refused() {
     untouched.check(before);
 }
 
-/// A client that is built without a runtime returns an error that says so, and does not panic.
 #[test]
 fn building_without_a_runtime_is_an_error() {
     let mut building = Box::pin(builder(["redis://127.0.0.1:1"]).build());

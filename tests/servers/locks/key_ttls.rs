@@ -1,9 +1,9 @@
-//! The lives of keys: no command shortens the life of a key on which its holder relies, and no script confirms a life that
-//! the key did not get.
+//! Key TTLs: no command shortens the TTL of a key that its holder relies on, and no script confirms a TTL
+//! that the key did not get.
 //!
-//! The first part uses real servers as users with fewer and fewer rights. The second part runs the library's scripts with a
-//! replaced `redis` table. There a life can end between two commands of one script, as on servers whose time goes on while a
-//! script runs.
+//! The first part runs on real servers, as users with fewer and fewer ACL permissions. The second part runs
+//! the library's scripts with a mock `redis` table, so that a key can expire between two commands of a
+//! script, as on servers whose clock advances while a script runs.
 
 use std::time::Duration;
 
@@ -18,12 +18,12 @@ use redquorum::testing::RawNode;
 const KEY: &str = "k";
 const COUNTER: &str = "{k}:redquorum:fence";
 
-/// The life that an older or a weaker command asks for, and the life on which the holder relies. They differ by more time
-/// than a test takes.
+/// The TTL that an older or weaker command requests, and the TTL that the holder relies on. They differ by
+/// more than a test takes.
 const SHORT: Duration = Duration::from_secs(15);
 const LONG: Duration = Duration::from_secs(90);
 
-/// A life shorter than this is not the long one.
+/// A remaining TTL above this must come from the long one.
 const MOSTLY: Duration = Duration::from_secs(60);
 
 const OWNER: [u8; 16] = [0xAB; 16];
@@ -59,7 +59,7 @@ fn lengthening(ttl: Duration) -> Vec<Vec<Operation>> {
     ]
 }
 
-/// Gives a user of a server all rights but these.
+/// Gives a user of a server all ACL permissions but these.
 fn user_without(server: &Server, name: &str, rights: &[&str]) -> String {
     let denied: Vec<_> = rights.iter().map(|right| format!("-{right}")).collect();
     let rules = ["ACL", "SETUSER", name, "reset", "on", ">secret", "~*", "&*", "+@all"];
@@ -67,7 +67,7 @@ fn user_without(server: &Server, name: &str, rights: &[&str]) -> String {
     server.url_with(Some(name), Some("secret"), 0)
 }
 
-/// Whether the server compares lives by itself: `PEXPIRE key ttl GT`.
+/// Whether the server compares TTLs by itself: `PEXPIRE key ttl GT`.
 fn compares(server: &Server) -> bool {
     server.version().at_least((7, 0), (7, 2))
 }
@@ -78,9 +78,9 @@ fn sets(server: &Server) -> bool {
     server.version().at_least((8, 4), (8, 1))
 }
 
-/// Whatever rights a user has, no operation shortens the life of a key with its owner's value. There is one exception:
-/// without scripts, an extension sets exactly the life that it asks for. A lease never asks for less than the rest of its
-/// validity.
+/// Whatever a user's permissions, no operation shortens the TTL of a key with its owner's value. The
+/// exception is an extension without scripts, which sets exactly the requested TTL. A lease never requests
+/// less than its remaining validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_operation_shortens_a_keys_ttl() {
     let server = Server::start();
@@ -104,8 +104,7 @@ async fn no_operation_shortens_a_keys_ttl() {
     }
 }
 
-/// An answer that confirms is true: the key lives as long as asked. Only a vote may end sooner, since no client relies
-/// on it.
+/// A confirmed key has the requested TTL. Only a vote may expire sooner, since no client relies on it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_confirmed_key_has_the_requested_ttl() {
     let server = Server::start();
@@ -118,7 +117,7 @@ async fn a_confirmed_key_has_the_requested_ttl() {
         let url = user_without(&server, name, denied);
         let node = RawNode::connect(&url, ClientId::from_bytes(CLIENT)).await.expect("a connection");
         for operations in lengthening(LONG) {
-            // An administrator may also have removed the key's end.
+            // An administrator may also have removed the key's TTL.
             for before in [Some(SHORT), None] {
                 for key in [KEY, "another"] {
                     server.command(&["SET", key, &owner_text()]);
@@ -130,7 +129,8 @@ async fn a_confirmed_key_has_the_requested_ttl() {
                 let (operation, reply) = (&operations[0], node.execute_together(&operations).await.remove(0));
 
                 let left = server.pttl(KEY).expect("it is there");
-                // Without the right, scripts are not used. A server with commands of its own confirms by these.
+                // Without the permission, scripts are not used. A server with native commands confirms with
+                // those.
                 let replaced = !able && server.version().at_least((8, 4), (8, 1));
                 if matches!(operation, Operation::Queue { .. }) {
                     let refused = !able && matches!(reply, Reply::Forbidden(_));
@@ -153,8 +153,9 @@ async fn a_confirmed_key_has_the_requested_ttl() {
     }
 }
 
-/// A lock with a TTL of a second is extended to a minute. After that the renewal task never leaves a key with a shorter
-/// life than the holder believes, even if the client may not read the lives of keys. No other client gets the lock.
+/// A lock with a TTL of a second is extended to a minute. After that, renewals never leave a key with a
+/// shorter TTL than the holder's validity, even if the client may not run `PTTL`. No other client gets the
+/// lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewal_never_shortens_a_keys_ttl() {
     let cluster = Cluster::start(3);
@@ -174,7 +175,7 @@ async fn renewal_never_shortens_a_keys_ttl() {
         eventually(SOON, "the renewal task extends", has_renewed).await;
         assert!(guard.remaining() > MOSTLY, "{:?}", guard.remaining());
         for server in cluster.iter() {
-            // The key's life is read first, since it only gets shorter.
+            // Read the key's TTL first, since it only decreases.
             let left = server.pttl(KEY).expect("it is there");
             assert!(left + ms(50) > guard.remaining(), "{left:?} on a node, without {denied:?}");
         }
@@ -185,8 +186,8 @@ async fn renewal_never_shortens_a_keys_ttl() {
     }
 }
 
-/// An extension never asks for less than the rest of the validity, so that even a server which shortens lives does no
-/// harm. The test reads the lives from the commands that a server received.
+/// An extension never requests less than the remaining validity, so a server that overwrites TTLs does no
+/// harm. The test reads the requested TTL from the server's slow log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extensions_request_at_least_the_remaining_validity() {
     let cluster = Cluster::start(1);
@@ -213,7 +214,7 @@ fn owner_in(server: &Server) -> String {
     server.get(KEY).expect("held")
 }
 
-/// The commands in an answer to SLOWLOG GET.
+/// The commands in a reply to SLOWLOG GET.
 fn slow_commands(log: &Value) -> Vec<Vec<String>> {
     let list = |value: &Value| match value {
         Value::Array(items) => items.clone(),
@@ -227,7 +228,7 @@ fn slow_commands(log: &Value) -> Vec<Vec<String>> {
     list(log).iter().filter_map(words).collect()
 }
 
-// Scripts during which time goes on.
+// Keys that expire while a script runs.
 
 /// The library's text of a script, put together as the client does.
 fn script(name: &str) -> String {
@@ -244,15 +245,15 @@ fn script(name: &str) -> String {
 /// The behaviour of the server for one run of a script.
 #[derive(Clone, Copy, Debug)]
 struct Nature {
-    /// The number of the command before which short lives end.
+    /// The index of the command before which keys with a short TTL expire.
     ends_before: usize,
-    /// The user may not read the lives of keys.
+    /// The user may not run `PTTL`.
     blind: bool,
     /// `PEXPIRE` takes no condition, as before Redis 7.0.
     old: bool,
 }
 
-/// The script with a `redis` table of its own, which behaves like such a server. A life counts as short below 5 s.
+/// Wraps a script with a mock `redis` table that behaves like such a server. A TTL below 5 s counts as short.
 fn within(nature: Nature, code: &str) -> String {
     let Nature { ends_before, blind, old } = nature;
     format!(
@@ -280,7 +281,7 @@ end
     )
 }
 
-/// Runs a script, and returns its answer.
+/// Runs a script, and returns its reply.
 fn run(server: &Server, code: &str, keys: &[&str], arguments: &[&str]) -> Result<Value, String> {
     let count = keys.len().to_string();
     let command: Vec<_> =
@@ -297,9 +298,9 @@ fn natures(server: &Server) -> impl Iterator<Item = Nature> {
     natures.filter(move |nature| nature.old || !is_old)
 }
 
-/// The key's life may end at any point of a script. An answer that confirms is still true: the key has the owner's
-/// value, for the life that was asked for. An extension that does not confirm says that the key is absent, or that the
-/// result is unknown.
+/// The key may expire at any point of a script. A confirmation still means that the key has the owner's value
+/// and the requested TTL. An unconfirmed extension reports that the key is absent, or that the result is
+/// unknown.
 #[test]
 fn a_key_that_expires_during_a_script_is_not_confirmed() {
     let server = Server::start();
@@ -344,7 +345,7 @@ fn a_key_that_expires_during_a_script_is_not_confirmed() {
     assert!(absent >= 8, "{absent} extensions found the key gone");
 }
 
-/// The life of a fencing counter may end at any point of a script. After a confirmed claim, raise or extension, there
+/// A fencing counter may expire at any point of a script. After a confirmed claim, raise or extension, there
 /// is a counter at the token or above, for its whole retention.
 #[test]
 fn a_counter_that_expires_during_a_script_is_set_again() {
@@ -382,8 +383,8 @@ fn a_counter_that_expires_during_a_script_is_set_again() {
     }
 }
 
-/// The life of a queue may end at any point of a script. A waiter that is told its place is still in the queue, and
-/// every remaining part of the queue has an end.
+/// A queue may expire at any point of a script. A waiter that gets a position is still in the queue, and each
+/// of the queue's keys has a TTL.
 #[test]
 fn a_queue_that_expires_during_a_script_is_rejoined() {
     let server = Server::start();

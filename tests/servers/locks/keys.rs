@@ -120,7 +120,7 @@ async fn binary_keys_round_trip() {
             guard.release().await.unwrap_or_else(|error| panic!("{name}: {error}"));
             eventually(SOON, "the key is gone", || there() == 0).await;
         }
-        // A slow node may have had neither the claim nor the release at the last look.
+        // A slow node may have received neither the claim nor the release at the last check.
         eventually(SOON, "nothing left", || keys_left(cluster) == 0).await;
     }
 }
@@ -149,7 +149,6 @@ async fn invalid_keys_are_refused_before_sending() {
     assert_eq!(lock_commands(&cluster[0]), before);
 }
 
-/// Every acquire has an owner of its own, over all clients and threads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_owner_is_ever_used_twice() {
     let each = if cfg!(debug_assertions) { 150 } else { 1_500 };

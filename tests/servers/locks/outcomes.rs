@@ -9,8 +9,8 @@ use redquorum::{AcquireError, Outcome, ReleaseError};
 
 const SHORT: Duration = Duration::from_millis(500);
 
-/// Whether a release says that another has the lock now. The native compare-and-delete of newer servers does not tell
-/// that from an expired lock.
+/// Whether a release reports a takeover. The native compare-and-delete of newer servers cannot distinguish
+/// that from expiry.
 fn is_taken_over(server: &Server, released: &Result<(), ReleaseError>) -> bool {
     match released {
         Err(ReleaseError::TakenOver { .. }) => true,
@@ -31,7 +31,6 @@ async fn a_release_in_time_is_confirmed() {
     cluster.no_key("k", SOON).await;
 }
 
-/// A release after expiry, without another holder, says expired.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_release_reports_expired() {
     let cluster = Cluster::start(3);
@@ -49,7 +48,6 @@ async fn a_late_release_reports_expired() {
     );
 }
 
-/// A release after another client got the lock says taken over, and does not change that client's key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_after_a_takeover_reports_it_and_keeps_the_new_holders_key() {
     let cluster = Cluster::start(3);
@@ -129,7 +127,7 @@ async fn a_failed_release_does_not_block_the_same_client() {
     guard.release().await.expect("released");
 }
 
-/// Contention and an outage are different errors. Both can say in one line what each node answered.
+/// Contention and an outage are different errors. Both can summarise the nodes' replies in one line.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contention_and_outage_are_different_errors() {
     let cluster = Cluster::start(3);
@@ -167,7 +165,8 @@ fn rival_misses(rival: &redquorum::Redlock) -> bool {
     error.report().is_some_and(|report| count(report, |outcome| matches!(outcome, Outcome::NotSent(_))) == 2)
 }
 
-/// If most nodes do not answer, a release is unconfirmed after one reply timeout. It is settled once they answer.
+/// If most nodes do not reply, a release is unconfirmed after one reply timeout. Its cleanup completes once
+/// they do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_without_a_quorum_of_replies_is_unconfirmed() {
     let cluster = Cluster::start(3);
@@ -188,7 +187,8 @@ async fn a_release_without_a_quorum_of_replies_is_unconfirmed() {
     eventually(SOON, "no outcome is open", || redlock.pending_cleanups() == 0).await;
 }
 
-/// Closing waits for guards and open requests, leaves no key and no connection, and says whether all was settled.
+/// `close` waits for guards and pending requests, leaves no key or connection, and returns whether all
+/// cleanups completed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_waits_for_guards_and_pending_requests() {
     let cluster = Cluster::start(3);
@@ -211,7 +211,7 @@ async fn close_waits_for_guards_and_pending_requests() {
     assert!(matches!(closed, Err(AcquireError::Closed)), "{closed:?}");
 }
 
-/// If a node with an outstanding reply stays silent, closing gives up at its deadline, and says so.
+/// If a node with an outstanding reply stays silent, `close` returns false at its deadline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_ends_at_its_deadline() {
     let cluster = Cluster::start(3);

@@ -26,8 +26,8 @@ async fn partly(cluster: &Cluster, up: usize, dead: &[Proxy]) -> Redlock {
     redlock
 }
 
-/// Waits until an acquire reaches each of these servers. If no quorum can be reached, the client does not wait for their
-/// answers, so the report cannot tell.
+/// Waits until an acquire reaches each of these servers. If no quorum can be reached, the client does not
+/// wait for their replies, so the report does not show this.
 async fn asks(redlock: &Redlock, servers: &[Server]) {
     let asked = || servers.iter().map(sets).collect::<Vec<_>>();
     let deadline = Instant::now() + SOON;
@@ -103,13 +103,14 @@ async fn one_node_is_a_quorum_of_one() {
     assert!(!cluster[0].exists("k"));
 }
 
-/// Two clients each get half of the nodes. Both fail, release their half, and are told of contention.
+/// Two clients each get half of the nodes. Both fail, release their half, and report contention.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_clients_with_half_of_the_nodes_each_both_fail() {
     for n in [2, 4] {
         let cluster = Cluster::start(n);
-        // Each client reaches its own half at once, and the other half late, when the other client has locked it. The
-        // answers come even later, so that neither client releases its half before the other has asked for it.
+        // Each client reaches its own half at once, and the other half late, when the other client has locked
+        // it. The replies come even later, so that neither client releases its half before the other has
+        // asked for it.
         let proxies: [Vec<Proxy>; 2] = [cluster.proxies(), cluster.proxies()];
         let mut redlocks = Vec::new();
         for side in &proxies {
@@ -134,7 +135,7 @@ async fn two_clients_with_half_of_the_nodes_each_both_fail() {
     }
 }
 
-/// Of seven nodes, four that answer decide. So does the fourth that cannot answer, without a wait.
+/// Four replies of seven decide a round. So do four unreachable nodes, without a wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seven_nodes_need_four_grants() {
     let cluster = Cluster::start(4);

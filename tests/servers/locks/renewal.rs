@@ -23,8 +23,8 @@ async fn acquire_renewed(redlock: &Redlock, key: &str) -> LockGuard {
     redlock.lock(key).keep_alive().await.expect("acquired")
 }
 
-/// A quorum has an auto-renewed lock's key at every look, over several TTLs. After the release the key is gone, and no
-/// more requests are sent.
+/// A quorum has an auto-renewed lock's key at every check, over several TTLs. After the release the key is
+/// gone, and no more requests are sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewed_locks_key_always_exists_on_a_quorum() {
     let cluster = Cluster::start(3);
@@ -83,7 +83,7 @@ async fn a_lost_lock_can_be_acquired_and_renewed_again() {
     }
 }
 
-/// A node that lost the key is healed by the next extension. If two nodes lost it, the next extension tells the holder.
+/// The next renewal restores the key on one node that lost it. If two lost it, the renewal reports the loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewal_repairs_an_eviction_or_reports_the_loss() {
     let cluster = Cluster::start(3);
@@ -108,8 +108,8 @@ async fn renewal_repairs_an_eviction_or_reports_the_loss() {
     assert_eq!(cluster[1].get("k").as_deref(), Some("rival"));
 }
 
-/// Acquires of auto-renewed locks are dropped at random moments, while replies are on the way. Nothing keeps these
-/// locks alive.
+/// Acquires of auto-renewed locks are dropped at random moments, while replies are on the way. None of these
+/// locks is renewed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_acquires_are_not_renewed() {
     let cluster = Cluster::start(3);
@@ -134,7 +134,6 @@ async fn dropped_acquires_are_not_renewed() {
     assert_eq!(cluster.iter().map(lock_commands).collect::<Vec<_>>(), before, "nothing is extended");
 }
 
-/// The caller gets the work's own error in time, although no node answers the release.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_lock_returns_the_work_error_when_no_node_replies() {
     let cluster = Cluster::start(3);
@@ -234,8 +233,8 @@ async fn a_forbidden_key_does_not_affect_other_renewals() {
     assert!(guards.iter().all(LockGuard::is_valid));
 }
 
-/// How early holders were told of their loss: in milliseconds before the end of validity. Also how many were told only after
-/// the next holder's grant.
+/// How early holders were notified of their loss, in milliseconds before the end of validity, and how many
+/// only after the next holder's grant.
 struct Told {
     early: Vec<f64>,
     after_rival: usize,
@@ -269,7 +268,7 @@ async fn lose(locks: usize) -> Told {
     tokio::time::sleep(ms(20)).await;
 
     proxies.iter().for_each(Proxy::black_hole);
-    // Earlier answers are read, and no later extension can be confirmed.
+    // Earlier replies are read, and no later extension can be confirmed.
     tokio::time::sleep(ms(100)).await;
     let ends: Vec<_> = guards.iter().map(|guard| Instant::now() + guard.remaining()).collect();
     let contended: Vec<_> = (0..locks)
@@ -319,8 +318,8 @@ fn in_time(Told { early, after_rival }: Told, share: usize) -> bool {
     early[share] >= 0.0 && soon <= 5.0
 }
 
-/// By the time another client holds the lock, a holder that is cut off from all nodes sees the loss. How early it is told is
-/// tested under paused time, in `memory/runtime/loss.rs`.
+/// By the time another client holds the lock, a holder that is cut off from all nodes sees the loss. How
+/// early it is notified is tested under paused time, in `memory/runtime/loss.rs`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holders_see_the_loss_before_the_next_grant() {
     let cluster = Cluster::start(5);

@@ -1,5 +1,5 @@
-//! Work that blocks its threads, so that the renewal task cannot run. The lock ends in the middle of the work, another
-//! process gets it, and the caller is told.
+//! Work that blocks its threads, so that the renewal task cannot run. The lock ends in the middle of the
+//! work, another process gets it, and the caller gets an error.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -79,8 +79,8 @@ async fn starved_work_is_told(others: impl FnMut()) {
     assert!(child.expect("begun").wait().expect("it ends").success());
 }
 
-/// On a runtime with one thread, work may block the thread for longer than its lock lasts. The caller is told so, and
-/// gets the work's output.
+/// On a runtime with one thread, work may block the thread for longer than its lock lasts. The caller gets an
+/// error with the work's output.
 #[tokio::test(flavor = "current_thread")]
 async fn work_that_blocks_its_only_thread_reports_the_loss() {
     starved_work_is_told(|| {}).await;

@@ -8,14 +8,15 @@ use clients::{REPLY, SLACK, SOON, TTL, acquired, connected, ms, quorum_value, sc
 use harness::{Cluster, eventually};
 use redquorum::{AcquireError, ExtendError, InvalidRequest, Lost, ReleaseError};
 
-/// The Q-th largest remaining life of a key: how long a quorum keeps it.
+/// The Q-th largest remaining TTL of a key: how long a quorum keeps it.
 fn quorum_life(cluster: &Cluster, key: &str) -> Duration {
     let mut lives: Vec<_> = cluster.iter().map(|server| server.pttl(key).unwrap_or_default()).collect();
     lives.sort_unstable_by(|one, other| other.cmp(one));
     lives[cluster.len() / 2]
 }
 
-/// Validity is the TTL less the time since the request was sent, less 1 % and 2 ms, and never beyond the keys' own life.
+/// Validity is the TTL less the time since the request was sent, less 1 % and 2 ms, and never outlasts the
+/// keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn validity_ends_before_the_keys_expire() {
     let cluster = Cluster::start(3);
@@ -106,13 +107,13 @@ async fn a_ttl_within_the_drift_allowance_is_refused_before_sending() {
     assert_eq!(sets(&cluster[0]), before);
 }
 
-/// Validity is checked after the last needed reply was read. So a caller that stood still meanwhile gets no lock, although
-/// every node granted it. The grants are undone.
+/// Validity is checked after the last needed reply was read. So a caller that was paused meanwhile gets no
+/// lock, although every node granted it. The grants are undone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_read_after_expiry_give_no_lock() {
     let cluster = Cluster::start(3);
     let redlock = connected(builder(cluster.urls()).min_validity(ms(4_000))).await;
-    // On a busy machine the nodes may answer before the first poll is over. Then the test tries again.
+    // On a busy machine the nodes may reply before the first poll is over. Then the test tries again.
     let mut request = loop {
         let mut request = redlock.lock("k").ttl(ms(5_000)).without_waiting().into_future();
         tokio::select! {
@@ -121,7 +122,7 @@ async fn grants_read_after_expiry_give_no_lock() {
             () = std::future::ready(()) => break request,
         }
     };
-    // Other threads receive the nodes' answers. This one reads nothing until it wakes up.
+    // Other threads receive the nodes' replies. This one reads nothing until it wakes up.
     std::thread::sleep(ms(1_200));
     assert!(quorum_value(&cluster, "k").is_some(), "the nodes granted");
 
@@ -146,7 +147,7 @@ async fn extending_restores_the_key_on_a_node_that_lost_it() {
         server.command(&["DEL", "k"]);
     }
 
-    // If the node's answer came after those of the quorum, the extension after the next heals it.
+    // If the node's reply came after those of the quorum, the extension after the next repairs it.
     let deadline = Instant::now() + SOON;
     while cluster.values("k").iter().any(Option::is_none) {
         assert!(Instant::now() < deadline, "not healed: {:?}", cluster.values("k"));
@@ -244,7 +245,7 @@ async fn releasing_a_lost_lock_takes_one_round() {
     assert!(matches!(released, Err(ReleaseError::Expired { .. })), "{released:?}");
     tokio::time::sleep(ms(300)).await;
     for (server, before) in cluster.iter().zip(before) {
-        // A native delete does not tell an absent key from a revoked one, so a script looks for that.
+        // A native delete cannot distinguish an absent key from a revoked one, so a script checks that.
         let is_native = server.commandstats_of(["delifeq", "delex"]) != [0, 0];
         assert_eq!(scripts(server) - before, 1 + u64::from(is_native));
     }
@@ -267,7 +268,7 @@ async fn releasing_a_lost_lock_on_silent_nodes_takes_one_reply_timeout() {
     cluster.no_key("k", SOON).await;
 }
 
-/// The holder learns of the end before the keys expire, even if no node answers.
+/// The holder learns of the end before the keys expire, even if no node replies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn loss_is_reported_before_the_keys_expire() {
     let cluster = Cluster::start(3);

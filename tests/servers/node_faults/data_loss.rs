@@ -1,5 +1,5 @@
-//! Nodes that go back to an older state, forget together, are replaced behind their address, or seem to jump in time. Their
-//! grants do not count for any client while a lock that they may have forgotten is still held.
+//! Nodes that roll back, lose their data together, are replaced behind their address, or have a clock jump.
+//! No client counts their grants while a lock that they may have lost can still be held.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -12,13 +12,13 @@ use harness::{Cluster, Mode, Proxy, Server, eventually, faketime, set_clock};
 use redquorum::{AcquireError, IntoNode, NodeVote, Outcome, Redlock, RedlockBuilder};
 use tempfile::{NamedTempFile, TempPath};
 
-/// Short, so that delays are.
+/// Short, so that restart delays are short.
 const TTL: Duration = Duration::from_secs(2);
 
 /// delay × (1 + drift) + 2 ms.
 const DELAY: Duration = Duration::from_millis(2_022);
 
-/// A client looks at each node this often.
+/// The probe interval.
 const LOOK: Duration = Duration::from_secs(5);
 
 fn delayed<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
@@ -70,8 +70,8 @@ async fn aged(servers: &[Server], delay: Duration) {
     .await;
 }
 
-/// Lets another client ask every millisecond until it gets the lock. Returns how long after `since` that was, and its first
-/// answer.
+/// Lets another client try every millisecond until it gets the lock. Returns how long after `since` that was,
+/// the number of attempts, and the first error.
 async fn asked_without_pause(rival: &Redlock, since: Instant) -> (Duration, u32, Option<AcquireError>) {
     let (mut first, mut tries) = (None, 0);
     loop {
@@ -118,7 +118,7 @@ async fn nodes_that_lose_data_together_stop_voting_at_once() {
 /// them for new nodes.
 #[test]
 fn a_flush_while_no_client_runs_is_detected() {
-    // A runtime that is not polled stands still like a stopped process.
+    // A runtime that is not polled is paused, like a stopped process.
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (stopped, running) = (runtime(), runtime());
     let longer = 5 * TTL;
@@ -140,8 +140,9 @@ fn a_flush_while_no_client_runs_is_detected() {
     drop((guard, known));
 }
 
-/// A replica takes its primary's place while the only client that knows them is stopped. It was up for long, and has a copy of
-/// the marker, but it lacks the newest lock. The next client sees that no other client left its script there.
+/// A replica takes its primary's place while the only client that knows them is stopped. It was up for long,
+/// and has a copy of the marker, but it lacks the newest lock. The next client sees that the node has no
+/// canary script.
 #[test]
 fn a_promotion_while_no_client_runs_is_detected() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -195,8 +196,8 @@ async fn no_attempt_succeeds_within_five_seconds_of_a_flush() {
     assert!(took >= delay, "a grant after {took:?}");
 }
 
-/// On one connection, the client handles the message about a flush before the answer to a later SET. There are many attempts
-/// around a flush, and none that began after it is granted.
+/// On one connection, the client handles a flush notification before the reply to a later SET. There are many
+/// attempts around a flush, and none that began after it is granted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flush_notification_is_handled_before_later_replies() {
     const TRIES: usize = 30;
@@ -234,8 +235,8 @@ async fn a_flush_notification_is_handled_before_later_replies() {
     assert!(refused > 5 * TRIES * 9 / 10, "only {refused} tries showed anything");
 }
 
-/// The library relies on this order from the server and the `redis` crate: a push that was sent before an answer is handed
-/// over before it. This is true also between the answers to commands that were sent together.
+/// The library relies on this order from the server and the `redis` crate: a push that was sent before a
+/// reply is delivered before it, also between the replies of a pipeline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pushes_are_delivered_before_later_replies() {
     const TRIES: u64 = 5_000;
@@ -274,8 +275,8 @@ async fn pushes_are_delivered_before_later_replies() {
     }
 }
 
-/// Without the rights for these checks, locks still work. A flush is noticed at the next look, and a restarted durable node
-/// votes when its uptime is long enough.
+/// Without the permissions for these checks, locks still work. A flush is noticed at the next probe, and a
+/// restarted durable node votes when its uptime is long enough.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_work_without_the_permissions_for_loss_detection() {
     let server = Server::builder().just_started().aof().start();
@@ -284,7 +285,8 @@ async fn locks_work_without_the_permissions_for_loss_detection() {
     server.command(&user.clone().collect::<Vec<_>>());
     let redlock = counting(SOON, || delayed([server.url_with(Some("app"), Some("pw"), 0)])).await;
     let guard = redlock.acquire("k").await.expect("free");
-    // Each write goes to the disk before its answer. On a busy machine that may take longer than a release waits.
+    // Each write goes to the disk before its reply. On a busy machine that may take longer than a release
+    // waits.
     let _ = guard.release().await;
     assert!(!server.exists("redquorum:beat"));
 
@@ -307,13 +309,13 @@ async fn paused_without_pushes() -> (Cluster, Redlock) {
     let redlock = client(&cluster).await;
     until(&redlock, SOON, "all count", all_count).await;
     a_moment(LOOK).await;
-    // The whole runtime stands still, as a stopped process does.
+    // The whole runtime is paused, like a stopped process.
     std::thread::sleep(2 * LOOK + ms(500));
     (cluster, redlock)
 }
 
-/// A client stood still for longer than the time of two looks, and its servers send no messages by themselves (RESP2). It
-/// looks at a node before it counts that node's grant.
+/// A client that was paused for more than two probe intervals, and gets no pushes (RESP2), probes a node
+/// before it counts that node's grant.
 #[tokio::test]
 async fn a_grant_counts_only_after_a_recent_probe() {
     let (cluster, redlock) = paused_without_pushes().await;
@@ -324,8 +326,7 @@ async fn a_grant_counts_only_after_a_recent_probe() {
     assert!(matches!(refused, Err(AcquireError::NodesTooYoung { .. })), "{refused:?}");
 }
 
-/// The same without a flush: the look comes first, and then the grants count. A client is not refused only because it stood
-/// still.
+/// Without a flush, the grants count after the probe. A pause alone does not make an acquire fail.
 #[tokio::test]
 async fn a_paused_client_probes_before_counting_grants() {
     let (_cluster, redlock) = paused_without_pushes().await;
@@ -426,9 +427,9 @@ async fn refused_until(rival: &Redlock, deadline: Instant) {
     assert!(moved.elapsed() > TTL, "nothing was tried");
 }
 
-/// A replica takes its primary's place behind the same address. It has been up for long, and has the marker and the looks'
-/// counts, but may lack a lock. The client does not take it for a restarted durable node, and its grants do not count at
-/// first.
+/// A replica takes its primary's place behind the same address. It has been up for long, and has the marker
+/// and the probe counters, but may lack a lock. The client does not take it for a restarted durable node, and
+/// its grants do not count at first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promoted_replica_at_the_same_address_does_not_vote_at_once() {
     let (primary, replica) =
@@ -440,7 +441,7 @@ async fn a_promoted_replica_at_the_same_address_does_not_vote_at_once() {
     let marker = primary.get("redquorum:node");
     assert!(marker.is_some());
     eventually(SOON, "in step", || replica.get("redquorum:node") == marker).await;
-    // A look while the replica is connected, so that it has the look's count as well.
+    // Wait for a probe while the replica is connected, so that it has the probe counter too.
     tokio::time::sleep(LOOK + ms(500)).await;
     replica.command(&["REPLICAOF", "NO", "ONE"]);
 
@@ -453,8 +454,9 @@ async fn a_promoted_replica_at_the_same_address_does_not_vote_at_once() {
     refused_until(&rival, deadline).await;
 }
 
-/// An administrator moves a durable node to a new server: as its replica, which is then promoted. All of that happens between
-/// two looks of the client. The new server is no restart of the old one, and may lack a lock.
+/// An administrator moves a durable node to a new server: as its replica, which is then promoted. All of that
+/// happens between two probes of the client. The new server is no restart of the old one, and may lack a
+/// lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_migrated_by_replication_does_not_vote_at_once() {
     let primary = Server::builder().just_started().aof().args(["--repl-diskless-sync-delay", "0"]).start();
@@ -462,7 +464,7 @@ async fn a_node_migrated_by_replication_does_not_vote_at_once() {
     aged(std::slice::from_ref(&primary), DELAY).await;
     let (holder, rival) = holder_and_rival(&address).await;
     let looks = || primary.command(&["HVALS", "redquorum:beat"]);
-    // Both clients look at nearly the same time.
+    // Both clients probe at nearly the same time.
     let before = looks();
     eventually(LOOK + SOON, "a look", || looks() != before).await;
     a_moment(ms(500)).await;
@@ -470,7 +472,7 @@ async fn a_node_migrated_by_replication_does_not_vote_at_once() {
     let new = Server::builder().just_started().aof().start();
     new.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
     eventually(SOON, "in step", || new.get("redquorum:node").is_some()).await;
-    // A copy that goes on writes its file anew, and is not durable meanwhile.
+    // A replica rewrites its append-only file after the synchronisation, and is not durable meanwhile.
     eventually(SOON, "its file is written", || {
         new.info("persistence", "aof_rewrite_in_progress").as_deref() == Some("0")
     })
@@ -623,7 +625,7 @@ async fn a_durable_node_restored_from_a_backup_is_detected() {
     let folder = tempfile::tempdir().expect("a folder");
     let backup = folder.path().join("backup");
     server.back_up(&backup);
-    // Waits for a look after the copy.
+    // Waits for a probe after the copy.
     tokio::time::sleep(LOOK + ms(500)).await;
     a_moment(LOOK).await;
     let guard = old.acquire("k").await.expect("free");
@@ -649,8 +651,8 @@ async fn a_durable_node_restored_from_a_backup_is_detected() {
     assert!(asked > 20);
 }
 
-/// A durable node refuses to count the looks, for instance because it is full. So the count that the client remembers is from an
-/// earlier time. An older state has the same count, and the client does not take that for a proof.
+/// A durable node refuses to increment the probe counter, for instance because it is full. An older state
+/// then has the value that the client remembers, so a match proves nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restart_is_not_trusted_as_durable_if_the_probe_counter_had_stalled() {
     let server = Server::builder().just_started().aof().start();
@@ -671,8 +673,8 @@ async fn a_restart_is_not_trusted_as_durable_if_the_probe_counter_had_stalled() 
     until(&redlock, SOON, "it does not vote", |votes| is_too_young(&votes[0])).await;
 }
 
-/// All scripts of the nodes are deleted while clients are connected. They leave their own again. So a later flush that none of
-/// them notices is seen by the next client.
+/// Connected clients reload their canary script after the nodes' scripts are flushed. So the next client
+/// detects a later flush that none of them noticed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flushed_canary_script_is_reloaded() {
     let cluster = Cluster::just_started(1);
@@ -706,8 +708,8 @@ fn with_movable_clocks(movable: usize) -> Option<(TempPath, Cluster)> {
     Some((clock, cluster))
 }
 
-/// The clocks of all nodes are ahead by a minute at once. So the client's own clock must have stood still: its locks end,
-/// and the nodes keep their votes.
+/// If all nodes' clocks jump ahead by a minute at once, the client concludes that its own clock was paused.
+/// Its locks end, and the nodes keep their votes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_client_clock_ends_held_locks() {
     let Some((clock, cluster)) = with_movable_clocks(3) else { return };
@@ -761,8 +763,8 @@ async fn changing_credentials_does_not_end_a_nodes_restart_delay() {
     assert!(is_too_young(&votes[0]) && all_count(&votes[1..]), "{votes:?}");
 }
 
-/// If another server is behind a connection that stayed open, the next look takes it for a restart. If two servers answer in
-/// turn, the client sees that they are several, and neither votes.
+/// If another server appears behind an open connection, the next probe treats it as a restart. If two servers
+/// reply in turn, the client detects that, and neither votes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_that_alternate_behind_one_connection_have_no_vote() {
     let (one, other) = (Server::builder().just_started().start(), Server::start());
@@ -775,7 +777,7 @@ async fn servers_that_alternate_behind_one_connection_have_no_vote() {
     a_moment(LOOK).await;
     address.moves_to(&other);
     until(&redlock, LOOK + ms(2_000), "another run is a restart", |votes| is_too_young(&votes[0])).await;
-    // The last question of that look. An answer that is lost in the move would end the connection.
+    // The probe's last command. A reply that was lost in the move would close the connection.
     eventually(SOON, "the look is over", || other.commandstats("hincrby") > 0).await;
     address.moves_to(&one);
     eventually(LOOK + ms(2_000), "several servers are told", || {

@@ -71,8 +71,8 @@ async fn a_node_that_becomes_a_replica_loses_only_its_own_vote() {
     }
 }
 
-/// A node that gets its first replica keeps its vote, although it begins another replication history. Clients look at a node
-/// every 5 s.
+/// A node that gets its first replica keeps its vote, although it begins another replication history. Clients
+/// probe a node every 5 s.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_keeps_its_vote_when_it_gets_its_first_replica() {
     let (cluster, replica) = (Cluster::start(3), Server::start());

@@ -105,8 +105,8 @@ async fn without_the_restart_delay_a_wiped_node_allows_two_holders() {
     granted.expect("two holders at once");
 }
 
-/// New nodes do not vote until the restart delay ends. A client that tries once is told at once how long that takes. A
-/// client that may wait sleeps until then, and sends no needless requests.
+/// New nodes do not vote until the restart delay ends. A client that tries once fails at once with the
+/// remaining time. A client that may wait sleeps until then, and sends no needless requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_sleeps_until_the_restart_delay_ends() {
     let started = Instant::now();
@@ -175,8 +175,8 @@ async fn flushed_nodes_are_not_mistaken_for_new_ones() {
     until(&fresh, SOON, "all count", all_count).await;
 }
 
-/// Each client leaves a script on a node that has its own marker. So the next one notices a flush, also after the server
-/// forgot its scripts. A replica gets none, since its marker may be another node's.
+/// Each client loads a canary script on a node that has its own marker. So the next one notices a flush, also
+/// after the server forgot its scripts. A replica gets none, since its marker may be another node's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_canary_script_is_loaded_only_on_nodes_with_their_own_marker() {
     let cluster = marked().await;
@@ -211,7 +211,8 @@ async fn a_lost_marker_is_rewritten_within_the_connect_timeout() {
         .await;
 }
 
-/// A FLUSHALL is noticed by the look that every client takes every five seconds; the node is marked and delayed anew.
+/// The next probe, at most five seconds later, detects a FLUSHALL. The node gets a new marker and restart
+/// delay.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flush_is_noticed_while_connected() {
     let cluster = Cluster::just_started(3);
@@ -232,9 +233,9 @@ async fn a_flush_is_noticed_while_connected() {
     assert!(marker.is_some() && cluster[0].get("redquorum:node").is_some_and(|new| Some(new) != marker));
 }
 
-/// A node that writes every change to disk before it answers votes at once after a restart, for clients that were connected
-/// before. A node that writes every second does not. A new client cannot know whether the node has an older state, and
-/// waits.
+/// A node that writes every change to disk before it replies votes at once after a restart, for clients that
+/// were connected before. A node that writes every second does not. A new client cannot know whether the node
+/// has an older state, and waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_durable_nodes_vote_after_a_restart() {
     let durable = Cluster::start_with(3, |_| Server::builder().just_started().aof());
@@ -281,7 +282,7 @@ async fn three_nodes_with_a_replica() -> (Cluster, Redlock) {
     let redlock = client(&cluster).await;
     until(&redlock, SOON, "all count", all_count).await;
 
-    // The refusal makes the client look at the node, sooner than its next regular look.
+    // The refusal triggers a probe before the next regular one.
     cluster[0].command(&["REPLICAOF", "127.0.0.1", "1"]);
     votes(&redlock).await;
     until(&redlock, ms(2_000) + SLACK, "the first is a replica", |votes| votes[0] == NodeVote::Replica).await;
@@ -310,7 +311,8 @@ async fn replicas_do_not_vote_and_promotion_starts_the_restart_delay() {
     assert!(promoted.elapsed() >= GUARD, "{:?}", promoted.elapsed());
 }
 
-/// A promotion is noticed by the first grant of a replica, a fenced one as well, and not only by the next regular look.
+/// A promotion is noticed by the first grant of a replica, a fenced one as well, and not only by the next
+/// regular probe.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_promotion_is_detected_during_a_fenced_acquire() {
     let (cluster, redlock) = three_nodes_with_a_replica().await;
@@ -422,7 +424,6 @@ async fn one_server_has_one_vote() {
     assert!(matches!(refused, Err(AcquireError::NoQuorum { .. } | AcquireError::Held { .. })), "{refused:?}");
 }
 
-/// The client's status shows what the servers tell of themselves, in readable words.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_status_shows_server_info() {
     let cluster = Cluster::start_with(2, |_| {

@@ -17,7 +17,7 @@ fn names(outcome: &Outcome, cause: &str) -> bool {
     }
 }
 
-/// Waits until the node at `index` answers with this cause.
+/// Waits until the node at `index` replies with this cause.
 async fn until_cause(redlock: &Redlock, index: usize, cause: &str) {
     until_votes(redlock, |outcomes| names(&outcomes[index], cause)).await;
 }
@@ -218,8 +218,8 @@ async fn a_node_that_comes_back_empty_is_repaired_by_the_holder() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_loading_server_votes_once_it_is_ready() {
     use clients::fixed_timeout::undelayed::client;
-    // Each key takes the server 100 µs to load. Newer servers can be told to answer during the loading. Older ones are
-    // silent.
+    // Each key takes the server 100 µs to load. Newer servers can be configured to reply while loading. Older
+    // ones are silent.
     let looks = ["--loading-process-events-interval-bytes", "1024"];
     let says_so = Server::builder().args(looks).try_start().is_ok();
     let cluster = Cluster::start_with(3, |_| {
@@ -264,12 +264,13 @@ async fn a_loading_server_votes_once_it_is_ready() {
     assert_eq!((filled, cluster[1].dbsize(), cluster[2].dbsize()), (8_000, 0, 0), "nothing in database 0");
 }
 
-/// A server that is busy with a script is silent at first, and then says so. No call waits for it, and no key is left on it.
+/// A server that is busy with a script is silent at first, and then replies BUSY. No call waits for it, and
+/// no key is left on it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_busy_with_a_script_delays_no_call() {
     let cluster = Cluster::start_with(3, |_| Server::builder().args(["--lua-time-limit", "600"]));
     let redlock = client(cluster.urls()).await;
-    // With only one node, every answer is in the report.
+    // With only one node, every reply is in the report.
     let alone = builder([cluster[0].url()]).allow_other_lists().build().await.expect("a node");
     let url = cluster[0].url();
     let busy = std::thread::spawn(move || {
@@ -320,7 +321,7 @@ async fn a_node_in_cluster_mode_refuses_with_a_reason() {
     until_cause(&redlock, 2, "CLUSTERDOWN").await;
     redlock.try_acquire("k").await.expect("two nodes grant").release().await.expect("two nodes confirm");
 
-    // All slots are on another server, so every key is answered with a redirect.
+    // All slots are on another server, so every command gets a redirect.
     let slots: Vec<_> = (0..16_384).map(|slot| slot.to_string()).collect();
     let mut command = vec!["CLUSTER", "ADDSLOTS"];
     command.extend(slots.iter().map(String::as_str));
@@ -344,7 +345,7 @@ fn cluster_mode() -> Server {
     (0..100).find_map(|_| start().ok()).expect("a server in cluster mode")
 }
 
-/// Answers `SET … NX GET` with nil, whether the key was free or not, as one version of Garnet does.
+/// Replies nil to `SET … NX GET`, whether the key was free or not, as one version of Garnet does.
 fn without_holders(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let [set, key, value, nx, get, px, ttl] = &words[..] else { return words };
     if [set, nx, get, px].map(|word| &word[..]) != [&b"SET"[..], b"NX", b"GET", b"PX"] {

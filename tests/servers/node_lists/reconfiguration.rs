@@ -115,7 +115,7 @@ async fn releases_wake_waiters_in_the_next_lists_queue() {
             async move { waiter.lock(&key).wait(SOON).await }
         });
         clients::until_waiting(&joint, &key, 1).await;
-        // Just after the waiter's look. By itself, it looks again a second later.
+        // Just after the waiter's poll. Without a wake-up, the next one is a second later.
         tokio::time::sleep(ms(50)).await;
         let began = Instant::now();
         guard.release().await.expect("released");

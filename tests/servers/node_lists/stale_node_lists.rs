@@ -34,7 +34,8 @@ fn last_start(server: &Server) -> Option<String> {
     record.split_once("start ").map(|(_, lists)| lists.chars().take_while(|end| *end != '\'').collect())
 }
 
-/// A client that takes locks, once its nodes say that it was the last to begin: at its next look.
+/// Builds a client, takes a lock, and waits until its next probe has recorded it on its nodes as the last to
+/// start.
 async fn working(cluster: &Cluster, list: [usize; 3], builder: RedlockBuilder) -> Redlock {
     let before = list.map(|node| last_start(&cluster[node]));
     let redlock = builder.build().await.expect("nodes");
@@ -100,7 +101,7 @@ async fn one_outdated_client_does_not_block_the_new_list() {
     forgotten.try_acquire("work").await.expect("free").release().await.expect("it still works");
 }
 
-/// One node that tells anything keeps no client away. Nor does a record that was lost, or one that is no record.
+/// A false record on one node blocks no client. Nor does a missing or malformed record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_list_record_on_a_single_node_cannot_block_a_client() {
     let cluster = Arc::new(Cluster::start(4));
@@ -123,7 +124,7 @@ async fn a_node_list_record_on_a_single_node_cannot_block_a_client() {
             }
         }
     });
-    // Each way in which the other two may say nothing.
+    // Each way in which the other two nodes may lack a record.
     for lose in [&["DEL", "redquorum:lists"][..], &["SET", "redquorum:lists", "x"], &["FLUSHALL"]] {
         for node in [2, 3] {
             cluster[node].command(lose);
@@ -140,7 +141,7 @@ async fn a_node_list_record_on_a_single_node_cannot_block_a_client() {
     lying.join().expect("no panic");
 }
 
-/// A user without the rights for the record takes locks as before, and leaves none.
+/// A user without the permissions for the record takes locks as before, and leaves none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_work_without_permission_for_the_list_record() {
     let cluster = Cluster::start(3);

@@ -1,4 +1,5 @@
-//! The client's log lines about its nodes at `warn`: one for each change, with possible numbers and with fitting hints.
+//! The client's warnings about its nodes: one for each state change, with plausible numbers and relevant
+//! hints.
 
 use std::io::copy;
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -13,7 +14,7 @@ use redquorum::{NodeVote, Redlock};
 /// Short, so that restart delays are short.
 const TTL: Duration = Duration::from_secs(2);
 
-/// A client looks at each node this often.
+/// The probe interval.
 const LOOK: Duration = Duration::from_secs(5);
 
 /// The warnings about one server.
@@ -52,8 +53,8 @@ impl Change {
     }
 }
 
-/// Each change of a node causes one warning. A restart causes another one, for the connection that it ends. The
-/// remaining time is said only if it is known.
+/// Each change of a node causes one warning. A restart causes another one, for the connection that it ends.
+/// The remaining time is logged only if it is known.
 #[tokio::test]
 async fn each_node_state_change_logs_one_warning() {
     let flushes: [&[&str]; 4] =
@@ -83,7 +84,7 @@ async fn each_node_state_change_logs_one_warning() {
         change.happens_to(server);
         tokio::time::sleep(ms(5)).await;
     }
-    // The time of one more look than needed.
+    // Allow for one extra probe.
     tokio::time::sleep(LOOK + ms(1_000)).await;
     eventually(2 * SOON, "they count again", all_count).await;
     let is_logged = |server: &Server| {
@@ -144,8 +145,8 @@ impl Leaves {
     }
 }
 
-/// If a server closes connections without an answer, the hint about TLS is given only if the server has never answered
-/// this client.
+/// If a server closes connections without a reply, the hint about TLS is given only if the server has never
+/// replied to this client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_previously_working_server_gets_no_tls_hint() {
     let server = Server::start();
@@ -171,14 +172,14 @@ async fn a_previously_working_server_gets_no_tls_hint() {
     eventually(SOON, "the hint", || trouble(1).contains("does the port speak TLS?")).await;
 }
 
-/// Each documented right that is missing is logged once, with what is lost, however many connections there are. With
-/// all rights there is no such line.
+/// Each missing documented permission is logged once with the affected feature, however many connections
+/// there are. With all permissions, nothing is logged.
 #[tokio::test]
 async fn each_missing_permission_is_logged_once() {
     let server = Server::start();
     let documented = crate::security::access::documented_rules();
     let rights: Vec<_> = documented.iter().filter_map(|rule| rule.strip_prefix('+')).collect();
-    // Without this right a client cannot connect to another database, which is another error.
+    // Without this permission a client cannot connect to another database, which is another error.
     let without = rights.iter().copied().filter(|right| *right != "select").chain([""]);
     for (number, right) in without.enumerate() {
         let user = format!("app{number}");

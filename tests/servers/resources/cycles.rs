@@ -11,7 +11,7 @@ use redis::FromRedisValue;
 /// This long after the last call, no key is left.
 const CLEAN: Duration = Duration::from_secs(1);
 
-/// Waits until no key is left, and says how long that took.
+/// Waits until no key is left, and returns how long that took.
 async fn clean(cluster: &Cluster) -> Duration {
     let started = Instant::now();
     eventually(CLEAN + SLACK, "no key is left on any node", || keys_left(cluster) == 0).await;
@@ -57,7 +57,6 @@ async fn cycles_leave_no_key(cycles: u64) {
     assert_eq!(redlock.pending_cleanups(), 0);
 }
 
-/// After thousands of cycles, no key is left within a second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_key_is_left_after_many_cycles() {
     cycles_leave_no_key(if cfg!(debug_assertions) { 4_000 } else { 20_000 }).await;
@@ -119,7 +118,6 @@ async fn dropped_acquires_leave_no_key(acquires: u64) {
     assert_eq!(redlock.pending_cleanups(), 0);
 }
 
-/// After hundreds of acquires dropped at random moments, no key is left within a second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_key_is_left_by_dropped_acquires() {
     dropped_acquires_leave_no_key(if cfg!(debug_assertions) { 1_000 } else { 3_000 }).await;

@@ -53,7 +53,6 @@ async fn cycle_with_a_frozen_node(cycles: u64) {
     eventually(SOON, "no key is left", || keys_left(&cluster) == 0).await;
 }
 
-/// Memory does not grow with the number of cycles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_node_causes_no_memory_growth() {
     if !alone("resources::frozen_node::a_frozen_node_causes_no_memory_growth") {

@@ -26,7 +26,7 @@ fn at(sorted: &[Duration], share: f64) -> Duration {
     sorted[((sorted.len() as f64 * share) as usize).min(sorted.len() - 1)]
 }
 
-/// While a holder stays, all waiters of one client together look once a second.
+/// While the lock is held, all waiters of one client share one poll a second.
 #[tokio::test]
 async fn idle_waiters_poll_once_a_second() {
     let cluster = Cluster::start(5);
@@ -37,7 +37,7 @@ async fn idle_waiters_poll_once_a_second() {
         .collect();
     until_waiting(&clients[0], KEY, 20).await;
     let line = line_node(&clients[0]).await;
-    // Waiters that have just entered may still look for themselves once.
+    // Waiters that have just entered may still poll individually once.
     tokio::time::sleep(ms(1_000)).await;
 
     let (before, started) = (scripts(&cluster[line]), Instant::now());
@@ -93,7 +93,8 @@ async fn hand_overs_with_killed_connections(count: usize) -> Vec<Duration> {
     let released = Arc::new(std::sync::Mutex::new(None::<Instant>));
     let mut tasks = Vec::new();
     for _ in 0..4 {
-        // A request that a killed connection left open is a debt for a TTL. This TTL is over when the client closes.
+        // A request that a killed connection left open is a pending cleanup for one TTL. This TTL ends before
+        // `close` times out.
         let redlock = connected(builder(cluster.urls()).ttl(ms(4_000))).await;
         let (left, holders, released) = (left.clone(), holders.clone(), released.clone());
         tasks.push(tokio::spawn(async move {
@@ -107,7 +108,7 @@ async fn hand_overs_with_killed_connections(count: usize) -> Vec<Duration> {
                 *released.lock().expect("a lock") = Some(Instant::now());
                 let _ = guard.release().await;
             }
-            // A client that ends with its last handle leaves its open debts to the TTL.
+            // Dropping the last handle would leave the pending cleanups to the TTL.
             assert!(redlock.close(SOON).await, "all debts settled");
             gaps
         }));

@@ -1,4 +1,4 @@
-//! Access to servers: users, passwords, databases, sockets, old protocols, and missing rights.
+//! Access to servers: users, passwords, databases, sockets, old protocols, and missing ACL permissions.
 
 use std::collections::BTreeSet;
 use std::future::IntoFuture;
@@ -94,8 +94,8 @@ async fn a_lock_released_by_script_is_free_for_the_next_attempt() {
     next.release().await.expect("still ours");
 }
 
-/// The error names the missing right, and nothing else fails. The test uses a key outside the user's pattern, and commands
-/// that the user may not run.
+/// The error names the missing permission, and nothing else fails. The test uses a key outside the user's
+/// pattern, and commands that the user may not run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_name_missing_permissions() {
     let cluster = Cluster::start(3);
@@ -130,8 +130,8 @@ async fn errors_name_missing_permissions() {
     }
 }
 
-/// Releasing a lock needs no right to its queue. A user without the commands of sorted sets and hashes frees the lock at
-/// once, although others wait. The same is true if another type of data has the queue's name.
+/// Releasing a lock needs no access to its queue. A user without the commands of sorted sets and hashes frees
+/// the lock at once, although others wait. The same is true if another type of data has the queue's name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn release_works_without_access_to_the_queue() {
     use clients::undelayed::{builder, client};
@@ -255,8 +255,9 @@ pub fn documented_rules() -> Vec<String> {
     line.split_whitespace().skip(2).map(str::to_owned).collect()
 }
 
-/// The documented rights are enough for everything, also for the restart delay and the queue. No server refuses a command,
-/// and no node reports a missing right. Every command that a script calls is among them.
+/// The documented permissions are enough for everything, also for the restart delay and the queue. No server
+/// refuses a command, and no node reports a missing permission. Every command that a script calls is among
+/// them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_documented_permissions_are_enough() {
     let cluster = Cluster::start(3);
@@ -299,7 +300,7 @@ async fn the_documented_permissions_are_enough() {
     let (first, second) = (waiter.await.expect("no panic"), tokio::time::timeout(ms(200), second).await);
     first.expect("handed over").release().await.expect("released");
     drop(second);
-    // Waits for the next look at each server.
+    // Waits for the next probe of each server.
     tokio::time::sleep(ms(5_200)).await;
 
     for node in one.nodes() {
@@ -334,8 +335,8 @@ async fn the_documented_permissions_are_enough() {
 /// The commands of a plain lock. Without them nothing else works.
 const LOCK: &[&str] = &["lock", "fenced", "line", "woken", "waits", "told", "beat"];
 
-/// For each documented right, what does not work without it, as [`probe`] names it. Everything else works. Servers before
-/// 7.0 cannot compare lives by themselves, and need `pttl` as well.
+/// For each documented permission, what does not work without it, as [`probe`] names it. Everything else
+/// works. Servers before 7.0 cannot compare TTLs by themselves, and need `pttl` as well.
 const LOST: [(&str, &[&str]); 35] = [
     ("ping", &[]),
     // Only batching is lost, which `batching.rs` tests.
@@ -386,7 +387,8 @@ const LOST_BESIDE_OWN_COMMANDS: [(&str, &[&str]); 3] = [
 const EVERYTHING: [&str; 11] =
     ["lock", "fenced", "line", "woken", "waits", "run", "fsync", "marker", "named", "told", "beat"];
 
-/// Whether every node tells a client with a restart delay at once that the marker is gone, and counts the client's looks.
+/// Whether a client with a restart delay is notified at once when a node's marker is deleted, and whether
+/// every node has a probe counter.
 async fn watched(cluster: &Cluster, user: &str, prefix: &str) -> (bool, bool) {
     let urls: Vec<_> = cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
     let builder = redquorum::Redlock::builder().nodes(urls).prefix(prefix).without_wait_queue();
@@ -400,7 +402,7 @@ async fn watched(cluster: &Cluster, user: &str, prefix: &str) -> (bool, bool) {
         }
         marked()
     };
-    // The next regular look is five seconds away.
+    // The next regular probe is five seconds away.
     let told = within(ms(3_000)).await && {
         cluster.command(&["DEL", &marker]);
         within(ms(2_500)).await
@@ -475,7 +477,7 @@ async fn probe(cluster: &Cluster, user: &str, prefix: &str) -> BTreeSet<&'static
     for _ in 0..15 {
         tokio::time::sleep(ms(100)).await;
         queued = if in_queue() { queued + 1 } else { 0 };
-        // Without a queue, its notes about clients mean nothing.
+        // Without a queue, its client records are meaningless.
         waking = if queued > 0 && woken() { waking + 1 } else { 0 };
         if waking == 4 {
             break;
@@ -510,7 +512,7 @@ async fn probe(cluster: &Cluster, user: &str, prefix: &str) -> BTreeSet<&'static
     works
 }
 
-/// Whether a client in the queue expects to be woken, as the queue's own notes say.
+/// Whether a queued client expects wake-ups, according to the queue's client records.
 fn is_woken(server: &Server, lives: &str) -> bool {
     let Value::Array(notes) = server.command(&["HVALS", lives]) else { return false };
     notes.iter().any(|note| matches!(note, Value::BulkString(note) if note.starts_with(b"w")))
@@ -557,7 +559,7 @@ fn refused(server: &Server, user: &str) -> BTreeSet<String> {
     used.map(|fields| field(fields, "object").to_lowercase()).collect()
 }
 
-/// The documented rights are the least possible. Each is really used. Without it, exactly that is lost which the
+/// The documented permissions are minimal: each is used, and removing it loses exactly the features that the
 /// documentation names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_documented_permission_is_needed_for_its_stated_feature() {
@@ -592,7 +594,7 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
         assert!(is_documented(right, &documented), "docs/operations.md tells something else of {right}");
         let own = listed(&LOST_BESIDE_OWN_COMMANDS).filter(|_| has_own_commands);
         assert_eq!(lost, own.unwrap_or(documented), "without {right}");
-        // The other commands of these two rights are checked below.
+        // The other commands of these two permissions are checked below.
         if !["select", "eval"].contains(right) {
             // Servers before 7.0 cannot tell subcommands apart.
             let command = right.split('|').next().unwrap_or(right);
@@ -631,8 +633,8 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
     again.lock("forgotten").wait(SOON).await.expect("the TTL frees it").release().await.expect("released");
 }
 
-/// If the user may not give a queue an end, no part of the queue is written. So a client that waited without success
-/// leaves no key without an end.
+/// If the user may not set a TTL on a queue, none of its keys is written. So a waiter that times out leaves
+/// no key without a TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_queue_key_is_written_without_permission_to_expire_it() {
     use clients::undelayed::builder;
@@ -652,7 +654,7 @@ async fn no_queue_key_is_written_without_permission_to_expire_it() {
     }
 }
 
-/// Whether the table of docs/operations.md says that this is lost with a right.
+/// Whether the table of docs/operations.md says that this is lost with a permission.
 fn is_documented(right: &str, lost: &BTreeSet<&str>) -> bool {
     let text = include_str!("../../../docs/operations.md").replace("\\|", "/");
     let right = format!("`{}`", right.replace('|', "/"));
@@ -681,13 +683,13 @@ fn is_documented(right: &str, lost: &BTreeSet<&str>) -> bool {
         ("told", told("a flush is")),
         ("beat", told("a rollback")),
     ];
-    // The client has to report some missing rights although this test cannot show what is lost. The right to the database is
-    // an exception: the text tells of it.
+    // The table must also list permissions whose loss this test cannot observe. `select` is the exception:
+    // the text covers it.
     let all = each.iter().all(|(what, is_told)| !lost.contains(what) || *is_told);
     all && (right == "`select`" || !losses.is_empty())
 }
 
-/// The documented patterns are the least possible as well. Without the pattern of keys, the pattern of channels or the
+/// The documented patterns are minimal too. Without the pattern of keys, the pattern of channels or the
 /// password, the client gets the right error, or loses exactly what is documented.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_documented_acl_patterns_and_password_are_all_required() {

@@ -80,7 +80,7 @@ async fn passwords_never_appear_in_output() {
     let working = builder([nodes[0].clone()]).build().await.expect("one node");
     until_votes(&working, |outcomes| outcomes[0] == Outcome::Granted).await;
     exercise(&logs, &working).await;
-    // A wait in the queue says most.
+    // A wait in the queue logs the most.
     let held = working.acquire("held").await.expect("free");
     logs.note(format!("{:?}", working.lock("held").wait(ms(300)).await.map(drop)));
     drop(held);

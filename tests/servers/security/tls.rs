@@ -6,7 +6,7 @@ use harness::{Certificate, Cluster, Server, eventually};
 use redis::{Client, ConnectionInfo, IntoConnectionInfo, TlsCertificates};
 use redquorum::{AcquireError, BuildError, Health, NodeAddress};
 
-/// Whether the server program can do TLS. If not, a line says so.
+/// Whether the server supports TLS. Reports a skip if not.
 fn tls_is_there() -> bool {
     let there = Server::supports_tls();
     if !there {
@@ -70,7 +70,7 @@ async fn tls_mismatches_are_reported_with_their_cause() {
     assert_eq!(troubles.len(), 3, "{trouble}");
     assert!(troubles[0].contains("speak TLS"), "{trouble}");
     assert!(troubles[1].to_lowercase().contains("certificate"), "{trouble}");
-    // A plain server never answers a TLS greeting, so the client can only wait for its timeout.
+    // A plain server never replies to a TLS handshake, so the client can only wait for its timeout.
     assert!(troubles[2].contains("tls-port"), "{trouble}");
 
     let redlock = builder(nodes).lazy().build().await.expect("a lazy client");
@@ -157,8 +157,8 @@ async fn child_process_trusts_the_platform_root_certificates() {
     assert!(most < before + (16 << 20), "{} MiB more", (most - before) >> 20);
 }
 
-/// A node whose certificate is trusted by the platform works like any other, and its answers are limited as over plain
-/// TCP. Other roots of the platform may be broken.
+/// A node whose certificate is trusted by the platform works like any other, and its reply size is limited as
+/// over plain TCP. Other roots of the platform may be broken.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tls_with_platform_roots_works_and_limits_reply_size() {
     if !tls_is_there() {
