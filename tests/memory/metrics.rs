@@ -122,7 +122,8 @@ async fn metrics_are_recorded_under_their_documented_names() {
     assert_eq!(shown, documented);
 }
 
-/// What a client leaves to the TTL is no longer pending: the gauge is shared by all clients of the process.
+/// The gauge is shared by all clients of the process, so a dropped client must subtract the cleanups that it
+/// leaves to the TTL.
 #[tokio::test(start_paused = true)]
 async fn a_dropped_client_leaves_no_pending_cleanups_in_the_gauge() {
     let recorder = PrometheusBuilder::new().build_recorder();

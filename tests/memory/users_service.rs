@@ -152,7 +152,7 @@ async fn nothing_is_written_without_the_lock() {
     assert!((600..610).contains(&told), "within a TTL: {told} s");
 }
 
-/// If a node forgets everything in the middle of the work, no other client gets the lock, and the work goes on.
+/// If a node loses its data in the middle of the work, no other client gets the lock, and the work continues.
 #[tokio::test(start_paused = true)]
 async fn a_wiped_node_allows_no_second_holder() {
     let cluster = MemoryCluster::new(3);
@@ -171,7 +171,7 @@ async fn a_wiped_node_allows_no_second_holder() {
     assert!(waited >= PRINTING / 2 + PRINTING, "only after the first had ended: {waited:?}");
 }
 
-/// A machine that was suspended for an hour does not go on with an old lock.
+/// A machine that was suspended for an hour does not keep using an old lock.
 #[tokio::test]
 async fn work_is_interrupted_after_a_system_suspend() {
     let clock = ManualClock::new();

@@ -148,7 +148,7 @@ fn what_if_predicts_latency_without_each_node() {
 #[test]
 fn fixed_rate_latency_includes_the_stall_of_a_frozen_majority() {
     let cluster = Cluster::start(3);
-    // So few that the stall also holds back requests, whose wait must count.
+    // Few enough in flight that the stall also holds back requests, whose wait must count.
     let mut bench = spawn(cli(&cluster, &words("--json bench --rate 200 --duration 3s --in-flight 10")));
     while !bench.ends_within(Duration::from_millis(500)) {
         cluster[..2].iter().for_each(Server::freeze);

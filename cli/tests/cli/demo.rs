@@ -49,7 +49,6 @@ fn assert_passes_without(output: &Output, parts: &[&str]) {
     assert!(widest <= Some(78), "{widest:?} columns");
 }
 
-/// Without any server, all steps pass.
 #[test]
 fn demo_passes_in_memory() {
     assert_all_well(&demo(&[]));
@@ -95,7 +94,6 @@ fn demo_survives_pauses() {
     assert_all_well(&running.end());
 }
 
-/// A demo that cannot start has its own exit code.
 #[test]
 fn demo_refuses_too_few_nodes() {
     let output = demo(&["redis://127.0.0.1:1".to_owned()]);

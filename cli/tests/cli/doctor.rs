@@ -52,7 +52,7 @@ pub fn diagnose(urls: &[String], args: &[&str]) -> (i32, BTreeSet<String>, Value
 #[track_caller]
 fn assert_agrees(urls: &[String], args: &[&str], ended: i32, value: &Value) {
     let mut command = cli_without_nodes(&["--json", "nodes"]);
-    // Nodes that will vote soon may have begun to since the doctor asked.
+    // Nodes in their restart delay may have become eligible since `doctor` ran.
     if value["findings"]
         .as_array()
         .is_some_and(|findings| findings.iter().any(|it| it["fault"] == "too-young"))
@@ -80,7 +80,7 @@ fn assert_agrees(urls: &[String], args: &[&str], ended: i32, value: &Value) {
     }
 }
 
-/// Asserts what is found, and the code for it.
+/// Asserts the findings and the exit code.
 #[track_caller]
 fn assert_found(urls: &[String], args: &[&str], code: i32, faults: &[&str]) {
     let (ended, found, value) = diagnose(urls, args);
@@ -596,7 +596,6 @@ fn clock_offset_and_drift_are_reported() {
     assert_found(&two, &[], 2, &["fencing-clocks", "clock-offset", "client-clock"]);
 }
 
-/// The list names every kind, for people and machines.
 #[test]
 fn the_list_flag_shows_every_check() {
     let shown = out(&run_to_end(cli_without_nodes(&["doctor", "--list"])));

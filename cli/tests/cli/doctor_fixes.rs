@@ -95,11 +95,11 @@ const PLANTS: [Plant; 15] = [
     right("lock-command-refused", &[&["ACL", "SETUSER", USER, "resetkeys", "~other:*"]]),
 ];
 
-/// Three nodes of which one has the fault, and how a client of them names them.
+/// Three nodes, one of which has the fault, and their URLs.
 struct Planted {
     cluster: Cluster,
     urls: Vec<String>,
-    /// Clients that do nothing, if they are the fault.
+    /// Idle connections, if those are the fault.
     _clients: Vec<TcpStream>,
 }
 
@@ -264,7 +264,7 @@ fn a_server_without_config_gets_advice_instead_of_commands() {
     }
 }
 
-/// A replica becomes a server of its own: first a primary, and only then without the marker of the other.
+/// The commands first promote the replica, and only then reset the marker that it copied.
 #[test]
 fn suggested_commands_promote_a_replica_and_reset_its_marker() {
     for (shell, with_file) in shells().into_iter().zip([true, false, true]) {
@@ -284,7 +284,7 @@ fn suggested_commands_promote_a_replica_and_reset_its_marker() {
     }
 }
 
-/// A replica that is no node of the list, and a copy of another node's data.
+/// Covers a replica that is not in the node list, and a node with a copy of another's data.
 #[test]
 fn suggested_commands_fix_unlisted_replicas_and_copied_data() {
     let planted = Planted::new(&setting("has-replicas", &[]), false);

@@ -44,9 +44,10 @@ fn alike(text: &str) -> String {
         (r"-p [0-9]+", "-p PORT"),
         (r"[0-9A-F]{16}…", "HOLDER"),
         (r"(Redis|Valkey) [0-9.]+", "SERVER"),
-        // Of fewer than a thousand times there is no p99.9.
+        // With fewer than a thousand samples there is no p99.9.
         (r"[0-9]+(\.[0-9]+)? ?(µs|ms|s|min)\b| - ", " TIME "),
-        // Which of them answered before it was decided; and servers before 7.0 do not name the holder.
+        // Which nodes reply before the result is decided varies, and servers before 7.0 do not name the
+        // holder.
         (r"held by (HOLDER|another) in TIME|not waited for", "ANSWER"),
         (r", [0-9] pending of", " of"),
         (r"([^0-9.(])[0-9]+(\.[0-9]+)?\b", "${1}NUMBER"),
@@ -166,11 +167,11 @@ fn doctor_output_matches_the_manual() {
     }
     let (calls, printed) = console("redquorum doctor");
     let shown = out(&home.shell(&calls));
-    // What only those read who switch the guard off.
+    // This line appears only with --no-restart-delay.
     assert_alike(&shown.replace("The restart delay was not checked (--no-restart-delay).\n", ""), &printed);
 }
 
-/// Also with charts, as the README calls it.
+/// Runs the README's call, which also writes an HTML report.
 #[test]
 fn bench_output_matches_the_manual() {
     let home = Home::new();
@@ -181,7 +182,7 @@ fn bench_output_matches_the_manual() {
     let output = home.shell(drawn.next().expect("a call"));
     let shown = out(&output);
     assert_eq!(code(&output), 0, "{shown}");
-    // What follows only those read who have it drawn, or whose machine was too busy to measure all.
+    // Later lines appear only with an HTML report, or if the machine was too busy to measure everything.
     let end = shown.lines().position(|line| line.starts_with("fairness")).expect("the last figure");
     let figures: String = shown.lines().take(end + 1).map(|line| format!("{line}\n")).collect();
     // On a busy machine a node may connect too late to have any sample, and then has no maximum either.

@@ -148,8 +148,8 @@ fn each_command_has_a_manual_page() {
     assert!(run.contains("EXAMPLES"), "{run}");
 }
 
-/// An error shows a command's usage as its help does: nothing that was given, in a flag or in the environment, looks as if it
-/// were required.
+/// A usage error shows the same usage line as the help, so options that were given by flag or variable do not
+/// appear to be required.
 #[test]
 fn usage_errors_show_the_same_usage_as_help() {
     let usage = |text: &str| {
@@ -272,7 +272,7 @@ fn control_characters_in_names_and_paths_are_escaped() {
     }
 }
 
-/// In a pipe there are no colours; on request there are; a reader that goes away is no panic.
+/// Pipes get colours only on request, and a closed pipe causes no panic.
 #[test]
 fn pipes_get_plain_text() {
     let cluster = Cluster::start(3);

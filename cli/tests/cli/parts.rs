@@ -33,7 +33,8 @@ impl Steps {
     }
 }
 
-/// Invariant: a lock is held from `acquire` to `release`, over processes; its file is its owner's alone, and gone with it.
+/// Invariant: a lock is held across processes from `acquire` to `release`. Its file has mode 0600, and is
+/// deleted on release.
 #[test]
 fn a_lock_passes_from_process_to_process() {
     let steps = Steps::new();
@@ -78,7 +79,7 @@ fn a_lost_lock_is_reported() {
     assert!(!steps.scratch.path("lock").exists(), "a file of nothing is no use");
 }
 
-/// Invariant: while it is not known whether the lock is held, the file stays, and the same call works later.
+/// Invariant: while the lock's state is unknown, the file is kept, so the same call can be retried.
 #[test]
 fn an_outage_keeps_the_parts_file_for_a_retry() {
     let steps = Steps::new();
@@ -114,7 +115,8 @@ fn a_full_disk_during_extend_keeps_the_lock_and_its_file() {
     assert!(!steps.is_held());
 }
 
-/// Invariant: a limit for the size of files is an error like a full disk. It ends no process, so that no lock is left.
+/// Invariant: exceeding the file size limit is an error, like a full disk. It does not kill the process, so
+/// no lock is left.
 #[cfg(target_os = "linux")]
 #[test]
 fn exceeding_the_file_size_limit_is_an_error_and_leaves_no_lock() {
@@ -134,7 +136,8 @@ fn exceeding_the_file_size_limit_is_an_error_and_leaves_no_lock() {
     assert_eq!(std::fs::read_dir(steps.scratch.dir()).expect("a directory").count(), 0, "a draft is left");
 }
 
-/// Invariant: a lock that could not be released is not left behind: if its file cannot be written, or a signal ends the call.
+/// Invariant: `acquire` leaves no lock behind if it cannot write the parts file, or if a signal interrupts
+/// it.
 #[test]
 fn acquire_releases_the_lock_if_no_parts_file_is_written() {
     let steps = Steps::new();

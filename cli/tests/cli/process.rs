@@ -66,7 +66,7 @@ fn the_first_process_ends(runs: u64) {
         let Some(command) = first_process(&cluster, &["run", "job", "--", "sleep", "20"]) else { return };
         let running = spawn(command);
         let pid = inner(running.pid());
-        // The system drops a signal that comes while it loads the program; from then on none is lost.
+        // The kernel drops signals to PID 1 until it has blocked or handled them.
         eventually("the program runs", || keeps_term(pid));
         thread::sleep(Duration::from_micros(run % 40 * 500));
         kill(pid, Signal::SIGTERM).expect("it is there");
@@ -91,7 +91,7 @@ fn pid_1_of_a_container_exits_on_a_signal_in_500_runs() {
     the_first_process_ends(harness::soak_size(500));
 }
 
-/// Invariant: an orphan that the command did not start, brought into the container from outside, outlives a lost lock.
+/// Invariant: when the lock is lost, the CLI does not kill an orphan that entered the container from outside.
 #[test]
 fn an_unrelated_orphan_is_not_killed() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
@@ -247,7 +247,7 @@ fn file_descriptor_exhaustion_is_an_error() {
 #[test]
 fn thread_exhaustion_is_an_error() {
     let cluster = Cluster::start(3);
-    // Limits do not bind an administrator.
+    // The limit does not apply to root.
     let other = ["--reuid=65534", "--regid=65534", "--clear-groups"];
     let program = env!("CARGO_BIN_EXE_redquorum");
     let works = Command::new("setpriv").args(other).args([program, "--version"]).output();

@@ -144,7 +144,7 @@ fn ctrl_c_while_waiting_ends_the_wait() {
     assert_eq!(code(&holder.end()), 0);
 }
 
-/// Ctrl-C while the command runs: it is the command's to decide, and the lock is released after it.
+/// The command handles Ctrl-C itself, and the lock is released after it exits.
 #[test]
 fn ctrl_c_while_holding_ends_the_command() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
@@ -193,7 +193,6 @@ fn ctrl_c_also_ends_the_calling_script() {
     }
 }
 
-/// Ctrl-C while the release is waited for: the command has ended, and its code stands.
 #[test]
 fn ctrl_c_while_releasing_keeps_the_exit_code() {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
@@ -250,7 +249,6 @@ fn wait_for_all_flag_holds_the_lock_until_background_processes_exit() {
     assert_eq!(code(&kept.end()), 4);
 }
 
-/// Invariant: once only a daemon is left to wait for, it gets the requests to end.
 #[test]
 #[cfg(target_os = "linux")]
 fn wait_for_all_flag_forwards_termination_signals_to_daemons() {
@@ -650,7 +648,7 @@ fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
     eventually("the TTL frees it", || cluster.iter().all(|server| !server.exists("job")));
 }
 
-/// On a terminal, Ctrl-C goes to the command, which has the terminal to itself, and gives it back.
+/// On a terminal, the command becomes the foreground process group, so it gets Ctrl-C.
 #[test]
 fn the_command_gets_the_terminal_and_ctrl_c() {
     let cluster = Cluster::start(3);

@@ -107,7 +107,7 @@ fn free_or_held_requires_a_majority_of_eligible_nodes() {
     cluster[1].kill9();
     assert_is("unknown", Value::Null, 69);
 
-    // Nodes that may have forgotten the lock are no proof that it is free.
+    // Nodes that may have lost the key do not prove that the lock is free.
     let young = Cluster::just_started(3);
     let mut command = cli_without_nodes(&["--json", "status", "--free", "job"]);
     command.env("REDQUORUM_NODES", young.urls().join(","));
@@ -217,7 +217,7 @@ fn unreachable_nodes_are_listed() {
     assert_eq!(code(&run_to_end(cli(&cluster, &["status", "job"]))), 69);
 }
 
-/// An address of IPv6 is shown as it is written in a URL: else its port looks like a part of it.
+/// An IPv6 address is bracketed as in a URL, to separate it from its port.
 #[test]
 fn ipv6_addresses_are_shown_in_brackets() {
     let output = run_to_end(cli_without_nodes(&["nodes", "--nodes", "redis://[::1]:1"]));

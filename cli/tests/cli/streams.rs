@@ -1,4 +1,4 @@
-//! Invariant: no state of standard input, output or error changes what happens to a lock, to its command, or the exit code.
+//! Invariant: the state of the standard streams affects neither the lock, the command, nor the exit code.
 
 use std::fs::File;
 use std::io::{PipeReader, Write as _};

@@ -33,7 +33,8 @@ pub fn cli_without_nodes(args: &[&str]) -> Command {
 
 /// Like [`cli_without_nodes`], for the executable at this path.
 pub fn cli_at(program: &str, args: &[&str]) -> Command {
-    // As from a shell's prompt: a signal that is ignored when the tool starts stays ignored, as in a background job.
+    // Reset signal dispositions as an interactive shell would, because the CLI keeps ignoring signals that
+    // are ignored at its start.
     let mut command = Command::new(if cfg!(target_os = "linux") { "env" } else { program });
     if cfg!(target_os = "linux") {
         command.args(["--default-signal", program]);
@@ -76,7 +77,7 @@ pub fn err(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Runs it to its end.
+/// Runs it to completion.
 #[track_caller]
 pub fn run_to_end(mut command: Command) -> Output {
     command.output().expect("the tool runs")

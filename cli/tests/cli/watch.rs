@@ -4,7 +4,7 @@ use crate::support::*;
 use crate::terminal::Terminal;
 use harness::Cluster;
 
-/// In a terminal, what happens to nodes and locks shows; a key ends it, and the terminal is as before.
+/// `watch` shows changes of nodes and locks, exits on `q`, and restores the terminal.
 #[test]
 fn watch_shows_changes_and_restores_the_terminal() {
     let cluster = Cluster::start(3);

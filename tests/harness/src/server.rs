@@ -68,8 +68,8 @@ impl ServerBuilder {
         self
     }
 
-    /// Starts it as a new server, which does not vote for one restart delay. Otherwise it looks as if it had served clients for a
-    /// day, until its first restart: it reports that uptime, and has a marker of that age for clients without a prefix.
+    /// Starts it as a new server, which does not vote for one restart delay. By default, until its first
+    /// restart, a server reports a day of uptime and has a marker of that age for clients without a prefix.
     pub fn just_started(mut self) -> Self {
         self.just_started = true;
         self

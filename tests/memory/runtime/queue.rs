@@ -1,4 +1,4 @@
-//! Waiting in the queue, on nodes in memory and with paused time: every way into the queue and every way out.
+//! Every way to enter and leave the wait queue, on in-memory nodes with paused time.
 
 use std::future::poll_fn;
 use std::pin::pin;

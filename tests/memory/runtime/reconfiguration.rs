@@ -25,8 +25,7 @@ async fn begun(
     change
 }
 
-/// A held lock stays on the earlier nodes until it ends. Only then the step has ended, and only then the next but one
-/// can begin.
+/// A held lock stays on the old nodes until it ends, and the change completes only then.
 #[tokio::test(start_paused = true)]
 async fn a_node_change_completes_when_the_last_lock_on_the_old_nodes_ends() {
     let cluster = MemoryCluster::new(5);
@@ -55,7 +54,7 @@ async fn a_node_change_completes_when_the_last_lock_on_the_old_nodes_ends() {
     assert!(cluster.nodes().iter().all(|node| node.holder("other").is_none()));
 }
 
-/// Lists without a list in common with the present ones would make two holders.
+/// A change with no list in common with the current ones would allow two holders.
 #[tokio::test(start_paused = true)]
 async fn a_node_change_without_a_common_list_is_refused() {
     let (cluster, [redlock]) = start_with_ttl(5).await;
@@ -98,7 +97,7 @@ async fn change_nodes_does_not_wait_for_an_expired_lock() {
     assert!(matches!(expired.release().await, Err(ReleaseError::Expired { .. })));
 }
 
-/// An acquire that waits goes on with the new lists, within its own limit.
+/// An acquire that waits continues with the new lists, within its own limit.
 #[tokio::test(start_paused = true)]
 async fn waiting_acquires_switch_to_the_new_lists() {
     let (cluster, [redlock, rival]) = start_with_ttl(5).await;
@@ -279,8 +278,8 @@ async fn change_nodes_waits_until_every_new_node_can_vote() {
     assert!(started.elapsed() < TTL, "{:?}", started.elapsed());
 }
 
-/// A client that goes back does not wait for locks that were acquired on the same list before. The step that was taken back
-/// does not count as taken.
+/// Reverting a change does not wait for locks that were acquired on the original list. The reverted change
+/// fails with `ChangedAgain`.
 #[tokio::test(start_paused = true)]
 async fn undoing_a_node_change_does_not_wait_for_locks_on_the_original_nodes() {
     let (cluster, [redlock]) = start_with_ttl(5).await;

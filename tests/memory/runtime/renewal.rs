@@ -430,7 +430,7 @@ async fn close_keeps_renewing_locks_until_its_deadline_and_then_releases_them() 
     assert!(!guard.is_valid());
     sleep(TICK).await;
     assert_eq!(holders(&cluster), 0);
-    // The error must show that a retry would be useless.
+    // The lock has ended, so the error is final.
     let refused = guard.extend(TTL).await.unwrap_err();
     assert!(matches!(refused, ExtendError::Expired { .. }), "{refused}");
     assert!(guard.release().await.is_err());

@@ -1,4 +1,4 @@
-//! Work under a lock: every way in which it can end, and every place from which it can be started.
+//! Scoped work under a lock: every way in which it can end, and every context from which it can be started.
 
 use std::pin::Pin;
 use std::sync::Arc;

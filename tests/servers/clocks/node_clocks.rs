@@ -67,7 +67,7 @@ async fn fencing_tokens_increase_even_if_all_granting_nodes_have_lagging_clocks(
 
     without(&proxies, 0, &redlock).await;
     let first = token(&redlock).await;
-    // The node that was away has never seen the token, and this one has lost it.
+    // The node that was cut off has never seen the token, and this one has lost it.
     cluster[1].command(&["FLUSHALL"]);
     proxies[0].accept();
     all_vote(&redlock).await;

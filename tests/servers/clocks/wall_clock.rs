@@ -120,8 +120,8 @@ async fn child_process_steps_its_wall_clock() {
     assert!(redlock.close(SOON).await, "all debts settled");
 }
 
-/// Four processes take the lock in turn, while the nodes lose their memory one after the other. Each token is greater
-/// than all earlier ones.
+/// Four processes take the lock in turn, while the nodes lose their data one after the other. Each token is
+/// greater than all earlier ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_across_processes_while_nodes_are_wiped() {
     tokens_rise(300, 2, None).await;
@@ -146,9 +146,11 @@ async fn a_process_clock_ten_years_ahead_advances_tokens_by_at_most_ten_seconds_
     tokens_rise(harness::soak_size(10_000), 10, Some(&faketime().expect("libfaketime is installed"))).await;
 }
 
-/// Four processes take the same fenced lock until there were `count` holders and `wipes` nodes lost their memory.
+/// Four processes take the same fenced lock until there were `count` holders and `wipes` nodes lost their
+/// data.
 ///
-/// Each holder appends its token to one file while it holds the lock. So the order in the file is the order of holders.
+/// Each holder appends its token to one file while it holds the lock. So the order in the file is the order
+/// of holders.
 async fn tokens_rise(count: usize, wipes: usize, library: Option<&Path>) {
     const PROCESSES: usize = 4;
     let cluster = Cluster::start(5);

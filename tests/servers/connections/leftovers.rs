@@ -66,7 +66,7 @@ async fn a_set_executed_after_a_node_unfreezes_is_cleaned_up() {
     ghosts_are_cleared(10).await;
 }
 
-/// The same, with as many as are promised.
+/// The full-size variant, for `make soak`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a figure, for a quiet machine"]
 async fn fifty_late_sets_of_each_kind_are_cleaned_up() {
@@ -128,7 +128,7 @@ async fn leave_a_set_unanswered(cluster: &Cluster, redlock: &Redlock, ttl: Durat
         .release()
         .await
         .expect("released");
-    // The connection is given up first.
+    // The cleanup becomes pending once the client has abandoned the connection.
     eventually(SOON, "the outcome is open", || redlock.pending_cleanups() > 0).await;
 }
 

@@ -198,7 +198,7 @@ async fn a_set_executed_after_a_node_unfreezes_is_released() {
 /// the node once that replies again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pending_release_reaches_a_node_that_recovers() {
-    // Three stages: silent but still trusted, suspect, and with the connection given up.
+    // Three stages: silent but still trusted, suspect, and disconnected.
     for held_for in [ms(0), ms(700), ms(1_600)] {
         let cluster = Cluster::start(3);
         let redlock = client(cluster.urls()).await;
@@ -215,14 +215,15 @@ async fn a_pending_release_reaches_a_node_that_recovers() {
     }
 }
 
-/// A set may still be on the way on a connection that was given up. It is undone when it arrives, although the first undo on
-/// the new connection found no key.
+/// A set may still be in flight on an abandoned connection. It is undone when it arrives, although the first
+/// undo on the new connection found no key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_that_overtook_its_set_is_repeated() {
     let cluster = Cluster::start(3);
     let slow = Proxy::start(&cluster[2]);
     let redlock = connected(builder([cluster[0].url(), cluster[1].url(), slow.url()])).await;
-    // Longer than a reply may be outstanding, so that the set arrives on a connection that the client has given up.
+    // Longer than a reply may be outstanding, so that the set arrives on a connection that the client has
+    // abandoned.
     slow.requests(Mode::Delay(ms(3_000)));
     let guard = redlock.try_acquire("k").await.expect("two nodes grant");
     tokio::time::sleep(ms(100)).await;

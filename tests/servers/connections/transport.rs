@@ -79,8 +79,8 @@ async fn a_black_holed_node_adds_no_latency() {
     eventually(SOON, "no key is left", || keys_left(&cluster) == 0).await;
 }
 
-/// While a node cannot be used, the client tries to connect at a bounded rate, and the other nodes are as fast as always.
-/// The node votes again soon after the repair.
+/// While a node is unusable, the client reconnects at a bounded rate, and the other nodes are not slowed. The
+/// node votes again soon after it recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reconnect_attempts_are_rate_limited() {
     let cluster = Cluster::start_with(5, |_| Server::builder().args(["--requirepass", "one"]));

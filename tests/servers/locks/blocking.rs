@@ -1,7 +1,7 @@
-//! The blocking interface: the same locks on plain threads, without a visible runtime.
+//! The blocking API: the same locks on plain threads, without a visible runtime.
 //!
-//! The protocol below is that of the async interface, and is tested there. These tests are about the new parts: the hidden
-//! thread, calls from any place, waits of threads, and the end of a program.
+//! The protocol is that of the async API, and is tested there. These tests cover the background thread, calls
+//! from any context, blocking waits, and program exit.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Fencing tokens on real servers: they rise, even if clocks are wrong and nodes forget.
+//! Fencing tokens on real servers: they increase even if clocks are wrong and nodes lose their data.
 
 use std::future::IntoFuture;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -77,7 +77,6 @@ async fn fencing_tokens_increase_with_each_holder() {
     assert!(seen.is_sorted_by(|earlier, later| earlier < later), "{seen:?}");
 }
 
-/// Tokens rise while the nodes lose their memory one after the other, without getting it back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_while_nodes_are_wiped_in_turn() {
     use clients::undelayed::client;
@@ -456,8 +455,8 @@ async fn fencing_leaves_one_expiring_counter_per_key() {
     assert!(matches!(reserved, Err(AcquireError::Invalid(InvalidRequest::ReservedKey { .. }))));
 }
 
-/// A retention is refused before anything is sent if a held lock's counter could end, or if servers cannot compute with
-/// it.
+/// A retention is refused before anything is sent if a held lock's counter could expire, or if it is too
+/// large for the servers.
 #[tokio::test]
 async fn impossible_retentions_are_refused() {
     for retention in [Duration::ZERO, ms(29_999), Duration::from_secs(101 * 365 * 86_400), Duration::MAX] {

@@ -177,8 +177,8 @@ fn a_promotion_while_no_client_runs_is_detected() {
     drop((guard, known));
 }
 
-/// The promised figure: attempts in every millisecond from 0 to 5 s after a FLUSHALL of all nodes, and no grant before the
-/// restart delay is over.
+/// The documented figure: after a FLUSHALL of all nodes, attempts every millisecond get no grant until the 5
+/// s restart delay is over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_attempt_succeeds_within_five_seconds_of_a_flush() {
     let (ttl, delay) = (Duration::from_secs(5), Duration::from_millis(5_052));
@@ -486,8 +486,8 @@ async fn a_node_migrated_by_replication_does_not_vote_at_once() {
     refused_until(&rival, deadline).await;
 }
 
-/// A node has lost locks in a way that shows only to clients which knew it before. Once they have noticed, a new client does
-/// not count its vote either.
+/// Only clients that knew the node before can detect these losses. Once they have, a new client does not
+/// count its vote either.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_clients_learn_of_data_loss_that_others_detected() {
     type Forget = fn(&Server, &Server, &VirtualAddress);
@@ -548,8 +548,8 @@ async fn new_clients_learn_of_data_loss_that_others_detected() {
     futures::future::join_all(rounds).await;
 }
 
-/// Many clients notice a loss within a round trip of each other, and each would renew the marker. They settle on one at once.
-/// Otherwise they would keep each other from counting the node's vote.
+/// Many clients detect a loss within one round trip, and each would replace the marker. They must converge on
+/// one at once, or they would keep suspending the node's vote for each other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_clients_agree_on_one_marker() {
     let node = Server::builder().just_started().start();

@@ -138,8 +138,8 @@ async fn save_until(server: &Server, status: &str) {
     .await;
 }
 
-/// If one node evicts a key, the next extensions put it back. If a quorum evicts it, the lock is lost. The next extension
-/// finds that out, and the other nodes never confirm it.
+/// Extensions restore a key that one node evicted. If a quorum evicts it, the next extension reports the lock
+/// as lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_evicted_key_is_restored_on_a_minority_and_is_a_loss_on_a_majority() {
     use clients::fixed_timeout::undelayed::client;

@@ -1,4 +1,4 @@
-//! Clients in the midst of a change of nodes: some know the old list, some both, some the new one.
+//! Clients in the middle of a node change: some have the old list, some both, and some the new one.
 
 use std::time::{Duration, Instant};
 
@@ -23,8 +23,8 @@ async fn both(cluster: &Cluster) -> Redlock {
     joint.build().await.expect("a quorum of each list")
 }
 
-/// A client with both lists excludes clients with either list, in any order. Two clients that are two steps apart are two
-/// holders.
+/// A client with both lists excludes clients with either list, in any order. Clients that are two steps apart
+/// can both hold the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_one_reconfiguration_step_apart_exclude_each_other() {
     let cluster = Cluster::start(5);

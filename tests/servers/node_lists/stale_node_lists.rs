@@ -1,5 +1,5 @@
-//! Clients that a change of nodes has left behind. Clients keep a record of their lists on each node, and one that starts
-//! reads it.
+//! Clients with an outdated node list. Clients record their lists on each node, and a starting client checks
+//! that record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

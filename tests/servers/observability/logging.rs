@@ -111,7 +111,7 @@ async fn each_node_state_change_logs_one_warning() {
     }
 }
 
-/// Leads to a server at first. Later it ends all connections, and each new one at once.
+/// A proxy that first forwards to a server, and later closes all open and new connections.
 struct Leaves {
     port: u16,
     open: Arc<Mutex<Option<Vec<TcpStream>>>>,

@@ -51,8 +51,8 @@ async fn idle_waiters_poll_once_a_second() {
     holder.release().await.expect("released");
 }
 
-/// The queue's node has lost its memory, while the lock is held on the other nodes. Its free key then causes no storm
-/// of attempts.
+/// The queue's node has lost its data while the lock is held on the others. Its free key must not cause a
+/// storm of attempts.
 #[tokio::test]
 async fn a_wiped_queue_node_causes_no_retry_storm() {
     let cluster = Cluster::start(5);
