@@ -256,10 +256,11 @@ impl Target {
     /// nothing was running.
     fn kill(&self, scan: Option<Receiver<Marked>>) -> Option<Moment> {
         let mut killed = Vec::new();
-        let killed_group = self.signal(Signal::SIGKILL);
+        let mut last_kill = self.signal(Signal::SIGKILL).then(now);
         let found = scan.and_then(|scan| scan.recv_timeout(KILL_TIMEOUT).ok());
-        let killed_daemons = found.is_some_and(|found| found.kill(&mut killed));
-        let mut last_kill = (killed_group || killed_daemons).then(now);
+        if found.is_some_and(|found| found.kill(&mut killed)) {
+            last_kill = Some(now());
+        }
         // Repeat the scan, since a process may have forked before it was killed.
         let started = Instant::now();
         while Marked::find(&self.mark, self.group()).kill(&mut killed) && started.elapsed() < KILL_TIMEOUT {
