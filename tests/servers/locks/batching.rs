@@ -85,11 +85,12 @@ async fn a_new_fencing_counter_gets_a_ttl_even_if_the_reply_is_never_read() {
     }
     let proxies = cluster.proxies();
     let redlock = connect(proxies[0].url()).await;
+    let expires = |ttl| ttl < std::time::Duration::MAX;
     proxies[0].replies(Mode::Hold);
 
     tokio::select! {
         result = redlock.lock("k").fenced().into_future() => panic!("{result:?}"),
-        () = eventually(ms(3_000), "a TTL", || cluster[0].pttl("{k}:redquorum:fence").is_some()) => {}
+        () = eventually(ms(3_000), "a TTL", || cluster[0].pttl("{k}:redquorum:fence").is_some_and(expires)) => {}
     }
 }
 
