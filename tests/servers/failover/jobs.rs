@@ -8,6 +8,7 @@ use clients::ms;
 use futures::future::join_all;
 use harness::{Group, eventually};
 use redquorum::{Once, Redlock};
+use tokio::task::block_in_place;
 
 use super::{PATIENCE, builder, client, confirmed, until_primary_is};
 
@@ -50,14 +51,15 @@ async fn voting_client(url: String) -> Redlock {
 /// Starts a job every 40 ms, from before a `SENTINEL FAILOVER` until the old primary has lost its replicas, and then requests
 /// each again. Returns how many there were, and how many never started.
 async fn start_jobs_during_a_planned_failover(servers: usize) -> (usize, usize) {
-    let group = Group::start(servers, 1);
+    // Several of these share a runtime, whose other clients must not be starved.
+    let group = block_in_place(|| Group::start(servers, 1));
     let url = format!("{}&confirm={}", group.url(), servers / 2);
     let redlock = voting_client(url.clone()).await;
     let jobs: Vec<_> = (0..50).map(|number| Job::new(number, (number % 4 != 0).then_some(1))).collect();
     let mut runs = Vec::new();
     for (number, job) in jobs.iter().enumerate() {
         if number == 5 {
-            group.fail_over();
+            block_in_place(|| group.fail_over());
         }
         runs.push(tokio::spawn(job.clone().run(redlock.clone())));
         tokio::time::sleep(ms(40)).await;
