@@ -63,6 +63,8 @@ bugs! {
     OwnerReused => OwnerIsRetired,
     /// A late "absent" reply is healed after the release.
     HealsAfterRelease => OwnerIsRetired,
+    /// A set of a refused batch is repeated after its owner's release.
+    SetRepeatedAfterRelease => OwnerIsRetired,
     /// Undo and release go only to nodes that granted.
     UndoOnlyGrants => ReleaseReachesEveryWrite,
     /// A release that could not be sent is forgotten.
@@ -250,7 +252,7 @@ impl Bug {
     /// The primitive whose histories show it.
     pub fn primitive(self) -> Primitive {
         match self {
-            Self::WaitsHoldingLaterKey => Primitive::Multi,
+            Self::WaitsHoldingLaterKey | Self::SetRepeatedAfterRelease => Primitive::Multi,
             Self::NewestWaiterFirst | Self::SlotIsNotOffered | Self::FreeSlotIsGrant => {
                 Primitive::Semaphore(2)
             }

@@ -414,6 +414,9 @@ impl World {
         let owner = self.calls[call].owner;
         let operation = self.calls[call].operation.name();
         note!(self, "c{client} ← {}: {operation} o{owner}: {reply:?}", NodeId::new(node));
+        self.connections[self.calls[call].connection]
+            .set_batching
+            .handle_reply(&self.calls[call].operation, &reply);
         if let Some(cleanup) = self.calls[call].cleanup.take() {
             self.release_answered(client, call, cleanup, &reply);
         }

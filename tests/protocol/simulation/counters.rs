@@ -38,6 +38,16 @@ counters! {
     LateExecution,
     /// A set of a lease that was already over created a key.
     LateSetOfDeadOwner,
+    /// A set was granted in a batch.
+    BatchGranted,
+    /// A batch set nothing, and one of its sets was repeated alone.
+    BatchRefusedAndRepeated,
+    /// A batch set nothing, and the lease of one of its sets had ended, so that set was not repeated.
+    BatchRefusedAfterRelease,
+    /// A server's error left open whether it had executed a batched set.
+    BatchInDoubt,
+    /// A connection ended before the reply to a batched set.
+    BatchReplyLost,
     /// An acquire was abandoned before its verdict.
     AbandonedMidRound,
     /// An acquire or extension was abandoned with some nodes not yet asked.

@@ -56,7 +56,7 @@ impl World {
         let calls = self.calls.iter().enumerate().filter(|(_, call)| call.owner == owner);
         let mut unexecuted = calls.filter(|(_, call)| call.operation.creates() && call.reply.is_none());
         unexecuted.any(|(number, call)| {
-            let line = &self.connections[call.connection];
+            let (line, number) = (&self.connections[call.connection], self.carrier(number));
             let waits = self.nodes[node].unread.contains(&number) || line.behind.contains(&number);
             line.node == node && (line.brings(call) || waits)
         })

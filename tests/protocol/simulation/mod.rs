@@ -17,6 +17,7 @@
 //! - No client can notice a foreign delete between those two commands.
 
 mod acquiring;
+mod batches;
 mod broadcast;
 pub mod bugs;
 mod cleanups;

@@ -7,6 +7,7 @@ use redquorum::protocol::in_doubt::{Cleanup, CleanupId};
 use redquorum::protocol::message::{CallId, ConnectionId, NotSent, Operation, Reply, Unknown};
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::restart::{Eligibility, Memory};
+use redquorum::protocol::set_batching::SetBatching;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::rank::NodeName;
 
@@ -72,6 +73,7 @@ pub struct Connection {
     /// `behind`.
     pub divided: bool,
     pub behind: Vec<usize>,
+    pub set_batching: SetBatching,
     watched: bool,
 }
 
@@ -106,8 +108,9 @@ pub const NO_OWNER: usize = usize::MAX;
 #[derive(Debug)]
 pub struct Call {
     pub connection: usize,
-    /// Its place among the requests of the connection, from 1.
-    place: u32,
+    /// Its place among the requests of the connection, from 1. The sets of a batch share one.
+    pub place: u32,
+    pub batch: Option<usize>,
     pub sent: TrueTime,
     pub owner: usize,
     pub operation: Operation,
@@ -175,16 +178,13 @@ impl World {
         }
         self.operations += 1;
 
-        let line = &mut self.connections[connection];
-        line.sent += 1;
         let call = self.calls.len();
-        line.outstanding.push_back(call);
         note!(self, "c{client} → {} #{connection}: {} o{owner}", NodeId::new(node), operation.name());
-        let place = self.connections[connection].sent;
         let (sent, reply) = (self.now, None);
         self.calls.push(Call {
             connection,
-            place,
+            place: 0,
+            batch: None,
             sent,
             owner,
             operation,
@@ -193,12 +193,24 @@ impl World {
             reply,
             truly_granted: false,
         });
+        if !self.join_batch(call) {
+            self.write(call);
+        }
+        Ok(connection_id(connection))
+    }
+
+    /// Writes a call as the next request of its connection.
+    pub fn write(&mut self, call: usize) {
+        let connection = self.calls[call].connection;
+        let line = &mut self.connections[connection];
+        line.sent += 1;
+        line.outstanding.push_back(call);
+        self.calls[call].place = line.sent;
         if self.calls[call].operation.creates() {
             self.ambush(connection);
         }
         self.put_on_the_way(call);
         self.watch(connection);
-        Ok(connection_id(connection))
     }
 
     /// Whether a request may be sent. Requests that delete keys have twice the backlog limit of those that set them, so
@@ -288,10 +300,13 @@ impl World {
     /// A reply reaches its client.
     pub fn answer(&mut self, call: usize) {
         let connection = self.calls[call].connection;
-        let line = &mut self.connections[connection];
-        if line.closed {
+        if self.connections[connection].closed {
             return;
         }
+        if let Some(batch) = self.batch_of(call) {
+            return self.answer_batch(connection, batch);
+        }
+        let line = &mut self.connections[connection];
         if let Some(place) = line.outstanding.iter().position(|waiting| *waiting == call) {
             line.outstanding.remove(place);
         }
@@ -302,7 +317,7 @@ impl World {
     }
 
     /// Any reply clears suspicion.
-    fn becomes_usable(&mut self, client: usize, node: usize) {
+    pub fn becomes_usable(&mut self, client: usize, node: usize) {
         let link = self.link_of(client, node);
         if self.links[link].suspect && self.broken != Some(Bug::SuspectForEver) {
             self.links[link].suspect = false;
@@ -353,6 +368,9 @@ impl World {
         self.schedule(self.now + again, Event::Connect(link));
         self.release_stuck(connection, true);
         for call in open {
+            if self.batch_of(call).is_some() {
+                self.counters.add(Seen::BatchReplyLost);
+            }
             let lost = Reply::Unknown(Unknown::ConnectionLost(self.words.lost.clone()));
             self.deliver(client, node, call, lost);
         }
@@ -402,6 +420,7 @@ impl World {
             stuck: Vec::new(),
             divided: false,
             behind: Vec::new(),
+            set_batching: SetBatching::new(self.plan.free_sets.is_some(), self.plan.free_sets.unwrap_or(0)),
             watched: false,
         });
         self.links[link].connection = Some(connection);

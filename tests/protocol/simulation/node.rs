@@ -228,6 +228,9 @@ impl World {
     }
 
     fn perform(&mut self, node: usize, call: usize) {
+        if let Some(batch) = self.batch_of(call) {
+            return self.perform_batch(node, batch);
+        }
         let reply = match self.nodes[node].mood {
             Mood::Well if self.is_divided(node, call) => return self.first_command(node, call),
             Mood::Well => self.execute(node, call),
@@ -359,7 +362,7 @@ impl World {
     }
 
     /// Executes one operation on the store, watching what it does to the key.
-    fn execute(&mut self, node: usize, call: usize) -> Reply {
+    pub fn execute(&mut self, node: usize, call: usize) -> Reply {
         let owner = self.calls[call].owner;
         if owner == NO_OWNER {
             return self.execute_auxiliary(node, call);

@@ -79,6 +79,8 @@ pub struct Plan {
     pub jobs: u64,
     /// The most attempts in a job's period.
     pub max_attempts: Option<u32>,
+    /// How many free keys a connection needs before it batches sets. `None` if it never does.
+    pub free_sets: Option<u32>,
 }
 
 fn ttl(millis: u64) -> Ttl {
@@ -135,6 +137,7 @@ impl Plan {
             transfers: share(draw, broken, Bug::is_about_transfers),
             jobs: share(draw, broken, Bug::is_about_jobs),
             max_attempts: draw.pick(&[None, Some(1), Some(2)]),
+            free_sets: None,
         };
         if broken.is_some_and(|bug| bug.is_about_moving() || bug == Bug::HeadsNeverGiveWay) {
             plan.in_queue = 1_000;

@@ -9,6 +9,7 @@ use redquorum::protocol::message::Key;
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::time::Instant;
 
+use super::batches::{self, Batch};
 use super::broadcast::Broadcast;
 use super::bugs::Bug;
 use super::client::{Client, Tenure};
@@ -138,6 +139,7 @@ pub struct World {
     pub links: Vec<Link>,
     pub connections: Vec<Connection>,
     pub calls: Vec<Call>,
+    pub batches: Vec<Batch>,
     pub tenures: Vec<Tenure>,
     pub waiters: Vec<Queued>,
     pub publications: Vec<Publication>,
@@ -174,6 +176,7 @@ impl World {
         let mut draw = Draw::new(seed);
         let mut plan = Plan::draw(&mut draw, broken);
         plan.evictions &= broken.is_none();
+        plan.free_sets = batches::draw_free_sets(seed, broken);
         if broken == Some(Bug::HeadsNeverGiveWay) {
             plan.other_markers = 500;
         }
@@ -224,6 +227,7 @@ impl World {
             links,
             connections: Vec::with_capacity(64),
             calls: Vec::with_capacity(1_024),
+            batches: Vec::new(),
             tenures: Vec::with_capacity(128),
             waiters: Vec::with_capacity(64),
             publications: Vec::new(),
