@@ -303,6 +303,9 @@ impl LockGuard {
     /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely unconfirmed. Neither
     /// needs a retry.
     ///
+    /// If the connections close during the release of a valid lock, a missing key counts as released by it. `Ok` then
+    /// does not rule out that somebody deleted the key by hand.
+    ///
     /// # Cancellation safety
     ///
     /// If you drop the future, the release goes on in the background.

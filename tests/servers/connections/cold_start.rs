@@ -1,8 +1,9 @@
 //! What a new client's first lock and first hand-over cost, in round trips and bytes.
 
 use clients::{SOON, client, ms};
+use futures::future::try_join_all;
 use harness::{Cluster, Mode, Proxy, Server, eventually};
-use redquorum::Redlock;
+use redquorum::{LockGuard, Redlock};
 
 /// Long enough that a busy machine does not split one round trip in two.
 fn distant(server: &Server) -> Proxy {
@@ -94,6 +95,25 @@ fn a_release_at_exit_works_after_a_script_flush() {
         });
 
         runtime().block_on(eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0));
+    }
+}
+
+/// One lock is released alone, and forty in a batch whose script the connection has used before.
+#[test]
+fn a_release_at_exit_works_if_scripts_were_flushed_while_the_lock_was_held() {
+    let cluster = Cluster::start(1);
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    for count in [1, 40] {
+        runtime().block_on(async {
+            let redlock = start(cluster[0].url()).await;
+            let acquire = || try_join_all((0..count).map(|key| redlock.try_acquire(format!("k{key}"))));
+            let guards = acquire().await.expect("free");
+            try_join_all(guards.into_iter().map(LockGuard::release)).await.expect("released");
+            let _guards = acquire().await.expect("free");
+            cluster.command(&["SCRIPT", "FLUSH"]);
+        });
+
+        runtime().block_on(eventually(ms(5_000), "no key is left", || clients::keys_left(&cluster) == 0));
     }
 }
 

@@ -25,6 +25,11 @@ pub(crate) fn with_room_for(operation: &Operation, form: Form) -> Cmd {
     Cmd::with_capacity(7, if form.only_creates() { operation.key().len() + SHORT_KEY } else { 3 * SHORT_KEY })
 }
 
+/// The digest of the script that performs `operation`, if there is one.
+pub(crate) fn digest(operation: &Operation) -> Option<&'static str> {
+    source(operation).map(|source| source.digest.as_str())
+}
+
 /// Overwrites `cmd` with the first command of `operation` in `form`. `prefix` is the client's key
 /// prefix.
 pub(crate) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &[u8]) {

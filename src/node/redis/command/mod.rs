@@ -18,7 +18,7 @@ mod values;
 pub(super) use self::capabilities::{Capabilities, NativeDelete, RUN_SCRIPTS};
 pub(super) use self::decode::{decode, decode_error, joined, next_form, with_earlier_form};
 pub(super) use self::encode::{
-    add_rest, delete_if, encode, expire_new_counter, holder_probe, script_probes, with_room_for,
+    add_rest, delete_if, digest, encode, expire_new_counter, holder_probe, script_probes, with_room_for,
 };
 pub(super) use self::form::{Form, form, other_form, release_alone, without_scripts};
 pub(super) use self::scripts::{release_probes, sources};

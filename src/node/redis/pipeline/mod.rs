@@ -145,6 +145,27 @@ impl<'a> Pipeline<'a> {
         self.wire.flush();
     }
 
+    /// Repeats the unanswered releases, with each script's text on its first use, in case the server has lost its scripts.
+    /// This is for a connection whose replies will never be read. The text comes last, because an exit may cut a long
+    /// write short.
+    pub(super) fn repeat_releases_as_text(&mut self) {
+        let mut loaded = Vec::new();
+        for pending in &self.pending {
+            let Pending::Call(call, Form::Digest) = pending else { continue };
+            let Some(release) = call.operation().filter(|operation| operation.releases()) else { continue };
+            let digest = command::digest(release);
+            let mut form = Form::Digest;
+            if !loaded.contains(&digest) {
+                loaded.push(digest);
+                form = Form::Text;
+            }
+            let mut repeat = command::with_room_for(release, form);
+            command::encode(&mut repeat, release, form, &self.settings.prefix);
+            self.wire.next.add_command(repeat);
+        }
+        self.wire.flush();
+    }
+
     fn send(&mut self, mut call: Call) {
         let Some(operation) = call.operation() else { return };
         match (self.capabilities.refuses(operation), command::form(operation, self.capabilities)) {

@@ -419,6 +419,7 @@ impl Drop for Session<'_> {
             }
         }
         self.pipeline.flush();
+        self.pipeline.repeat_releases_as_text();
         self.link.connected.io.poll(cx);
     }
 }
