@@ -189,6 +189,8 @@ pub struct Waiter {
     no_ttl_since: Option<Instant>,
     /// Whether the last claim failed because of keys without a TTL.
     blocked_by_no_ttl: bool,
+    /// Whether the latest claim started with plain sets, whose replies never show a TTL.
+    claimed_with_sets: bool,
     /// Whether the client gets no wake-ups from this node, so that the waiter relies on polling.
     polls: bool,
     /// Whether this waiter polls for all of its client's waiters on this key and node.
@@ -234,6 +236,7 @@ impl Waiter {
             missed: None,
             no_ttl_since: None,
             blocked_by_no_ttl: false,
+            claimed_with_sets: false,
             polls: false,
             leads: true,
             state: State::Wanting(Want::Enter(0)),
@@ -574,6 +577,7 @@ impl Waiter {
 
     fn claim(&mut self, retries_refusals: bool) {
         self.state = State::Claiming;
+        self.claimed_with_sets = retries_refusals;
         self.event = Some(Event::Claim(Reservation {
             node: self.current_node(),
             doubt: self.own.doubt,

@@ -48,7 +48,7 @@ impl Waiter {
             refused: !round.held().is_empty(),
             holder: round.shows_a_holder(self.current_node()),
             remaining: round.shortest_remaining(),
-            endless: round.is_endless(),
+            endless: !self.claimed_with_sets && round.is_endless(),
         }
     }
 

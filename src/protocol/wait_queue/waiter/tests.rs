@@ -411,6 +411,29 @@ fn the_first_waiter_keeps_claiming_while_the_key_has_no_ttl() {
     }
 }
 
+/// The first claim after a wake-up starts with plain sets, whose replies never show a TTL. Only a later claim can tell
+/// that a key has none.
+#[test]
+fn a_refused_set_does_not_show_a_key_without_a_ttl() {
+    let mut round = Round::new(Quorum::of(3).unwrap(), at(1));
+    for node in 0..3 {
+        let holder = Holder { value: HolderValue::Owner(owner(8)), remaining: None };
+        round.record(NodeId::new(node), Reply::Held(holder), at(2));
+    }
+    let mut waiter = voted();
+    assert_eq!(claimed(&mut waiter), Some(true));
+    waiter.claim_failed(waiter.doubt(), waiter.claim_failure(&round), at(2));
+    assert_eq!(waiter.retry_pause(), FIRST_RETRY);
+
+    waiter.supply(owner(2), false, true, at(2));
+    let (call, _) = drain(&mut waiter, C1, at(2)).remove(0);
+    waiter.handle_reply(call, C1, Reply::Reserved, at(3));
+    waiter.handle_timeout(at(4));
+    assert_eq!(claimed(&mut waiter), Some(false));
+    waiter.claim_failed(waiter.doubt(), waiter.claim_failure(&round), at(5));
+    assert_eq!(waiter.retry_pause(), NO_TTL_CLAIM_INTERVAL);
+}
+
 /// While other nodes have a key without a TTL, the first waiter keeps its reservation between claims. Otherwise the
 /// next waiter would start claiming too.
 #[test]
