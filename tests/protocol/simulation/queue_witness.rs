@@ -101,6 +101,11 @@ impl World {
                         {
                             self.see_turn(node, subject, false);
                         }
+                        // An owner that missed an offer may have re-entered. Repeating that offer leaves the new entry.
+                        let place = &mut self.nodes[node];
+                        let entries = place.store.in_queue(operation.key(), place.clock.at(self.now));
+                        self.owners[subject].nodes[node].in_queue =
+                            waits && entries.contains(&self.owners[subject].owner);
                     }
                     Reply::Reserved => {
                         let by_poll = change.before == change.after && self.owners[subject].wake_lost;
@@ -111,7 +116,11 @@ impl World {
                             self.see_vote(key, node, subject, false);
                         }
                         self.owners[subject].nodes[node].in_queue = false;
-                        self.queue_record(key, node).idle_vote = Some(subject);
+                        // A waiter that claimed the free key before its turn had kept its entry until now.
+                        let waiter = self.owners[subject].waiter;
+                        let line = self.queue_record(key, node);
+                        line.waiting.retain(|other| Some(*other) != waiter);
+                        line.idle_vote = Some(subject);
                     }
                     _ => {}
                 }
@@ -212,7 +221,10 @@ impl World {
         self.queue_record(key, node).lapsed = Some(voted);
         note!(self, "the vote of {} for o{voted} has run out", NodeId::new(node));
         self.counters.add(Seen::VoteRanOut);
-        if self.plan.calm {
+        // A waiter that claimed before its turn may have won on the other nodes. While it holds the lock, the
+        // reservation delays nobody.
+        let is_holder = self.holders.iter().any(|tenure| self.tenures[*tenure].owner == voted);
+        if self.plan.calm && !is_holder {
             self.demand(Invariant::VotesAreUsed, queue_invariants::votes_are_used(Some(voted), node));
         }
     }
@@ -228,9 +240,11 @@ impl World {
         let arrival = *self.waiters[waiter].arrival.get_or_insert(self.now);
         let waiting = &mut self.queue_records[key * self.nodes.len() + node].waiting;
         if !waiting.contains(&waiter) {
-            // After a failed claim, a reader or a waiter for a permit re-enters at its old position.
+            // After a failed claim, a reader or a waiter for a permit re-enters at its old position. Waiters that
+            // arrived in the same instant came over one connection, in the order in which they began to wait.
             let is_later = |other: &usize| {
-                self.waiters[waiter].takes_turns && self.waiters[*other].arrival > Some(arrival)
+                self.waiters[waiter].takes_turns
+                    && (self.waiters[*other].arrival, *other) > (Some(arrival), waiter)
             };
             waiting.insert(waiting.iter().position(is_later).unwrap_or(waiting.len()), waiter);
         }

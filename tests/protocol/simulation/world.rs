@@ -291,6 +291,7 @@ impl World {
             && matches!(
                 invariant,
                 Invariant::MutualExclusion
+                    | Invariant::TransferIsContinuous
                     | Invariant::ValidityIsCovered
                     | Invariant::TokensRise
                     | Invariant::TokenStandsAtQuorum
