@@ -48,7 +48,7 @@ pub struct LockParts {
     longest: Duration,
     /// See [`Lease::is_portable`].
     settled: bool,
-    /// See [`Resumed::was_queued`].
+    /// See [`Lease::may_be_rewritten`]. The field has this name in stored parts.
     #[cfg_attr(feature = "serde", serde(default, skip_serializing_if = "std::ops::Not::not"))]
     queued: bool,
     /// The fencing token, if the lock has one.
@@ -100,7 +100,7 @@ impl LockParts {
             remaining: validity.remaining(now),
             longest: lease.longest_ttl().duration(),
             settled: lease.is_portable(),
-            queued: lease.was_queued() && !lease.is_portable(),
+            queued: lease.may_be_rewritten() && !lease.is_portable(),
             token: lease.fencing_token().map(FencingToken::as_u64),
             until: shared.clock.identity().map(until),
             uncounted: lease.has_uncounted_key(),
@@ -144,7 +144,7 @@ impl LockParts {
             longest_ttl: self.longest_ttl(),
             before,
             has_write_in_flight: !self.settled,
-            was_queued: self.queued,
+            may_be_rewritten: self.queued,
             has_uncounted_key: self.uncounted,
         })
     }

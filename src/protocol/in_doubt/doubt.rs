@@ -45,9 +45,9 @@ impl Doubt {
         Self { granted: false, is_transferred: true, ..Self::known(now, ttl) }
     }
 
-    /// Records that the key may also exist because a queue node reserved it for this owner.
+    /// Records that the key may also exist because of another write than the one in flight.
     #[must_use]
-    pub fn with_reservation(self) -> Self {
+    pub fn with_other_write(self) -> Self {
         Self { granted: true, ..self }
     }
 
@@ -158,6 +158,13 @@ impl Doubt {
     /// Whether every set and claim was answered.
     pub fn is_answered(&self) -> bool {
         self.unanswered_here == 0 && self.unanswered_elsewhere() == 0
+    }
+
+    /// Whether a set is unanswered, and is not the only write that can have created the key. It may then create the key
+    /// again after a deletion.
+    pub fn may_be_rewritten(&self) -> bool {
+        let unanswered = self.unanswered_elsewhere().saturating_add(self.unanswered_here);
+        unanswered > 1 || (unanswered == 1 && self.granted)
     }
 
     /// Whether a set succeeded or may have, and none is unanswered.

@@ -122,9 +122,8 @@ pub struct Resumed {
     pub before: Instant,
     /// Whether a write from the other process may still be in flight. This process will never see its reply.
     pub has_write_in_flight: bool,
-    /// Whether the lock was acquired through a wait queue. A node's key may then have been written by the queue as a
-    /// reservation, so deleting the key does not prove that a set in flight was executed.
-    pub was_queued: bool,
+    /// See [`Lease::may_be_rewritten`].
+    pub may_be_rewritten: bool,
     /// See [`Lease::has_uncounted_key`].
     pub has_uncounted_key: bool,
 }
@@ -258,7 +257,8 @@ pub struct Lease {
     longest_ttl: Ttl,
     doubts: PerNode<Doubt>,
     /// The nodes that voted for this lock and are not known to have lost its key since. They may confirm extensions
-    /// even during their restart delay.
+    /// even during their restart delay. A node with an unanswered write is not added, because that write could restore
+    /// the key unnoticed after data loss.
     voters: NodeSet,
     event: Option<Event>,
     /// The deadline set by `max_hold`.
@@ -499,11 +499,6 @@ impl Lease {
         if call == UNDO || (call == self.call && self.request == Purpose::Release) {
             self.releasing.remove(node);
         }
-        if reply.is_granted() {
-            self.voters.insert(node);
-        } else if reply.denies_ownership() {
-            self.voters.remove(node);
-        }
         if let (true, Some(doubt)) = (creates, self.doubts.get_mut(node.index())) {
             doubt.answered(connection, &reply, now);
             let (polled_on, unanswered_polls) = self.unanswered_polls;
@@ -513,6 +508,11 @@ impl Lease {
                 doubt.executed(connection, unanswered_polls);
                 self.unanswered_polls = (polled_on, 0);
             }
+        }
+        if reply.is_granted() && self.doubts.get(node.index()).is_some_and(Doubt::is_answered) {
+            self.voters.insert(node);
+        } else if reply.denies_ownership() {
+            self.voters.remove(node);
         }
         if self.accepts_counter(&answer, &reply, now) {
             // Use the raw reply: a node whose grant does not count may still have the highest counter.

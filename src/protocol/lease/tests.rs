@@ -437,7 +437,7 @@ fn resumed(before: Instant, now: Instant) -> (Lease, Vec<ToSend>) {
         longest_ttl: ttl(20_000),
         before,
         has_write_in_flight: false,
-        was_queued: false,
+        may_be_rewritten: false,
         has_uncounted_key: false,
     };
     let mut lease = Lease::resume(params(3), key(), OWNER, resumed, Options::default(), now);
@@ -498,7 +498,7 @@ fn a_resume_with_an_extra_node_list_fails_as_unavailable_instead_of_lost() {
         longest_ttl: ttl(20_000),
         before: at(1_000),
         has_write_in_flight: false,
-        was_queued: false,
+        may_be_rewritten: false,
         has_uncounted_key: false,
     };
     let mut lease = Lease::resume(params, key(), OWNER, resumed, Options::default(), at(0));
@@ -567,7 +567,7 @@ fn extensions_count_each_server_once() {
             longest_ttl: ttl(10_000),
             before: at(9_898),
             has_write_in_flight: false,
-            was_queued: false,
+            may_be_rewritten: false,
             has_uncounted_key: false,
         };
         let mut lease = Lease::resume(params(3), key(), OWNER, resumed, Options::default(), at(2));
@@ -603,6 +603,60 @@ fn an_undo_waits_for_a_node_that_restored_the_key_without_a_vote() {
     assert!(lease.is_undone());
 }
 
+/// A held lease on three nodes whose first set on the third is unanswered, and which has since healed that node.
+fn healed_with_a_set_in_flight() -> Lease {
+    let mut lease = lease(3);
+    let sends = drain(&mut lease, at(0));
+    answer_all(&mut lease, &sends[..2], &Reply::Granted, at(1));
+    answer(&mut lease, &sends[2], Reply::Unknown(Unknown::Closed), at(1));
+    lease.extend(ttl(10_000), at(2));
+    let sends = drain(&mut lease, at(2));
+    answer(&mut lease, &sends[2], Reply::Absent, at(3));
+    answer_all(&mut lease, &sends[..2], &Reply::Granted, at(3));
+    round_trip(&mut lease, at(3), &Reply::Granted, at(4));
+    lease
+}
+
+/// Rule 7: the node may have lost the restored key, and another client's vote, before the late set wrote the key again.
+#[test]
+fn a_node_with_a_set_in_flight_confirms_no_extension_in_its_restart_delay() {
+    let young = Eligibility::CountsFrom(at(5_000));
+    let mut lease = healed_with_a_set_in_flight();
+    lease.extend(ttl(10_000), at(5));
+    let sends = drain(&mut lease, at(5));
+    answer(&mut lease, &sends[0], Reply::Granted, at(6));
+    answer(&mut lease, &sends[1], Reply::Unknown(Unknown::Closed), at(6));
+    weighed_answer(&mut lease, &sends[2], Reply::Granted, young, at(6));
+
+    assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Unconfirmed)));
+    assert!(lease.has_uncounted_key(), "nor after a transfer");
+}
+
+/// Rule 4: deleting a healed key says nothing about the set that is still in flight, however often the lock is
+/// transferred. Deleting a key that only that set can have written settles it.
+#[test]
+fn deleting_a_healed_key_settles_no_set_of_an_earlier_process() {
+    let mut unhealed = lease(3);
+    let sends = drain(&mut unhealed, at(0));
+    answer_all(&mut unhealed, &sends[..2], &Reply::Granted, at(1));
+
+    for (mut lease, is_settled) in [(unhealed, true), (healed_with_a_set_in_flight(), false)] {
+        for transfer in 1..=2 {
+            let resumed = Resumed {
+                longest_ttl: lease.longest_ttl(),
+                before: at(9_898),
+                has_write_in_flight: !lease.is_portable(),
+                may_be_rewritten: lease.may_be_rewritten(),
+                has_uncounted_key: lease.has_uncounted_key(),
+            };
+            lease = Lease::resume(params(3), key(), OWNER, resumed, Options::default(), at(5));
+            round_trip(&mut lease, at(5), &Reply::Granted, at(6));
+            let left = lease.cleanup(NodeId::new(2)).unwrap().after(C1, &Reply::Granted, at(7));
+            assert_eq!(left.is_none(), is_settled, "transfer {transfer}");
+        }
+    }
+}
+
 /// A transfer does not turn a key that was set during its node's restart delay into a vote.
 #[test]
 fn a_key_set_during_the_restart_delay_is_no_vote_after_a_resume() {
@@ -618,7 +672,7 @@ fn a_key_set_during_the_restart_delay_is_no_vote_after_a_resume() {
             longest_ttl: ttl(10_000),
             before: at(9_898),
             has_write_in_flight: false,
-            was_queued: false,
+            may_be_rewritten: false,
             has_uncounted_key,
         };
         let mut lease = Lease::resume(params(3), key(), OWNER, resumed, Options::default(), at(2));

@@ -13,9 +13,10 @@ impl Lease {
         self.doubts.iter().all(Doubt::is_answered)
     }
 
-    /// Whether the owner waited in a queue before it claimed the key.
-    pub fn was_queued(&self) -> bool {
-        self.reserved_by.is_some()
+    /// Whether a write in flight may create the key again after it was deleted. That is so if the deleted key can have
+    /// come from another write: a queue's reservation, or a claim that healed the node.
+    pub fn may_be_rewritten(&self) -> bool {
+        self.reserved_by.is_some() || self.doubts.iter().any(Doubt::may_be_rewritten)
     }
 
     /// The node on which the owner may still have a queue entry. A claim does not remove the entry, and a waiter may
@@ -60,12 +61,13 @@ impl Lease {
         options: Options,
         now: Instant,
     ) -> Self {
-        let Resumed { longest_ttl, before, has_write_in_flight, was_queued, has_uncounted_key } = resumed;
+        let Resumed { longest_ttl, before, has_write_in_flight, may_be_rewritten, has_uncounted_key } =
+            resumed;
         let mut lease = Self::acquire(params, key, owner, Asking::Claim, options, now);
         lease.request = Purpose::Resume { before };
         lease.longest_ttl = longest_ttl.max(params.ttl);
         lease.doubts.fill(match has_write_in_flight {
-            true if was_queued => Doubt::transferred(now, lease.longest_ttl).with_reservation(),
+            true if may_be_rewritten => Doubt::transferred(now, lease.longest_ttl).with_other_write(),
             true => Doubt::transferred(now, lease.longest_ttl),
             false => Doubt::known(now, lease.longest_ttl),
         });

@@ -73,7 +73,7 @@ pub struct Parcel {
     /// The end of its validity, if the other process has the same clock.
     pub(super) before: Option<Instant>,
     has_write_in_flight: bool,
-    was_queued: bool,
+    may_be_rewritten: bool,
     has_uncounted_key: bool,
     token: Option<FencingToken>,
 }
@@ -398,7 +398,7 @@ impl Client {
             owner: lease.owner(),
             before,
             has_write_in_flight: !lease.is_portable(),
-            was_queued: lease.was_queued(),
+            may_be_rewritten: lease.may_be_rewritten(),
             has_uncounted_key: lease.has_uncounted_key(),
             token: lease.fencing_token(),
         });
@@ -417,7 +417,7 @@ impl Client {
             longest_ttl: scope.ttl(),
             before,
             has_write_in_flight: parcel.has_write_in_flight,
-            was_queued: parcel.was_queued,
+            may_be_rewritten: parcel.may_be_rewritten,
             has_uncounted_key: parcel.has_uncounted_key,
         };
         self.tenures[0].lease =

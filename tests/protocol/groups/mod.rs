@@ -246,7 +246,7 @@ fn a_resume_during_a_new_primarys_delay_counts_only_with_a_known_deadline() {
                 longest_ttl: ttl,
                 before,
                 has_write_in_flight: false,
-                was_queued: false,
+                may_be_rewritten: false,
                 has_uncounted_key: false,
             },
         );

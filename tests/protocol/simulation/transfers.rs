@@ -24,7 +24,7 @@ pub struct Parts {
     owner: usize,
     longest_ttl: Ttl,
     is_portable: bool,
-    was_queued: bool,
+    may_be_rewritten: bool,
     has_uncounted_key: bool,
     token: Option<FencingToken>,
     /// The end of its validity. Only a receiver on the same machine can read it.
@@ -72,7 +72,7 @@ impl World {
             owner,
             longest_ttl: lease.longest_ttl(),
             is_portable: lease.is_portable() || self.broken == Some(Bug::WritesInFlightIgnored),
-            was_queued: lease.was_queued(),
+            may_be_rewritten: lease.may_be_rewritten(),
             has_uncounted_key: lease.has_uncounted_key(),
             token: lease.fencing_token(),
             until: self.client_when(client, validity.until()),
@@ -108,7 +108,7 @@ impl World {
     }
 
     pub fn resume(&mut self, task: usize, parts: Parts) {
-        let Parts { owner, longest_ttl, is_portable, was_queued, has_uncounted_key, token, .. } = parts;
+        let Parts { owner, longest_ttl, is_portable, may_be_rewritten, has_uncounted_key, token, .. } = parts;
         let client = self.tasks[task].client;
         let now = self.client_now(client);
         let before = match self.draw.chance(500) {
@@ -131,7 +131,7 @@ impl World {
             longest_ttl,
             before,
             has_write_in_flight: !is_portable,
-            was_queued: was_queued && !is_portable,
+            may_be_rewritten: may_be_rewritten && !is_portable,
             has_uncounted_key,
         };
         let params = self.plan.params(client, ttl);

@@ -206,7 +206,7 @@ fn resumed_lease_keeps_its_token() {
         longest_ttl: ttl(10_000),
         before: at(5_000),
         has_write_in_flight: false,
-        was_queued: false,
+        may_be_rewritten: false,
         has_uncounted_key: false,
     };
     let options = Options { fence: Some(Fence::Carry(carry(120))), ..Options::default() };
