@@ -19,6 +19,8 @@ fn until_replaced(group: &Group, primary: usize) -> usize {
 /// Replaces each pod by one with a new address. The primary's stop hook pauses writes and forces a failover. Until it
 /// ends, the primary pings its replicas every `ping_period` seconds.
 fn restart_pods(network: &Network, group: &Group, ping_period: &str) {
+    // Sentinels of Redis 6.2 do not follow a name to its new address, so their pods must keep theirs.
+    let changes_address = group[0].version().at_least((7, 0), (7, 2));
     for pod in [2, 1, 0] {
         let mut primary = group.primary();
         if pod == primary {
@@ -31,10 +33,11 @@ fn restart_pods(network: &Network, group: &Group, ping_period: &str) {
         let sentinel = &group.sentinels()[pod];
         group[pod].kill9();
         sentinel.stop();
-        network.unplug(sentinel.host());
-        std::thread::sleep(Duration::from_secs(2));
-
-        network.plug_in(sentinel.host());
+        if changes_address {
+            network.unplug(sentinel.host());
+            std::thread::sleep(Duration::from_secs(2));
+            network.plug_in(sentinel.host());
+        }
         sentinel.restart();
         group.rejoin(pod, primary);
         eventually("the Sentinels have reconnected", || group.sentinels().iter().all(is_connected_to_all));
