@@ -99,7 +99,7 @@ fn sync_delay(survey: &Survey, index: usize) -> u64 {
 /// of the last snapshot. A snapshot is written and then loaded, so that duration counts twice, less a second for its rounding.
 fn copy_time(survey: &Survey, index: usize) -> u64 {
     let estimates = survey.servers_of(index).map(|(_, server)| {
-        let number = |field| server.info.get(field).and_then(|value| value.parse::<u64>().ok()).unwrap_or(0);
+        let number = |field| setting_number(server, field).unwrap_or(0);
         (number("used_memory") / SYNC_RATE)
             .max(number("rdb_last_bgsave_time_sec").saturating_sub(1).saturating_mul(2))
     });
