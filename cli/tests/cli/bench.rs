@@ -229,6 +229,19 @@ fn a_very_short_benchmark_reports_no_more_than_the_requested_rate() {
     assert_eq!(number(&rate["achieved_per_second"]), 1.0, "{rate:#}");
 }
 
+#[test]
+fn the_last_request_of_a_schedule_waits_for_a_slow_node() {
+    let cluster = Cluster::start(3);
+    let proxies = cluster.proxies();
+    proxies[2].replies(Mode::Delay(Duration::from_millis(100)));
+    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
+
+    let bench = spawn(cli_with(&urls, &words("--json bench --rate 1 --duration 100ms")));
+
+    let rate = &load_result(&bench.end(), 0)["rates"][0];
+    assert!(rate["what_if"].is_object(), "{rate:#}");
+}
+
 /// With requests in flight on every node.
 #[test]
 fn ctrl_c_reports_what_was_measured_and_leaves_no_key() {

@@ -95,7 +95,10 @@ pub async fn run(
         // Pace on a blocking thread, because the runtime's timers would add up to a millisecond to every
         // latency.
         let paced = tokio::task::spawn_blocking(move || pacer.pace(&runtime)).await;
-        drop(shared.in_flight.acquire_many(schedule.max_in_flight).await);
+        // Acquiring all slots would make them look used, and the last requests would stop waiting for slow nodes.
+        while shared.in_flight.available_permits() < schedule.max_in_flight as usize {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
         paced
     };
     tokio::pin!(finished);
