@@ -159,10 +159,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn printed_commands_wrap_outside_quotes_and_no_two_checks_share_a_name() {
+    fn printed_commands_wrap_outside_quotes() {
         let lines = wrap_command("redis-cli -h a -p 1 DEL '{a long name}:x' && redis-cli CONFIG REWRITE", 30);
         let whole = ["redis-cli -h a -p 1 DEL \\", "'{a long name}:x' && \\", "redis-cli CONFIG REWRITE"];
         assert_eq!(lines, whole);
+    }
+
+    #[test]
+    fn no_two_checks_share_a_name() {
         let mut all: Vec<_> = all_checks().map(|fault| fault.name).collect();
         all.sort_unstable();
         all.dedup();

@@ -310,9 +310,9 @@ async fn a_longer_extension_is_not_confirmed_after_an_unanswered_shorter_one() {
     assert!(matches!(replies[0], Reply::Unknown(_)) && replies[1] == Reply::Granted, "{replies:?}");
 }
 
-/// Rule 10: a password echoed in `INFO` is masked. A refused marker write is retried once a second.
-#[tokio::test(start_paused = true)]
-async fn a_probe_masks_an_echoed_password_and_retries_a_refused_marker_write() {
+/// Runs a session until 3.5 s after its first probe, on a server that echoes the password in `INFO` and refuses to write
+/// a marker. Also returns the number of refused writes.
+async fn probe_a_full_server() -> (Fixture, u64) {
     let mut fixture = Fixture::new();
     fixture.settings.address = Address::parse("redis://:S3ntinel@192.0.2.1").unwrap();
     fixture.settings.in_queue = true;
@@ -340,10 +340,21 @@ async fn a_probe_masks_an_echoed_password_and_retries_a_refused_marker_write() {
         _ = session.run(shutdown) => panic!("the connection was given up"),
         () = tokio::time::sleep(PROBE_INTERVAL + Duration::from_millis(3_500)) => {}
     }
+    (fixture, marks.load(Ordering::Relaxed))
+}
 
-    let server_info = settings.node_table.server_info(NodeId::new(0));
+/// Rule 10.
+#[tokio::test(start_paused = true)]
+async fn a_probe_masks_an_echoed_password() {
+    let (fixture, _) = probe_a_full_server().await;
+    let server_info = fixture.settings.node_table.server_info(NodeId::new(0));
     assert_eq!(server_info.replication.as_deref(), Some("***"));
-    assert_eq!(marks.load(Ordering::Relaxed), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_marker_write_is_retried_once_a_second() {
+    let (_, writes) = probe_a_full_server().await;
+    assert_eq!(writes, 4);
 }
 
 /// Masking a password such as `0` must not alter ping numbers or owners that contain it.
