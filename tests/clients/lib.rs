@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use redquorum::{IntoNode, LockGuard, NodeVote, Outcome, Redlock, RedlockBuilder, Report};
 
-use harness::{Cluster, Server, eventually};
+use harness::{Cluster, Server, eventually, poll_pause};
 
 /// The reply timeout of [`fixed_timeout`] clients: enough for a healthy server on a busy machine, short against every TTL here.
 pub const REPLY: Duration = Duration::from_millis(200);
@@ -120,7 +120,7 @@ pub async fn until_waiting(redlock: &Redlock, key: &str, count: u32) {
             return;
         }
         assert!(started.elapsed() < Duration::from_secs(60), "not {count} wait: {found}");
-        tokio::time::sleep(ms(5)).await;
+        tokio::time::sleep(poll_pause(started)).await;
     }
 }
 
@@ -143,7 +143,7 @@ pub async fn until_votes(redlock: &Redlock, mut wanted: impl FnMut(&[Outcome]) -
             return started.elapsed();
         }
         assert!(started.elapsed() < SOON, "not within {SOON:?}, the nodes answer {seen:?}");
-        tokio::time::sleep(ms(5)).await;
+        tokio::time::sleep(poll_pause(started)).await;
     }
 }
 
@@ -198,7 +198,7 @@ pub async fn acquired(redlock: &Redlock, key: &str, within: Duration) -> (LockGu
             Ok(guard) => return (guard, started.elapsed()),
             Err(error) => assert!(started.elapsed() < within, "not within {within:?}: {error}"),
         }
-        tokio::time::sleep(ms(5)).await;
+        tokio::time::sleep(poll_pause(started)).await;
     }
 }
 

@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use harness::Cluster;
+use harness::{Cluster, poll_pause};
 
 /// The timeout for conditions that only have to hold eventually.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -108,13 +108,11 @@ impl Running {
 
     /// Whether it ends within this time.
     pub fn ends_within(&mut self, time: Duration) -> bool {
-        let deadline = Instant::now() + time;
+        let started = Instant::now();
         let child = self.child.as_mut().expect("it runs");
         while matches!(child.try_wait(), Ok(None)) {
-            if Instant::now() > deadline {
-                return false;
-            }
-            thread::sleep(Duration::from_millis(2));
+            let Some(left) = time.checked_sub(started.elapsed()) else { return false };
+            thread::sleep(poll_pause(started).min(left));
         }
         true
     }
@@ -166,10 +164,10 @@ pub fn is_alive(pid: Pid) -> bool {
 /// Waits until a condition holds.
 #[track_caller]
 pub fn eventually(what: &str, mut so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
+    let started = Instant::now();
     while !so() {
-        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
-        thread::sleep(Duration::from_millis(2));
+        assert!(started.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
+        thread::sleep(poll_pause(started));
     }
 }
 

@@ -26,19 +26,25 @@ impl Group {
 
     /// Starts the servers and the Sentinels, and waits until all know each other. Sentinels fail over after a second.
     pub fn start(servers: usize, sentinels: usize) -> Self {
-        Self::start_with(servers, sentinels, |_, builder| builder)
+        Self::start_with(servers, sentinels, "1000", |_, builder| builder)
+    }
+
+    /// Like [`start`](Self::start), for tests without a failover. Its Sentinels do not take a busy machine for a failure.
+    pub fn stable(servers: usize, sentinels: usize) -> Self {
+        Self::start_with(servers, sentinels, "30000", |_, builder| builder)
     }
 
     /// Three pods of `network` with default settings. Each has a server and a Sentinel, which announce the pod's name.
     pub fn in_pods(network: &Network) -> Self {
         let pods = ["pod-0", "pod-1", "pod-2"];
         pods.iter().for_each(|pod| network.plug_in(pod));
-        Self::start_with(3, 3, |index, builder| builder.host(pods[index])).restore_defaults()
+        Self::start_with(3, 3, "5000", |index, builder| builder.host(pods[index])).restore_defaults()
     }
 
     fn start_with(
         servers: usize,
         sentinels: usize,
+        down_after_ms: &str,
         place: impl Fn(usize, ServerBuilder) -> ServerBuilder,
     ) -> Self {
         let servers = Cluster::start_with(servers, |index| place(index, Self::member()));
@@ -52,7 +58,7 @@ impl Group {
             sentinel.command(&["SENTINEL", "MONITOR", Self::NAME, group[0].host(), &port, &quorum]);
             let settings = [
                 "down-after-milliseconds",
-                "1000",
+                down_after_ms,
                 "failover-timeout",
                 "4000",
                 "auth-user",
@@ -74,13 +80,12 @@ impl Group {
 
     /// Like [`start`](Self::start), with the servers' default settings, and Sentinels that detect a failure in 5 s.
     pub fn with_defaults(servers: usize, sentinels: usize) -> Self {
-        Self::start(servers, sentinels).restore_defaults()
+        Self::start_with(servers, sentinels, "5000", |_, builder| builder).restore_defaults()
     }
 
     fn restore_defaults(self) -> Self {
         self.iter().for_each(Server::delay_full_syncs);
         for sentinel in &self.sentinels {
-            sentinel.command(&["SENTINEL", "SET", Self::NAME, "down-after-milliseconds", "5000"]);
             sentinel.command(&["SENTINEL", "SET", Self::NAME, "failover-timeout", "180000"]);
         }
         self

@@ -41,8 +41,8 @@ pub use proxy::{Flow, Mode, Proxy, Traffic};
 pub use replies::ReplyFramer;
 pub use server::{Server, ServerBuilder, Version, server_binary};
 pub use sharded::Sharded;
-pub use skip::skip;
-pub use soak::soak_size;
+pub use skip::{skip, skip_version};
+pub use soak::{repeats, soak_size};
 pub use stand_in::{Quirk, StandIn};
 pub use tls::Certificate;
 
@@ -54,17 +54,22 @@ pub fn top() -> &'static Path {
 
 /// Waits until `condition` is true. Panics with `what` if that takes longer than `within`.
 ///
-/// Polls every 5 ms on tokio's clock, which is short compared with the library's timeouts and leaves CPU time
-/// for the servers. The last check comes after the deadline, so a pause of the machine does not fail a
+/// Polls on tokio's clock. The last check comes after the deadline, so a pause of the machine does not fail a
 /// condition that became true meanwhile.
 pub async fn eventually(within: Duration, what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + within;
+    let started = Instant::now();
     loop {
-        let last_look = Instant::now() >= deadline;
+        let last_look = started.elapsed() >= within;
         if condition() {
             return;
         }
         assert!(!last_look, "not within {within:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        tokio::time::sleep(poll_pause(started).min(within.saturating_sub(started.elapsed()))).await;
     }
+}
+
+/// The pause between two checks of a wait that began at `started`. It grows, so that a short wait ends promptly and a
+/// long one leaves the processors to other tests.
+pub fn poll_pause(started: Instant) -> Duration {
+    (started.elapsed() / 20).clamp(Duration::from_millis(4), Duration::from_millis(40))
 }

@@ -540,9 +540,10 @@ impl Server {
         let lifeline = child.stdin.take().expect("the pipe was asked for");
         let mut started = Process { child, lifeline, connection: None };
 
-        let deadline = Instant::now() + START_TIMEOUT;
+        let spawned = Instant::now();
         loop {
-            if let Ok(mut connection) = self.connect()
+            if self.socket().exists()
+                && let Ok(mut connection) = self.connect()
                 && redis::cmd("PING").query::<String>(&mut connection).is_ok()
             {
                 started.connection = Some(connection);
@@ -550,10 +551,10 @@ impl Server {
                 return Ok(());
             }
             let ended = started.child.try_wait().expect("watch the server");
-            if ended.is_some() || Instant::now() > deadline {
+            if ended.is_some() || spawned.elapsed() > START_TIMEOUT {
                 return Err(self.log());
             }
-            thread::sleep(Duration::from_millis(1));
+            thread::sleep(crate::poll_pause(spawned));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use crate::group::settle;
-use crate::{Cluster, Port, Server, ServerBuilder, skip};
+use crate::{Cluster, Port, Server, ServerBuilder, skip_version};
 
 /// Servers 0 to 2 are a shard that owns only the slot of [`Sharded::PREFIX`], with 0 as its primary. Server 3 owns all other
 /// slots. Derefs to a slice of [`Server`].
@@ -19,7 +19,7 @@ impl Sharded {
     /// Forms the cluster. `None`, and a skipped test, on a server that cannot choose its bus port.
     pub fn start() -> Option<Self> {
         if !Server::start().version().at_least((7, 0), (7, 2)) {
-            skip("needs cluster-port (Redis 7.0)");
+            skip_version("needs cluster-port (Redis 7.0)");
             return None;
         }
         let ports: Vec<_> = (0..4).map(|_| Port::reserve().expect("a port")).collect();

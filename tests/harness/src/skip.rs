@@ -14,6 +14,20 @@ use std::io::{Write, stderr};
 #[track_caller]
 pub fn skip(reason: &str) {
     assert!(env::var_os("REDQUORUM_NO_SKIPS").is_none(), "missing prerequisite: {reason}");
+    report(reason);
+}
+
+/// Like [`skip`], for a feature that the server's version lacks. The matrix runs old versions on purpose, so there this
+/// never fails.
+#[track_caller]
+pub fn skip_version(reason: &str) {
+    match env::var("NEXTEST_PROFILE").as_deref() {
+        Ok("matrix") => report(reason),
+        _ => skip(reason),
+    }
+}
+
+fn report(reason: &str) {
     let line = format!("SKIPPED {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     // `eprintln!` would be captured and hidden, because the test passes.
     stderr().write_all(line.as_bytes()).expect("write to standard error");
