@@ -127,7 +127,7 @@ fn the_documented_permissions_are_enough() {
 fn each_missing_permission_is_reported() {
     let cluster = good_set();
     if !cluster[1].version().at_least((7, 0), (0, 0)) {
-        return harness::skip("this server has no rights for parts of commands");
+        return harness::skip_version("this server has no rights for parts of commands");
     }
     let all = permissions();
     for right in all.iter().filter(|right| right.starts_with('+')) {
@@ -345,31 +345,36 @@ fn total_outages_are_reported_as_a_danger() {
 #[test]
 fn nodes_that_are_loading_data_are_reported() {
     let builder = || good().args(["--enable-debug-command", "yes"]);
-    // Older servers do not know the setting.
-    let Ok(first) = builder().try_start() else { return harness::skip("no slow loading here") };
-    let servers = [first, builder().start(), good().start()];
+    if !Server::start().version().at_least((7, 0), (7, 2)) {
+        return harness::skip_version("needs enable-debug-command (Redis 7.0)");
+    }
+    let servers = [builder().start(), builder().start(), good().start()];
     let urls: Vec<_> = servers.iter().map(Server::url).collect();
     assert_found(&urls, &[], 0, &[]);
-    thread::scope(|scope| {
-        for server in &servers[..2] {
-            let value = "x".repeat(2_048);
-            (0..400).for_each(|key| drop(server.command(&["SET", &format!("filler-{key}"), &value])));
-            server.command(&["CONFIG", "SET", "loading-process-events-interval-bytes", "1024"]);
-            server.command(&["CONFIG", "SET", "key-load-delay", "25000"]);
-            scope.spawn(|| drop(server.try_command(&["DEBUG", "RELOAD"])));
+    // The harness's own connection would time out during the reload.
+    let ask = |url: &str, command: &str| {
+        let mut connection = redis::Client::open(url).expect("an address").get_connection().expect("up");
+        redis::Cmd::new().arg(Vec::from_iter(command.split(' '))).query::<redis::Value>(&mut connection)
+    };
+    for server in &servers[..2] {
+        server.command(&["DEBUG", "POPULATE", "2000", "filler", "2048"]);
+        server.command(&["CONFIG", "SET", "rdbcompression", "no"]);
+        server.command(&["CONFIG", "SET", "loading-process-events-interval-bytes", "1024"]);
+        server.command(&["CONFIG", "SET", "key-load-delay", "25000"]);
+    }
+    let (code, found, value) = thread::scope(|scope| {
+        for url in &urls[..2] {
+            scope.spawn(|| ask(url, "DEBUG RELOAD").expect("reloaded"));
+            eventually("it loads", || {
+                ask(url, "GET any").is_err_and(|error| error.code() == Some("LOADING"))
+            });
         }
-        let mut proof =
-            redis::Client::open(urls[0].as_str()).expect("an address").get_connection().expect("up");
-        eventually("it loads", || {
-            let answer = redis::cmd("GET").arg("any").query::<Option<String>>(&mut proof);
-            answer.is_err_and(|error| {
-                error.to_string().contains("LOADING") || error.to_string().contains("loading")
-            })
-        });
-        let (code, found, value) = diagnose(&urls, &[]);
-        let both = ["no-majority", "refuses-locks"].iter().all(|fault| found.contains(*fault));
-        assert!(code == 2 && both, "{value:#}");
+        let diagnosis = diagnose(&urls, &[]);
+        urls[..2].iter().for_each(|url| drop(ask(url, "CONFIG SET key-load-delay 0").expect("set")));
+        diagnosis
     });
+    let both = ["no-majority", "refuses-locks"].iter().all(|fault| found.contains(*fault));
+    assert!(code == 2 && both, "{value:#}");
     assert_found(&urls, &[], 0, &[]);
 }
 

@@ -33,7 +33,7 @@ fn endpoint(server: &Server) -> String {
 
 #[test]
 fn doctor_queries_every_seed() {
-    let (group, other) = (Group::start(2, 2), Server::start());
+    let (group, other) = (Group::stable(2, 2), Server::start());
     let dead = Port::reserve().expect("a port");
     let mistyped = format!("127.0.0.1:{}", dead.number());
     assert_finds(&format!("{}&addr={mistyped}", group.url()), &[], "seed-failed", &["warning", &mistyped]);
@@ -54,7 +54,7 @@ fn doctor_queries_every_seed() {
 
 #[test]
 fn every_replica_is_examined_and_gets_its_fix() {
-    let group = Group::start(3, 1);
+    let group = Group::stable(3, 1);
     for server in group.iter() {
         server.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
         server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
@@ -97,7 +97,7 @@ fn too_many_or_chained_replicas_are_a_danger() {
 
 #[test]
 fn the_suggested_failover_ttl_depends_on_server_settings() {
-    let group = Group::start(3, 1);
+    let group = Group::stable(3, 1);
     group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "down-after-milliseconds", "5000"]);
     group[2].command(&["CONFIG", "SET", "repl-diskless-sync", "yes"]);
     group[2].command(&["CONFIG", "SET", "repl-diskless-sync-delay", "7"]);
@@ -129,7 +129,7 @@ fn relevant_cluster_settings_are_reported() {
 
 #[test]
 fn a_sentinel_group_that_cannot_fail_over_is_reported() {
-    let group = Group::start(3, 1);
+    let group = Group::stable(3, 1);
     group[1..].iter().for_each(|replica| drop(replica.command(&["CONFIG", "SET", "replica-priority", "0"])));
     assert_finds(&group.url(), &[], "no-failover", &["warning", "replica-priority 0"]);
 
@@ -139,7 +139,7 @@ fn a_sentinel_group_that_cannot_fail_over_is_reported() {
 
 #[test]
 fn a_primary_reported_by_a_minority_of_seeds_causes_a_warning() {
-    let group = Group::start(2, 1);
+    let group = Group::stable(2, 1);
     let dead = [(); 2].map(|()| harness::Port::reserve().expect("a port"));
     let run = |url: &str| text(url, &["--no-restart-delay", "run", "job", "--", "true"]);
     let warning = "no majority of the seeds";

@@ -18,7 +18,7 @@ fn finding<'a>(diagnosis: &'a Value, name: &str) -> &'a Value {
 
 #[test]
 fn doctor_and_the_nodes_subcommand_describe_a_sentinel_group() {
-    let group = Group::start(3, 1);
+    let group = Group::stable(3, 1);
     let (urls, primary) = ([group.url()], format!("127.0.0.1:{}", group[0].port()));
     let run = |args: &[&str]| run_to_end(cli_with(&urls, args));
 
@@ -66,18 +66,19 @@ fn run_and_doctor_accept_a_cluster_shard_as_a_node() {
 
     let untagged = run_to_end(cli_with(&urls, &["run", "job", "--", "true"]));
     assert!(code(&untagged) == 64 && text(&untagged).contains("hash tag"), "{untagged:?}");
-    let args = ["--ttl", "1s", "--prefix", Sharded::PREFIX];
+    // Shorter than the default, for a shorter restart delay, but long enough to keep a lock on a busy machine.
+    let args = ["--ttl", "5s", "--prefix", Sharded::PREFIX];
     let first = run_to_end(cli_with(&urls, &[&["run"], &args[..], &["job", "--", "true"]].concat()));
     assert_eq!(code(&first), 0, "{first:?}");
     let (code, found, diagnosis) =
-        diagnose(&urls, &["--restart-delay", "1s", "--ttl", "1s", "--prefix", Sharded::PREFIX]);
+        diagnose(&urls, &["--restart-delay", "5s", "--ttl", "5s", "--prefix", Sharded::PREFIX]);
     let notes = ["failover-ttl", "full-coverage", "group"].map(String::from).to_vec();
     assert_eq!((code, Vec::from_iter(found)), (0, notes), "{diagnosis:#}");
 }
 
 #[test]
 fn listing_group_members_as_nodes_suggests_the_group_address() {
-    let group = Group::start(3, 1);
+    let group = Group::stable(3, 1);
     for (members, address) in [
         (group.sentinels(), format!("redis+sentinel://127.0.0.1:{}/locks", group.sentinels()[0].port())),
         (&group[..], format!("{}?confirm=1", group[0].url())),

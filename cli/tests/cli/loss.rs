@@ -17,11 +17,13 @@ const TTL: Duration = Duration::from_secs(5);
 const ALLOWANCE: Duration = Duration::from_millis(52);
 
 /// A command that ignores SIGTERM. It, a child in its process group and a daemon outside it all keep logging
-/// the time.
+/// the time. They use only builtins of bash, because a process for each line would keep a core busy.
 const DEAF: &str = "trap '' TERM
-beat() { while :; do date +%s%N >> $1; sleep 0.02; done; }
+mkfifo $0/silent; exec 9<>$0/silent
+beat() { while :; do echo ${EPOCHREALTIME/[.,]/}000 >> $1; read -t 0.02 -u 9; done; }
+export -f beat
 beat $0/child &
-(setsid sh -c 'trap \"\" TERM; while :; do date +%s%N >> $0/daemon; sleep 0.02; done' $0 >/dev/null 2>&1 &)
+(setsid bash -c 'trap \"\" TERM; beat $0/daemon' $0 >/dev/null 2>&1 &)
 beat $0/command";
 
 /// The ways in which a lock is lost.
@@ -83,7 +85,7 @@ fn lose(loss: Loss, watchdog_too: bool) -> Duration {
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let dir = scratch.dir().to_str().expect("a path").to_owned();
     let mut running =
-        spawn(cli(&cluster, &["--json", "run", "--ttl", "5s", "job", "--", "sh", "-c", DEAF, &dir]));
+        spawn(cli(&cluster, &["--json", "run", "--ttl", "5s", "job", "--", "bash", "-c", DEAF, &dir]));
     let names = ["command", "child", "daemon"];
     eventually("all three are up", || names.iter().all(|name| scratch.read(name).lines().count() > 2));
 
@@ -156,10 +158,14 @@ fn last_beat(scratch: &Scratch, name: &str) -> Duration {
 /// the CLI is killed or paused.
 #[test]
 fn no_process_outlives_the_lock() {
-    for (number, loss) in LOSSES.into_iter().enumerate() {
-        lose(loss, number % 2 == 1);
-    }
-    lose(Loss::ToolHangs, true);
+    let cases = LOSSES.into_iter().enumerate().map(|(number, loss)| (loss, number % 2 == 1));
+    let cases: Vec<_> = cases.chain([(Loss::ToolHangs, true)]).collect();
+    // Each case mostly waits.
+    std::thread::scope(|scope| {
+        for share in cases.chunks(2) {
+            scope.spawn(|| share.iter().for_each(|&(loss, watchdog_too)| _ = lose(loss, watchdog_too)));
+        }
+    });
 }
 
 /// Kills the watchdog first in half of the runs, and prints the smallest margin for each kind of loss.

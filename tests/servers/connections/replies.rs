@@ -1,7 +1,7 @@
 //! Replies that never come, commands that are executed late, and callers that do not wait: no key is left behind.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clients::fixed_timeout::{builder, client};
@@ -64,17 +64,24 @@ async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
     const CLIENTS: usize = 10;
     let rounds = if cfg!(debug_assertions) { 12 } else { 100 };
     let cluster = Arc::new(Cluster::start(5));
-    let holders = Arc::new(AtomicUsize::new(0));
+    // For each client, until when its present hold is valid. On a busy machine a hold may outlast that.
+    let holders = Arc::new(std::sync::Mutex::new([None; CLIENTS]));
     let held = Arc::new(AtomicU64::new(0));
     let mut tasks = Vec::new();
-    for _ in 0..CLIENTS {
+    for number in 0..CLIENTS {
         let redlock =
             builder(cluster.urls()).ttl(ms(2_000)).retry_delay(ms(2), ms(15)).build().await.expect("nodes");
         let (cluster, holders, held) = (cluster.clone(), holders.clone(), held.clone());
         tasks.push(tokio::spawn(async move {
             for _ in 0..rounds {
                 let guard = redlock.lock("k").wait_forever().await.expect("acquired in the end");
-                assert_eq!(holders.fetch_add(1, Ordering::SeqCst), 0, "two holders at once");
+                let valid = {
+                    let mut holders = holders.lock().expect("no panic");
+                    holders[number] = Some(std::time::Instant::now() + guard.remaining());
+                    let now = std::time::Instant::now();
+                    holders.iter().flatten().filter(|until| **until > now).count()
+                };
+                assert!(valid <= 1, "two holders at once");
                 let first = quorum_value(&cluster, "k");
                 tokio::time::sleep(ms(5)).await;
                 let second = quorum_value(&cluster, "k");
@@ -84,7 +91,7 @@ async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
                     assert_eq!(first, second, "another value in the middle of a hold");
                     held.fetch_add(1, Ordering::Relaxed);
                 }
-                holders.fetch_sub(1, Ordering::SeqCst);
+                holders.lock().expect("no panic")[number] = None;
                 drop(guard);
             }
         }));

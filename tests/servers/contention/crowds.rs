@@ -156,11 +156,12 @@ async fn a_flushed_node_slows_no_hand_over() {
     const KEYS: usize = 40;
     const WAITERS: usize = 4;
     let cluster = Cluster::start(3);
-    let (holders, waiting) = (client(cluster.urls()).await, client(cluster.urls()).await);
-    let (mut held, mut waiters) = (Vec::new(), Vec::new());
+    let holders = clients::connected(builder(cluster.urls()).ttl(2 * clients::TTL)).await;
+    let waiting = client(cluster.urls()).await;
+    let mut queues = Vec::new();
     for number in 0..KEYS {
         let key = format!("marked-{number}");
-        held.push(held_on_all(&holders, &key).await);
+        let (held, mut waiters) = (held_on_all(&holders, &key).await, Vec::new());
         for _ in 0..WAITERS {
             let lock = waiting.lock(&key).wait(ms(300_000)).into_future();
             waiters.push(tokio::spawn(async move {
@@ -168,6 +169,7 @@ async fn a_flushed_node_slows_no_hand_over() {
             }));
         }
         until_waiting(&waiting, &key, WAITERS as u32).await;
+        queues.push((held, waiters));
     }
     let marker = cluster[0].get("redquorum:node").expect("a marker");
     cluster[0].command(&["FLUSHALL"]);
@@ -182,11 +184,17 @@ async fn a_flushed_node_slows_no_hand_over() {
         eventually(SOON, "all wait again", all_wait).await;
     }
 
-    let freed = Instant::now();
-    futures::future::join_all(held.into_iter().map(LockGuard::release)).await;
-    futures::future::join_all(waiters).await.into_iter().for_each(|turn| turn.expect("a turn"));
+    // One queue at a time, because all together take long on a busy machine even if none waits.
+    let mut times = Vec::new();
+    for (held, waiters) in queues {
+        let freed = Instant::now();
+        held.release().await.expect("still ours");
+        futures::future::join_all(waiters).await.into_iter().for_each(|turn| turn.expect("a turn"));
+        times.push(freed.elapsed());
+    }
+    println!("{times:.0?}");
     // Without a wake-up, each of four turns would wait for a poll, which is made once a second.
-    assert!(freed.elapsed() < ms(1_000) + SLACK, "{:?}", freed.elapsed());
+    assert!(times.iter().all(|took| *took < ms(1_000) + SLACK));
 }
 
 /// The cost of a crowd.

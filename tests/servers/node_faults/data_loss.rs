@@ -50,10 +50,10 @@ async fn counting(within: Duration, builder: impl Fn() -> RedlockBuilder) -> Red
 /// Waits until all votes are as wanted, by what the client knows of its nodes.
 async fn until(redlock: &Redlock, within: Duration, what: &str, wanted: impl Fn(&[NodeVote]) -> bool) {
     let now = || redlock.nodes().iter().map(|node| node.vote).collect::<Vec<_>>();
-    let deadline = Instant::now() + within;
+    let started = Instant::now();
     while !wanted(&now()) {
-        assert!(Instant::now() < deadline, "not within {within:?}: {what}, but {:?}", now());
-        tokio::time::sleep(ms(5)).await;
+        assert!(started.elapsed() < within, "not within {within:?}: {what}, but {:?}", now());
+        tokio::time::sleep(harness::poll_pause(started)).await;
     }
 }
 
@@ -122,11 +122,13 @@ fn a_flush_while_no_client_runs_is_detected() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (stopped, running) = (runtime(), runtime());
     let longer = 5 * TTL;
-    let cluster = Cluster::just_started(3);
-    let build = || delayed(cluster.urls()).ttl(longer);
-    running.block_on(aged(&cluster, longer.mul_f64(1.01)));
+    // Old servers that no client has used.
+    let cluster = Cluster::start(3);
+    cluster.command(&["DEL", "redquorum:node"]);
+    let build = || Redlock::builder().nodes(cluster.urls()).ttl(longer);
     let (known, guard) = stopped.block_on(async {
-        let known = counting(SOON, build).await;
+        // A client that reaches one node late cannot tell that all are unused, and waits for a restart delay.
+        let known = counting(longer + SOON, build).await;
         let guard = clients::held_on_all(&known, "k").await;
         (known, guard)
     });
@@ -151,7 +153,7 @@ fn a_promotion_while_no_client_runs_is_detected() {
     let cluster = Cluster::just_started(2);
     let (primary, replica) = (&cluster[0], &cluster[1]);
     if !primary.version().at_least((7, 0), (0, 0)) {
-        harness::skip("Redis 6.2 hands scripts on to replicas");
+        harness::skip_version("Redis 6.2 hands scripts on to replicas");
         return;
     }
     let address = VirtualAddress::of(primary, false);
@@ -697,7 +699,7 @@ fn with_movable_clocks(movable: usize) -> Option<(TempPath, Cluster)> {
     let moving = || Server::builder().just_started().clock_in(&library, &*clock);
     if let Err(log) = moving().try_start() {
         assert!(log.contains("libfaketime"), "the server did not start: {log}");
-        harness::skip("this server does not start with libfaketime");
+        harness::skip_version("this server does not start with libfaketime");
         return None;
     }
     let cluster =
