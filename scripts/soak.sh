@@ -55,7 +55,15 @@ step_no_scripts() {
 }
 step_signals() { REDQUORUM_STRANGERS=$(scaled 1000 20) tests --test cli -- inherited_children a_reused_pid; }
 step_hostile() { REDQUORUM_HOSTILE_SECONDS=$(scaled 60 2) tests --test hostile --; }
-step_lua() { tests --test lua -- --ignored crowd::; }
+step_lua() { tests --test lua -- --ignored crowd:: every_script_mutant; }
+step_memory() { tests --test memory -- --ignored; }
+# The tests that call `harness::repeats`.
+step_repeats() {
+    tests --test lua -- match_the_in_memory_store
+    tests --test servers -- equivalence::
+    tests --test memory -- address_errors_show_no_password
+    tests --test cli -- bench_output_matches_the_manual
+}
 step_config_files() { REDQUORUM_FUZZ=$(scaled 1000000 20000) tests --bin redquorum -- any_file; }
 step_containers() {
     REDQUORUM_STORM_SECONDS=$(scaled 60 30) scripts/compose-test.sh \
@@ -63,7 +71,7 @@ step_containers() {
 }
 
 [ $# != 0 ] || set -- storm reconfiguration sentinel failover drills checker loom cli servers no_scripts signals hostile lua \
-    config_files containers
+    memory repeats config_files containers
 scripts/servers.sh matrix >/dev/null
 scripts/faketime.sh >/dev/null
 export REDQUORUM_SKIP_LOG=$PWD/target/soak-skipped.txt

@@ -2,7 +2,7 @@
 //! over many histories on a real server. A changed script must fail in one of them.
 //!
 //! Changed scripts are run as they are, so nothing is compiled for them. `make mutants-lua` runs all of them, and the normal
-//! tests a tenth. `crowd.rs` looks at what they cost with many in the queue, and `costs.rs`
+//! tests a sample. `crowd.rs` looks at what they cost with many in the queue, and `costs.rs`
 //! measures what each costs.
 
 #![cfg(unix)]
@@ -35,9 +35,9 @@ use runner::{Bench, Digests};
 const HISTORIES: u64 = 1_000;
 
 /// The histories for this server and others of its version.
-fn histories(server: &Server) -> Vec<History> {
+fn histories(server: &Server, count: u64) -> Vec<History> {
     let compares = compares(server);
-    (0..HISTORIES).map(|seed| history::draw(seed, compares)).collect()
+    (0..count).map(|seed| history::draw(seed, compares)).collect()
 }
 
 /// Whether the server compares lives by itself.
@@ -85,7 +85,7 @@ fn load(bench: &mut Bench, scripts: &BTreeSet<Vec<u8>>) -> Digests {
 fn scripts_match_the_in_memory_store() {
     let server = Server::start();
     let mut bench = Bench::new(&server);
-    let histories = histories(&server);
+    let histories = histories(&server, harness::repeats(300, HISTORIES));
     let scripts = scripts(&histories);
     for File { name, text } in files() {
         let used = scripts.iter().any(|script| String::from_utf8_lossy(script).contains(&text));
@@ -106,10 +106,10 @@ const KNOWN: [(&str, &str); 1] = [
     ("hand_over.lua", "if poll and now - tonumber(string.sub(poll, 2, 14)) <= 3000000 then"),
 ];
 
-/// Tries a tenth of the changes of [`every_script_mutant_is_caught`].
+/// Tries one in a hundred of the changes of [`every_script_mutant_is_caught`].
 #[test]
 fn a_sample_of_script_mutants_is_caught() {
-    notice(10);
+    notice(100);
 }
 
 /// Every small change of a script is noticed, except those that make no difference.
@@ -123,9 +123,9 @@ fn every_script_mutant_is_caught() {
 fn notice(every: usize) {
     let (started, server) = (Instant::now(), Server::start());
     if !compares(&server) {
-        return harness::skip("parts of the scripts do nothing on a server before Redis 7.0");
+        return harness::skip_version("parts of the scripts do nothing on a server before Redis 7.0");
     }
-    let histories = histories(&server);
+    let histories = histories(&server, HISTORIES);
     let scripts = scripts(&histories);
     let files = files();
     let mut all = Vec::new();
@@ -146,7 +146,9 @@ fn notice(every: usize) {
     let mut number = 0;
     all.retain(|(file, change)| {
         number += 1;
-        number % every == 0 || KNOWN.iter().any(|(name, to)| file == name && change.to == *to)
+        // An equivalent change runs all histories, and only the full run asserts anything about it.
+        let is_wanted = every == 1 || !EQUIVALENT.iter().any(|entry| entry.is(change));
+        (number % every == 0 && is_wanted) || KNOWN.iter().any(|(name, to)| file == name && change.to == *to)
     });
 
     let fates = fates(&histories, &scripts, &files, &all);

@@ -89,7 +89,7 @@ fn in_hours(mut reply: Reply) -> Reply {
 fn primitive_scripts_match_the_in_memory_store() {
     let (server, mut store, mut random) = (Server::start(), Store::default(), StdRng::seed_from_u64(0));
     let (key, mut hour) = (Key::new(*b"k"), 500_000);
-    for step in 0..5_000 {
+    for step in 0..harness::repeats(2_000, 5_000) {
         match random.random_range(0..40) {
             0..6 => {
                 hour += 1;

@@ -102,7 +102,7 @@ fn semaphore_and_writer_queues_match_the_in_memory_store() {
     let mut listener = connection.as_pubsub();
     listener.subscribe(&[channel(client(1)), channel(client(2)), "end".into()]).unwrap();
     let mut seen = BTreeSet::new();
-    for seed in 0..150 {
+    for seed in 0..harness::repeats(50, 150) {
         let (mut random, mut store) = (StdRng::seed_from_u64(seed), Store::default());
         let scene = [Scene::Semaphore, Scene::MixedSemaphore, Scene::Gate][seed as usize % 3];
         let denied = *["", "", "MGET", "EXISTS"]

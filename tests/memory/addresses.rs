@@ -116,7 +116,7 @@ fn seeds_may_be_separated_by_commas() {
 fn an_overlong_address_is_refused() {
     let address = |length: usize| format!("redis://:{}@a", "x".repeat(length - "redis://:@a".len()));
     assert_eq!(parsed(&address(16_384)).as_deref(), Ok("a:6379"));
-    let seeds = format!("redis+sentinel://a{}/m", ",a".repeat(10_000));
+    let seeds = format!("redis+sentinel://a{}/m", ",sentinel.example".repeat(1_000));
     for error in [
         parsed(&address(16_385)),
         parsed(&seeds),
@@ -137,7 +137,7 @@ fn a_single_address_keeps_its_credentials() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: harness::repeats(800, 4_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// No part of an unescaped password appears in an error, or becomes a host or a port.
     #[test]

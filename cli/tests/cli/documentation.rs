@@ -179,7 +179,9 @@ fn bench_output_matches_the_manual() {
     assert_eq!(calls, "redquorum bench\n");
     let mut drawn =
         block(README, "sh\n", "redquorum run").lines().filter(|call| call.starts_with("redquorum bench "));
-    let output = home.shell(drawn.next().expect("a call"));
+    let count: u32 = harness::repeats(100, 1_000);
+    let call = drawn.next().expect("a call").replacen("bench", &format!("bench --count {count}"), 1);
+    let output = home.shell(&call);
     let shown = out(&output);
     assert_eq!(code(&output), 0, "{shown}");
     // Later lines appear only with an HTML report, or if the machine was too busy to measure everything.

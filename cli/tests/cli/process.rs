@@ -127,7 +127,7 @@ fn an_unrelated_orphan_is_not_killed() {
 /// neither signals nor waits for the new process.
 #[test]
 fn a_reused_pid_is_neither_signalled_nor_awaited() {
-    let runs = std::env::var("REDQUORUM_STRANGERS").unwrap_or("20".to_owned());
+    let runs = std::env::var("REDQUORUM_STRANGERS").unwrap_or("8".to_owned());
     let (cluster, scratch) = (Cluster::start(3), Scratch::new());
     let number = scratch.path("number");
     let mut inner = cli(&cluster, &["run", "--wait-for-all", "job", "--", "sh", "-c"]);

@@ -15,9 +15,19 @@ async fn turns<G: Guard>(
     hold: Duration,
     request: impl Fn(usize, &Redlock) -> LockRequest<G>,
 ) -> (f64, Vec<usize>) {
+    turns_each(TURNS, clients, hold, request).await
+}
+
+/// Like [`turns`], with `count` turns for each task.
+async fn turns_each<G: Guard>(
+    count: u32,
+    clients: &[&Redlock],
+    hold: Duration,
+    request: impl Fn(usize, &Redlock) -> LockRequest<G>,
+) -> (f64, Vec<usize>) {
     let order = RefCell::new(Vec::new());
     let task = async |(task, redlock): (usize, &&Redlock)| {
-        for _ in 0..TURNS {
+        for _ in 0..count {
             let guard = request(task, redlock).await.unwrap();
             order.borrow_mut().push((task, Instant::now()));
             if !hold.is_zero() {
@@ -69,17 +79,29 @@ async fn local_hand_overs_do_not_overtake_waiters_of_other_clients() {
     assert!(round_trips <= 1.4 && rotates(&order, 5), "{round_trips}, {order:?}");
 }
 
+async fn compare_with_separate_locks(permits: usize, count: u32) {
+    let (_cluster, clients) = start::<12>().await;
+    let tasks: Vec<_> = clients.iter().cycle().take(3 * permits).collect();
+    let (plain, _) =
+        turns_each(count, &tasks, 2 * RTT, |task, redlock| redlock.lock(format!("k{}", task % permits)))
+            .await;
+    let (permit, order) =
+        turns_each(count, &tasks, 2 * RTT, |_, redlock| redlock.semaphore("s", permits).acquire()).await;
+    println!("{permits} permits: {permit:.4} round trips a turn, separate locks {plain:.4}");
+    assert!(plain / permit >= 0.95 && rotates(&order, permits));
+}
+
 #[tokio::test(start_paused = true)]
 async fn semaphore_throughput_matches_that_of_separate_locks() {
-    for permits in [8, 100] {
-        let (_cluster, clients) = start::<12>().await;
-        let tasks: Vec<_> = clients.iter().cycle().take(3 * permits).collect();
-        let (plain, _) =
-            turns(&tasks, 2 * RTT, |task, redlock| redlock.lock(format!("k{}", task % permits))).await;
-        let (permit, order) =
-            turns(&tasks, 2 * RTT, |_, redlock| redlock.semaphore("s", permits).acquire()).await;
-        assert!(plain / permit >= 0.95 && rotates(&order, permits), "{permits} permits: {plain}, {permit}");
-    }
+    compare_with_separate_locks(8, 12).await;
+    compare_with_separate_locks(100, 4).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "full size"]
+async fn semaphore_throughput_matches_that_of_separate_locks_over_many_turns() {
+    compare_with_separate_locks(8, TURNS).await;
+    compare_with_separate_locks(100, TURNS).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -176,7 +176,7 @@ async fn one_wrong_node_clock_does_not_exhaust_fencing_tokens() {
 async fn a_redirect_is_explained_as_a_sharded_cluster() {
     let ports = [(); 2].map(|()| harness::Port::reserve().expect("a port"));
     if !Server::start().version().at_least((7, 0), (7, 2)) {
-        return harness::skip("needs cluster-port (Redis 7.0)");
+        return harness::skip_version("needs cluster-port (Redis 7.0)");
     }
     let bus = |shard: usize| ports[shard].number().to_string();
     let shards = Cluster::start_with(2, |shard| {

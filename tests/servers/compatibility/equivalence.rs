@@ -334,7 +334,8 @@ fn in_memory_node_matches_a_real_server() {
             Wall::now()
         },
     });
-    let config = ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() };
+    let cases = harness::repeats(60, 300);
+    let config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
 
     proptest!(config, |(steps in proptest::collection::vec(step(), 1..40))| {
         let mut pair = pair.borrow_mut();
