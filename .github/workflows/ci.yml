@@ -10,6 +10,10 @@ on:
 permissions:
   contents: read
 
+env:
+  REDQUORUM_NO_SKIPS: "1"
+  CARGO_INCREMENTAL: "0"
+
 jobs:
   make:
     runs-on: ubuntu-24.04
@@ -18,9 +22,6 @@ jobs:
       fail-fast: false
       matrix:
         target: [lint, test, compat, package, image-test]
-    env:
-      REDQUORUM_NO_SKIPS: "1"
-      CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v6
         with:
@@ -39,8 +40,6 @@ jobs:
       fail-fast: false
       matrix:
         target: [test-matrix, soak PERCENT=17] # ten minutes of torture
-    env:
-      CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v6
         with:
@@ -60,8 +59,6 @@ jobs:
           - {repository: redis/redis, branch: "8.2", program: redis-server}
           - {repository: valkey-io/valkey, branch: "8.0", program: valkey-server}
           - {repository: valkey-io/valkey, branch: "8.1", program: valkey-server}
-    env:
-      CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v6
         with:

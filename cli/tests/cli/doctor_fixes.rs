@@ -157,7 +157,7 @@ fn fix(plant: &Plant, shell: &str, with_file: bool) {
 fn plants() -> impl Iterator<Item = (usize, &'static Plant)> {
     let able = Server::start().version().at_least((7, 0), (0, 0));
     if !able {
-        harness::skip("the ACL fixes need Redis 7");
+        harness::skip_version("the ACL fixes need Redis 7");
     }
     PLANTS.iter().enumerate().filter(move |(_, plant)| able || plant.user.is_none())
 }

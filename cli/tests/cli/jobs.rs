@@ -111,7 +111,7 @@ fn a_crashed_attempt_counts_until_the_again_flag_is_used() {
 fn jobs_need_scripts_only_with_an_attempt_limit() {
     let cluster = Cluster::start(1);
     if !cluster[0].version().at_least((7, 0), (7, 2)) {
-        return harness::skip("needs PEXPIRE GT (Redis 7.0) to lock without PTTL");
+        return harness::skip_version("needs PEXPIRE GT (Redis 7.0) to lock without PTTL");
     }
     cluster.command(&["ACL", "SETUSER", "default", "-pttl"]);
     let refused = call(&cluster, "run --once 1 --attempts 1 job -- echo ran", 69);

@@ -81,7 +81,7 @@ async fn each_plain_extension_has_its_own_outcome() {
 async fn a_new_fencing_counter_gets_a_ttl_even_if_the_reply_is_never_read() {
     let cluster = Cluster::start(1);
     if !cluster[0].version().at_least((7, 0), (0, 0)) {
-        return harness::skip("needs PEXPIRE NX");
+        return harness::skip_version("needs PEXPIRE NX");
     }
     let proxies = cluster.proxies();
     let redlock = connect(proxies[0].url()).await;

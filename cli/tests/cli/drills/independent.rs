@@ -17,7 +17,9 @@ fn a_rolling_upgrade_does_not_pause_locks() {
     hosts.iter().for_each(|host| network.plug_in(host));
     let nodes = Cluster::start_with(3, |index| Server::builder().host(hosts[index]));
     let present = nodes[0].version();
-    let Some(other) = server_where(|version| version != present) else { return };
+    let Some(other) = server_where(|version| version != present) else {
+        return harness::skip("needs a second server version");
+    };
     let drill = Drill::start(nodes.urls());
 
     for node in nodes.iter() {
@@ -55,8 +57,11 @@ fn backups_do_not_pause_locks() {
 /// Connections are ended after each change, so that every client needs the new secrets.
 #[test]
 fn locks_survive_password_and_certificate_rotation() {
-    if !Server::supports_tls() || !Server::start().version().at_least((7, 0), (7, 2)) {
-        return harness::skip("needs TLS, and CONFIG SET of two settings at once (Redis 7.0)");
+    if !Server::start().version().at_least((7, 0), (7, 2)) {
+        return harness::skip_version("needs CONFIG SET of two settings at once (Redis 7.0)");
+    }
+    if !Server::supports_tls() {
+        return harness::skip("needs TLS");
     }
     let nodes = Cluster::start_with(3, |_| Server::builder().tls());
     let issuer = Server::builder().tls().start();
