@@ -10,7 +10,9 @@ cd "$(dirname "$0")/.."
 . scripts/tools.sh
 
 workspace=(--locked --workspace --all-features)
+simulated=(--locked --cargo-profile simulation --package redquorum-protocol-tests)
 failed=()
+background=()
 
 set_up() {
     local entry missing=()
@@ -55,20 +57,46 @@ native_commands() {
     fi
 }
 
+# beside NAME FUNCTION: starts a step in the background. `collect` waits for all of them, and shows their output.
+beside() {
+    "$2" >"target/$2.log" 2>&1 &
+    background+=("$! $2 $1")
+}
+
+collect() {
+    local entry pid function name
+    for entry in "${background[@]}"; do
+        read -r pid function name <<<"$entry"
+        step "$name" wait "$pid"
+        cat "target/$function.log"
+    done
+}
+
+# What only computes gets the time that the tests on servers leave. With a still lower priority, it would time out on a
+# busy machine.
+simulation() {
+    nice -n 5 cargo nextest run "${simulated[@]}" --profile simulation
+}
+
+documentation() {
+    nice -n 5 cargo test --quiet "${workspace[@]}" --doc -- --test-threads 1
+}
+
+containers() {
+    local cli=${CARGO_TARGET_DIR:-target}/debug/redquorum
+    scripts/compose-test.sh "$cli demo --real && scripts/image-test.sh $cli"
+}
+
 set_up
 case ${1:-} in
 '')
+    cargo nextest run "${simulated[@]}" --no-run
+    beside "simulation and model checker" simulation
+    beside "documentation examples" documentation
     step "workspace" nextest -E 'not binary(protocol)'
-    # The simulation only computes, while the next steps mostly wait.
-    nice cargo nextest run --locked --profile simulation --cargo-profile simulation --package redquorum-protocol-tests \
-        >target/simulation.log 2>&1 &
-    simulation=$!
+    beside "containers" containers
     step "native commands on Valkey" native_commands
-    step "documentation examples" cargo test --quiet "${workspace[@]}" --doc
-    cli=${CARGO_TARGET_DIR:-target}/debug/redquorum
-    step "containers" scripts/compose-test.sh "$cli demo --real && scripts/image-test.sh $cli"
-    step "simulation and model checker" wait "$simulation"
-    cat target/simulation.log
+    collect
     ;;
 matrix)
     while read -r -u 3 name program; do
