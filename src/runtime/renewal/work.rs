@@ -23,6 +23,10 @@ use crate::runtime::loss::Lost;
 /// round trip of 10 ms this allows 200,000 a second.
 pub(crate) const MAX_EXTENSIONS_IN_FLIGHT: usize = 2_000;
 
+/// The most extensions that start together. With several batches for each wake-up, the client and the nodes work on warm
+/// caches and need fewer system calls. More than four save no further CPU time, and would delay other calls.
+const MAX_EXTENSIONS_PER_PASS: usize = 4 * MAX_BATCH;
+
 /// Renews leases until the client shuts down.
 pub(crate) async fn run(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdown: CancellationToken) {
     IN_RENEWAL_TASK.scope((), work(nodes, orders, clock, shutdown)).await;
@@ -202,7 +206,7 @@ impl Work {
         }
     }
 
-    /// Times out overdue rounds and starts one batch of extensions. Returns whether more may be due.
+    /// Times out overdue rounds and starts the next extensions. Returns whether more may be due.
     fn pass(&mut self) -> bool {
         let now = self.clock.now();
         while let Some((_, id)) = self.in_flight.first().copied().filter(|(at, _)| *at <= now) {
@@ -222,7 +226,7 @@ impl Work {
         let may_start = |(at, id): &&(Instant, LeaseId)| {
             self.leases.get(id).is_some_and(|entry| entry.schedule.may_join(*at, now))
         };
-        let room = MAX_EXTENSIONS_IN_FLIGHT.saturating_sub(self.in_flight.len()).min(MAX_BATCH);
+        let room = MAX_EXTENSIONS_IN_FLIGHT.saturating_sub(self.in_flight.len()).min(MAX_EXTENSIONS_PER_PASS);
         let batch: Vec<LeaseId> =
             self.due.iter().take_while(may_start).take(room).map(|(_, id)| *id).collect();
         let cork = Cork::new(&self.nodes);
@@ -236,7 +240,7 @@ impl Work {
         }
         drop(cork);
         batch.iter().for_each(|id| self.process(*id));
-        batch.len() == MAX_BATCH
+        batch.len() == MAX_EXTENSIONS_PER_PASS
     }
 
     /// Handles a lease's replies and its event, and reschedules it.
