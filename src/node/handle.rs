@@ -40,8 +40,9 @@ pub(crate) struct Limits {
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     pub(crate) operation: Operation,
-    /// For a release: the cleanup to queue if the reply leaves open whether the key was deleted.
-    pub(crate) cleanup: Option<Cleanup>,
+    /// For a release: the cleanup to queue if the reply leaves open whether the key was deleted. It is boxed because
+    /// it would double the size of every call, and a call is moved about ten times.
+    pub(crate) cleanup: Option<Box<Cleanup>>,
     /// Where the reply goes.
     pub(crate) mailbox: Arc<Mailbox>,
     /// The caller's ID for the call, which the reply carries back.
@@ -192,7 +193,7 @@ impl Node {
             Ok(connection) => connection,
             Err(reason) => {
                 self.admission.missed_lock.fetch_or(request.operation.creates(), Ordering::Relaxed);
-                self.admission.add_cleanup(request.cleanup);
+                self.admission.add_cleanup(request.cleanup.map(|cleanup| *cleanup));
                 return Err(reason);
             }
         };
@@ -200,7 +201,7 @@ impl Node {
         self.queue.send(call).map(|()| connection).map_err(|mut refused| {
             // The task has ended. The call must not report to its mailbox, because the caller is told here.
             let request = refused.0.request.take();
-            self.admission.add_cleanup(request.and_then(|request| request.cleanup));
+            self.admission.add_cleanup(request.and_then(|request| Some(*request.cleanup?)));
             self.admission.open_calls.0.fetch_sub(1, Ordering::SeqCst);
             NotSent::Closed
         })
@@ -499,7 +500,7 @@ impl Call {
         let operation = cleanup.operation();
         let mailbox = Mailbox::new();
         let call = CallId::default();
-        let request = Some(Outgoing { operation, cleanup: Some(cleanup), mailbox, call });
+        let request = Some(Outgoing { operation, cleanup: Some(Box::new(cleanup)), mailbox, call });
         Some(Call { request, connection: self.connection, admission: self.admission.clone() })
     }
 

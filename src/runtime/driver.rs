@@ -202,10 +202,7 @@ impl Driver {
     /// Processes replies; pending if there were none.
     pub(crate) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mailbox) = &self.mailbox else { return Poll::Pending };
-        // While the round is undecided, grants that cannot decide it need not wake the task. Once it is decided, every
-        // reply must, because it may complete an undo.
-        let deferrable = self.lease.deferrable_grants().filter(|_| self.lease.poll_timeout().is_some());
-        mailbox.poll_replies(cx, deferrable).map(|answers| self.handle(answers))
+        mailbox.poll_replies(cx, self.lease.deferrable_grants()).map(|mut answers| self.handle(&mut answers))
     }
 
     /// Call this once [`Lease::poll_timeout`] has passed.
@@ -239,16 +236,17 @@ impl Driver {
 
     /// Processes the replies that have arrived, without waiting.
     pub(crate) fn take_answers(&mut self) {
-        if let Some(answers) = self.mailbox.as_ref().map(|mailbox| mailbox.take()).filter(|it| !it.is_empty())
-        {
-            self.handle(answers);
+        let Some(mailbox) = &self.mailbox else { return };
+        let mut answers = mailbox.take();
+        if !answers.is_empty() {
+            self.handle(&mut answers);
         }
     }
 
-    fn handle(&mut self, answers: Answers) {
+    fn handle(&mut self, answers: &mut Answers) {
         // Use the time of processing, not of arrival: the validity must hold when the caller gets the lock (rule 1).
         let now = self.shared.clock.now();
-        for answer in answers {
+        for answer in answers.drain(..) {
             self.open_calls = self.open_calls.saturating_sub(1);
             let node = answer.node;
             let key = self.lease.key();
@@ -273,7 +271,7 @@ impl Driver {
             let mailbox = self.mailbox();
             let Some(node) = self.shared.nodes.get(send.node.index()) else { continue };
             let operation = send.operation;
-            let cleanup = send.cleanup;
+            let cleanup = send.cleanup.map(Box::new);
             let admitted = node.send(Outgoing { operation, cleanup, mailbox, call: send.call });
             self.open_calls += u32::from(admitted.is_ok());
             let now = *now.get_or_insert_with(|| self.shared.clock.now());

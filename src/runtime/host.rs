@@ -342,6 +342,7 @@ impl Host for RequestHost<'_> {
         let (Some(node), Some(waiting)) = (self.node(node), &self.waiting) else {
             return Err(NotSent::Closed);
         };
+        let cleanup = cleanup.map(Box::new);
         node.send(Outgoing { operation, cleanup, mailbox: waiting.mailbox.clone(), call })
     }
 

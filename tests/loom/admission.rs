@@ -40,7 +40,7 @@ fn release(mailbox: &Arc<Mailbox>) -> Outgoing {
     let cleanup = Cleanup::new(NodeId::new(0), key.clone(), owner, doubt, ttl, Drift::default());
     Outgoing {
         operation: Operation::Release { key, owner, asks: false },
-        cleanup: Some(cleanup),
+        cleanup: Some(Box::new(cleanup)),
         mailbox: mailbox.clone(),
         call: CallId(0),
     }

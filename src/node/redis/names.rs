@@ -37,7 +37,9 @@ fn push<A: smallvec::Array<Item = u8>>(names: &mut SmallVec<A>, key: &[u8], pref
 /// The prefix of the wake-up channels, to which a client ID is appended. Every hand-over needs it,
 /// so short prefixes avoid allocating.
 pub(super) fn channels(prefix: &[u8]) -> SmallVec<[u8; 64]> {
-    [prefix, b"redquorum:wake:"].into_iter().flatten().copied().collect()
+    let mut name = SmallVec::from_slice(prefix);
+    name.extend_from_slice(b"redquorum:wake:");
+    name
 }
 
 /// The marker key, whose value identifies the node and dates its data.

@@ -579,8 +579,11 @@ impl Lease {
         let is_plain = matches!(self.request, Purpose::Acquire(_) | Purpose::Release)
             && self.retry_budget.is_none()
             && self.fencing.as_ref().is_none_or(|fencing| !fencing.has_doubted());
-        let count = self.round.deferrable_votes().filter(|_| is_plain)?;
-        Some(DeferrableGrants { call: self.call, count })
+        // Once the round is decided, any reply may complete an undo.
+        if !is_plain || self.round.verdict() != Verdict::Pending {
+            return None;
+        }
+        Some(DeferrableGrants { call: self.call, count: self.round.deferrable_votes()? })
     }
 
     pub fn poll_event(&mut self) -> Option<Event> {

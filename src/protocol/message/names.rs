@@ -158,11 +158,14 @@ impl Owner {
 
     /// The value on the server: 32 upper-case hex digits.
     pub fn to_hex(self) -> OwnerHex {
-        const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
         let mut hex = [0; 32];
         for (byte, pair) in self.0.iter().zip(hex.chunks_exact_mut(2)) {
-            pair[0] = DIGITS[usize::from(byte >> 4)];
-            pair[1] = DIGITS[usize::from(byte & 15)];
+            pair[0] = byte >> 4;
+            pair[1] = byte & 15;
+        }
+        // Unlike a table of digits, this compiles to a few vector instructions.
+        for digit in &mut hex {
+            *digit += if *digit < 10 { b'0' } else { b'A' - 10 };
         }
         hex
     }

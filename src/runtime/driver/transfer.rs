@@ -36,7 +36,7 @@ impl Driver {
         while !self.lease.is_answered() {
             tokio::select! {
                 biased;
-                answers = poll_fn(|cx| mailbox.poll_replies(cx, None)) => self.handle(answers),
+                mut answers = poll_fn(|cx| mailbox.poll_replies(cx, None)) => self.handle(&mut answers),
                 () = shared.clock.sleep_until(deadline) => return,
             }
         }
