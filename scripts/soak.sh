@@ -60,8 +60,8 @@ step_memory() { tests --test memory -- --ignored; }
 # The tests that call `harness::repeats`.
 step_repeats() {
     tests --test lua -- match_the_in_memory_store
-    tests --test servers -- equivalence::
-    tests --test memory -- address_errors_show_no_password
+    tests --test servers -- equivalence:: thousands_of_locks pushes_are_delivered
+    tests --test memory -- address_errors_show_no_password histories:: renewed_locks_batch
     tests --test cli -- bench_output_matches_the_manual
 }
 step_config_files() { REDQUORUM_FUZZ=$(scaled 1000000 20000) tests --bin redquorum -- any_file; }

@@ -50,7 +50,7 @@ fn seeds(usual: u64) -> std::ops::Range<u64> {
     match (number("REDQUORUM_SEED"), number("REDQUORUM_SEEDS")) {
         (Some(seed), _) => seed..seed + 1,
         (None, Some(count)) => 0..count,
-        (None, None) => 0..usual,
+        (None, None) => 0..harness::repeats(usual / 3, usual),
     }
 }
 

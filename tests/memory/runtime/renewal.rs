@@ -523,7 +523,7 @@ async fn ten_thousand_renewed_locks_batch_their_requests() {
     const LOCKS: u64 = 10_000;
     let (cluster, [redlock]) = start(3).await;
     let guards = acquire_many_renewed(&redlock, LOCKS).await;
-    for _ in 0..3 {
+    for _ in 0..harness::repeats::<u32>(1, 3) {
         let mut groups = 0;
         // One TTL, in steps of the timers' resolution.
         for _ in 0..10_000 {

@@ -384,7 +384,7 @@ mod in_memory {
     /// Keeps thousands of locks, and none is lost.
     #[tokio::test(start_paused = true)]
     async fn thousands_of_locks_are_renewed() {
-        keep(if cfg!(debug_assertions) { 5_000 } else { 20_000 }, Duration::from_secs(4)).await;
+        keep(harness::repeats(2_500, 20_000), Duration::from_secs(4)).await;
     }
 
     /// The same in real time, with 100 000 locks and TTLs of 10 s.

@@ -241,7 +241,6 @@ async fn a_flush_notification_is_handled_before_later_replies() {
 /// reply is delivered before it, also between the replies of a pipeline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pushes_are_delivered_before_later_replies() {
-    const TRIES: u64 = 5_000;
     let server = Server::builder().just_started().start();
     let pushes = Arc::<AtomicU64>::default();
     let count = pushes.clone();
@@ -257,7 +256,7 @@ async fn pushes_are_delivered_before_later_replies() {
     let mut other = client.get_multiplexed_async_connection().await.expect("connected");
     let mut on = redis::cmd("CLIENT");
     on.arg("TRACKING").arg("ON").arg("OPTIN").arg("NOLOOP").exec_async(&mut tracked).await.expect("on");
-    for number in 1..=TRIES {
+    for number in 1..=harness::repeats::<u64>(600, 5_000) {
         let mut look = redis::pipe();
         look.cmd("CLIENT").arg("CACHING").arg("YES").ignore().cmd("GET").arg("marker").ignore();
         look.exec_async(&mut tracked).await.expect("looked");

@@ -58,14 +58,16 @@ fn is_young_only(vote: &NodeVote) -> bool {
 }
 
 /// The result of a second client while the first one holds the lock: n3 was down, and n2 forgot.
-async fn second_holder(cluster: &Cluster, rival: impl Fn() -> RedlockBuilder) -> Result<(), AcquireError> {
+async fn second_holder(cluster: &Cluster, rival: RedlockBuilder) -> Result<(), AcquireError> {
+    // The lock must outlast two restarts and a connection, also on a busy machine.
+    let ttl = 4 * TTL;
     cluster[2].kill9();
-    let redlock = client(cluster).await;
+    let redlock = delayed(cluster.urls()).ttl(ttl).build().await.expect("two nodes");
     let guard = redlock.lock("k").wait(SOON).await.expect("two nodes grant");
     let deadline = Instant::now() + guard.remaining();
     cluster[2].restart();
     cluster[1].wipe();
-    let rival = rival().build().await.expect("three nodes");
+    let rival = rival.ttl(ttl).build().await.expect("three nodes");
 
     let mut result = rival.try_acquire("k").await;
     // No other client gets the lock before its deadline, on which a holder that is cut off would rely.
@@ -84,9 +86,9 @@ async fn second_holder(cluster: &Cluster, rival: impl Fn() -> RedlockBuilder) ->
 /// again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_node_allows_no_second_holder() {
-    let cluster = Cluster::just_started(3);
+    let cluster = Cluster::start(3);
 
-    let refused = second_holder(&cluster, || delayed(cluster.urls())).await;
+    let refused = second_holder(&cluster, delayed(cluster.urls())).await;
 
     let error = refused.expect_err("the lock is held");
     assert!(matches!(error, AcquireError::NodesTooYoung { .. } | AcquireError::Held { .. }), "{error}");
@@ -98,9 +100,9 @@ async fn a_wiped_node_allows_no_second_holder() {
 /// can fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_restart_delay_a_wiped_node_allows_two_holders() {
-    let cluster = Cluster::just_started(3);
+    let cluster = Cluster::start(3);
 
-    let granted = second_holder(&cluster, || delayed(cluster.urls()).without_restart_delay()).await;
+    let granted = second_holder(&cluster, delayed(cluster.urls()).without_restart_delay()).await;
 
     granted.expect("two holders at once");
 }

@@ -5,7 +5,8 @@ use std::future::IntoFuture;
 use std::time::Duration;
 
 use clients::{SOON, TTL, builder, client, connected, ms};
-use futures::future::join_all;
+use futures::StreamExt as _;
+
 use harness::{Cluster, Server, eventually};
 use redis::Value;
 use redquorum::{AcquireError, Redlock, ReleaseError};
@@ -396,9 +397,9 @@ async fn watched(cluster: &Cluster, user: &str, prefix: &str) -> (bool, bool) {
     let marker = format!("{prefix}redquorum:node");
     let marked = || cluster.iter().all(|server| server.exists(&marker));
     let within = |limit| async move {
-        let until = std::time::Instant::now() + limit;
-        while std::time::Instant::now() < until && !marked() {
-            tokio::time::sleep(ms(5)).await;
+        let started = std::time::Instant::now();
+        while started.elapsed() < limit && !marked() {
+            tokio::time::sleep(harness::poll_pause(started)).await;
         }
         marked()
     };
@@ -577,7 +578,8 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
             (*right, user.clone(), probe(cluster, &user, &prefix).await)
         }
     });
-    let probed = join_all(probes).await;
+    // The probes share a thread and have time limits, so only some run at once.
+    let probed: Vec<_> = futures::stream::iter(probes).buffered(12).collect().await;
     assert_eq!(probed[0].2, BTreeSet::from(EVERYTHING), "with all of the documented rights");
     let known: BTreeSet<_> = LOST.iter().map(|(right, _)| *right).collect();
     assert_eq!(known, rights.iter().copied().collect(), "the rights of docs/operations.md");
