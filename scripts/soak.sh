@@ -72,8 +72,7 @@ step_containers() {
 
 [ $# != 0 ] || set -- storm reconfiguration sentinel failover drills checker loom cli servers no_scripts signals hostile lua \
     memory repeats config_files containers
-scripts/servers.sh matrix >/dev/null
-scripts/faketime.sh >/dev/null
+need_test_programs >/dev/null
 export REDQUORUM_SKIP_LOG=$PWD/target/soak-skipped.txt
 : >"$REDQUORUM_SKIP_LOG"
 

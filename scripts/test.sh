@@ -15,23 +15,8 @@ failed=()
 background=()
 
 set_up() {
-    local entry missing=()
-    REDQUORUM_REDIS_SERVER=$(scripts/servers.sh default)
-    export REDQUORUM_REDIS_SERVER
+    need_test_programs
     need cargo-nextest || cargo install --locked cargo-nextest
-
-    # The rest is optional here: each test reports what it lacks.
-    scripts/servers.sh matrix >/dev/null || true
-    REDQUORUM_VALKEY=${REDQUORUM_VALKEY:-$(scripts/servers.sh valkey)} && export REDQUORUM_VALKEY
-    REDQUORUM_KVROCKS=${REDQUORUM_KVROCKS:-$(scripts/servers.sh kvrocks)} && export REDQUORUM_KVROCKS
-    for entry in fish ip:iproute2 lua5.4 man:man-db redis-cli:redis-tools tmux zsh; do
-        command -v "${entry%:*}" >/dev/null || missing+=("${entry#*:}")
-    done
-    [ ${#missing[@]} = 0 ] || scripts/apt.sh "${missing[@]}" >/dev/null || echo "cannot install: ${missing[*]}" >&2
-    # Valkey's package has a redis-cli too.
-    command -v redis-cli >/dev/null || [ -z "$REDQUORUM_VALKEY" ] || PATH=$PATH:$(dirname "$REDQUORUM_VALKEY")
-    scripts/faketime.sh
-    scripts/languages.sh
 
     export REDQUORUM_SKIP_LOG=$PWD/target/skipped.txt REDQUORUM_EXAMPLES_BUILT=1
     : >"$REDQUORUM_SKIP_LOG"

@@ -116,7 +116,7 @@ fn a_sample_of_script_mutants_is_caught() {
 #[test]
 #[ignore = "some minutes"]
 fn every_script_mutant_is_caught() {
-    notice(1);
+    notice(100 / harness::soak_size::<usize>(100));
 }
 
 /// Tries one in `every` changes of the scripts. Fails if a change is missed that is not [`EQUIVALENT`].

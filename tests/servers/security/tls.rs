@@ -133,7 +133,7 @@ async fn tls_1_2_is_the_minimum_version() {
     redlock.lock("k").wait(SOON).await.expect("acquired").release().await.expect("released");
 
     // Many builds of the server do not have such old versions.
-    let Ok(old) = with("TLSv1.1").try_start() else { return harness::skip("no server with TLS 1.1") };
+    let Ok(old) = with("TLSv1.1").try_start() else { return harness::skip_version("no server with TLS 1.1") };
     let refused = builder([trusting(&old)]).connect_timeout(ms(500)).build().await;
     assert!(matches!(refused, Err(BuildError::NotConnected { .. })), "{refused:?}");
 }
