@@ -182,10 +182,7 @@ impl Driver {
                 self.obstacle = Obstacle::of(self.lease.round());
             }
             // Retire the owner even if no undo was sent: its waiter continues with a new one (rule 2).
-            Event::Failed(_) if self.lease.end().is_some() => {
-                self.mailbox().end();
-                self.listening = None;
-            }
+            Event::Failed(_) if self.lease.end().is_some() => self.listening = None,
             _ => {}
         }
         Some(event)
@@ -264,6 +261,11 @@ impl Driver {
     fn pump(&mut self) {
         self.watched.tell(&self.lease);
         self.hold.see(&self.lease, LOSS_LEAD_TIME, || self.shared.clock.now());
+        if !self.lease.may_resend_writes()
+            && let Some(mailbox) = &self.mailbox
+        {
+            mailbox.end();
+        }
         // Read the clock once for all calls. The send time of the later calls is then slightly early, by far less than
         // a cleanup's margin.
         let mut now = None;

@@ -611,6 +611,12 @@ impl Lease {
         }
     }
 
+    /// Whether a node may still resend a set or claim of this lease in another form. Once the lease is over, its owner
+    /// may have been released (rule 2): by the lease, by its waiter, or by the process that it was transferred to.
+    pub fn may_resend_writes(&self) -> bool {
+        self.end().is_none()
+    }
+
     /// The key, including the prefix.
     pub fn key(&self) -> &Key {
         &self.key

@@ -42,10 +42,8 @@ impl Driver {
         }
     }
 
-    /// Ends the lease without a command. None of its calls is resent afterwards, because the other process may have
-    /// extended or released the key by then.
+    /// Ends the lease without a command.
     pub(crate) fn transfer(&mut self) {
-        self.mailbox().end();
         self.mutate(|lease, _| lease.transfer());
     }
 }

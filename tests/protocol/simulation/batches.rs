@@ -2,7 +2,6 @@
 //!
 //! Each set remains a call of its own, but only the first travels, and stands for all. Two sets are enough for a batch.
 
-use redquorum::protocol::lease::End;
 use redquorum::protocol::message::Unknown;
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::set_batching::Outcome;
@@ -120,19 +119,9 @@ impl World {
         }
     }
 
-    /// As in the runtime, a set may be repeated until its lease hands a release to any node, is transferred, or reports
-    /// a failure. After a failed claim it may be the waiter that sends the only release.
     fn may_repeat(&self, set: usize) -> bool {
-        let Call { owner, purpose: Purpose::Lease { tenure, .. }, .. } = self.calls[set] else {
-            return false;
-        };
-        let holder = &self.tenures[tenure];
-        let is_over = match holder.lease.end() {
-            Some(End::Transferred) => true,
-            Some(End::NotAcquired) if holder.round.decided => true,
-            _ => !self.owners[owner].told.is_empty(),
-        };
-        !is_over || self.broken == Some(Bug::SetRepeatedAfterRelease)
+        let Purpose::Lease { tenure, .. } = self.calls[set].purpose else { return false };
+        self.tenures[tenure].lease.may_resend_writes() || self.broken == Some(Bug::SetRepeatedAfterRelease)
     }
 
     /// Writes a set again, behind all that its connection has sent since. Its lease does not learn of that.
