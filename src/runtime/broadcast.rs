@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 
 use crate::node::Outgoing;
-use crate::protocol::message::{Auxiliary, CallId, Key, Operation, Reply, Uncounted, Unknown};
+use crate::protocol::message::{Auxiliary, CallId, Key, Operation, Reply, Unknown};
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::timeout::Timeouts;
 use crate::registry::Mailbox;
@@ -95,12 +95,11 @@ impl<'a> Broadcast<'a> {
             };
             for answer in answers {
                 self.pending.remove(answer.node);
-                // A server that is listed twice, or a replica, must not complete a quorum.
-                self.replies[answer.node.index()] =
-                    match answer.eligibility.objection(answer.read).filter(|_| self.voters_only) {
-                        None | Some(Uncounted::TooYoung { .. }) => answer.reply,
-                        Some(why) => Reply::Refused(why.to_string().into()),
-                    };
+                self.replies[answer.node.index()] = if self.voters_only {
+                    answer.eligibility.weigh_auxiliary(answer.reply)
+                } else {
+                    answer.reply
+                };
             }
             let quorum = self.shared.quorum;
             let replied = quorum.all().filter(|node| self.replies[node.index()].is_an_answer()).collect();

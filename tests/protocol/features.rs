@@ -13,10 +13,12 @@ pub enum Feature {
     Revocation,
     Job,
     NodeChange,
+    /// The key was acquired after a group had failed over.
+    ReplicatedGroup,
 }
 
 impl Feature {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Queue,
         Self::MultiKey,
         Self::Semaphore,
@@ -27,6 +29,7 @@ impl Feature {
         Self::Revocation,
         Self::Job,
         Self::NodeChange,
+        Self::ReplicatedGroup,
     ];
 }
 

@@ -27,7 +27,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use checker::{Findings, check};
-use features::Meetings;
+use features::{Feature, Meetings};
 use history::{Kind, Request};
 use nodes::Nodes;
 use storm::Aftermath;
@@ -290,7 +290,9 @@ fn figures(
             pairs >= limits.pairs,
         );
     }
-    let apart = meetings.missing().len();
+    // Groups have runs of their own.
+    let apart =
+        meetings.missing().into_iter().filter(|(_, other)| *other != Feature::ReplicatedGroup).count();
     figure(
         "pairs of features that never acted on one key",
         apart.to_string(),

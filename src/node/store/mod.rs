@@ -222,6 +222,14 @@ impl Store {
         self.records.clear();
     }
 
+    /// Replaces the data with that of `primary`, as replication does. Subscriptions are not replicated.
+    pub fn copy_data_from(&mut self, primary: &Self) {
+        self.entries.clone_from(&primary.entries);
+        self.queues.clone_from(&primary.queues);
+        self.counters.clone_from(&primary.counters);
+        self.records.clone_from(&primary.records);
+    }
+
     fn insert(&mut self, key: &Key, value: StoredValue, ttl: Option<Duration>, now: Instant) {
         let expires = ttl.map(|ttl| millis(now.after(ttl)));
         self.entries.insert(key.clone(), Stored { value, expires });

@@ -91,6 +91,15 @@ impl Eligibility {
         }
     }
 
+    /// Returns the reply to a request outside any lease, such as the read of a job's record, as it counts towards a
+    /// quorum. The restart delay does not apply, since it protects only locks.
+    pub fn weigh_auxiliary(self, reply: Reply) -> Reply {
+        match self.objection(Instant::default()) {
+            None | Some(Uncounted::TooYoung { .. }) => reply,
+            Some(why) => Reply::Refused(why.to_string().into()),
+        }
+    }
+
     /// Like [`Eligibility::weigh`], for an extension. The restart delay does not apply: a node that lost other keys can
     /// still attest that it has this one. Replicas and duplicates remain excluded, since each server has one vote.
     pub fn weigh_extension(self, reply: Reply, started: Instant) -> Reply {

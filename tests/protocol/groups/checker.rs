@@ -10,9 +10,10 @@ use redquorum::protocol::group::{Reading, Request, Step, Term};
 use redquorum::protocol::message::Reply;
 use redquorum::protocol::time::Instant;
 
+use super::monitor::{Bug, Setup};
 use super::released::Released;
 use super::servers::{Change, Server, first_history};
-use super::world::{Action, Bug, Confirming, Connection, Route, Setup, World};
+use super::world::{Action, Confirming, Connection, Route, World};
 use crate::search::Frontier;
 
 /// A confirmation lasts two ticks and a lock three. The extra millisecond covers the protocol's 2 ms of rounding, so that each
@@ -75,8 +76,9 @@ pub fn search(scope: Scope, bug: Option<Bug>) -> Search {
             let lease = next.clients[0].lease.as_ref().filter(|_| mover.server != 0 && next.holds(0));
             let has_succeeded = lease.is_some_and(|lease| !lease.round().granted().is_empty());
             search.saw_grant_by_successor |= has_succeeded && action == Action::Acquire(0);
-            search.saw_lock_survive |=
-                has_succeeded && action == Action::Extend(0) && next.now < mover.confirmation.grants_from;
+            search.saw_lock_survive |= has_succeeded
+                && action == Action::Extend(0)
+                && next.now < mover.monitor.confirmation.grants_from;
             let key = fingerprint(&next, changes);
             frontier.push(action, (next, changes), key);
         }
@@ -193,7 +195,7 @@ impl Fingerprint<'_> {
         let round =
             client.lease.as_ref().filter(|_| connection.call.is_some()).map(|it| it.round().started());
         let confirmation =
-            Some(connection.confirmation).filter(|it| round.unwrap_or(self.world.now) < it.until);
+            Some(connection.monitor.confirmation).filter(|it| round.unwrap_or(self.world.now) < it.until);
         self.add([confirmation.is_some().into(), connection.server as u64]);
         let confirmation = confirmation.unwrap_or_default();
         self.add(
@@ -214,14 +216,14 @@ impl Fingerprint<'_> {
 
     fn confirmer(&mut self, connection: &Connection) {
         let server = &self.world.groups[0].servers[connection.server];
-        let (step, retries, first_seen) = connection.confirmer.progress();
+        let (step, retries, first_seen) = connection.monitor.confirmer.progress();
         // It only matters while it is earlier than the record's date.
         let recorded = server.record.filter(|term| term.history == server.counters.history);
         let first_seen = first_seen.filter(|(history, seen)| {
             *history == server.counters.history && recorded.is_none_or(|term| *seen < term.since)
         });
         self.add([retries.into(), first_seen.map_or(0, |(_, seen)| 1 + self.age_of_date(seen))]);
-        let Request { record, acks, .. } = connection.confirmer.request();
+        let Request { record, acks, .. } = connection.monitor.confirmer.request();
         self.add([acks]);
         self.term(record, server);
         self.add(match step {
@@ -231,7 +233,7 @@ impl Fingerprint<'_> {
             ],
             Step::Read | Step::Record(_) => [0, 0],
         });
-        match connection.released {
+        match connection.monitor.released {
             None | Some(Released::Read) => self.add([0]),
             Some(Released::Verify { links, acks, .. }) => {
                 self.add([1, server.counters.syncs.wrapping_sub(links), acks])

@@ -1,11 +1,11 @@
-//! Replicated groups with two live primaries: the shipped `Confirmer` and `Lease`, model-checked and simulated.
+//! Replicated groups with two live primaries: the shipped `Confirmer` and `Lease`, model-checked.
 //!
 //! The restart delay's own evidence is left out. It only postpones votes, and would mask mistakes in the group rules.
 
 mod checker;
+pub mod monitor;
 mod released;
-mod servers;
-mod simulation;
+pub mod servers;
 mod world;
 
 use std::time::Duration;
@@ -20,8 +20,9 @@ use redquorum::protocol::timeout::Timeouts;
 use redquorum::protocol::validity::{Drift, Ttl};
 
 use self::checker::{Scope, search};
+use self::monitor::{Bug, Setup};
 use self::servers::Change::{Backup, Cut, Follow, Join, Promote, Prune, Restore, Synchronise};
-use self::world::{Action, Bug, Route, Setup, TTL, World};
+use self::world::{Action, Route, TTL, World};
 
 const FAILOVER: Scope = Scope {
     name: "failover",
@@ -167,32 +168,6 @@ fn the_model_checker_catches_every_injected_bug() {
         let found = search(scope, Some(bug));
         println!("{bug:?}: {:?}", found.violation);
         assert!(found.violation.is_some(), "{bug:?} was not caught in {} states", found.states);
-    }
-}
-
-#[test]
-fn random_failovers_keep_mutual_exclusion_and_recover() {
-    let seeds =
-        std::env::var("REDQUORUM_GROUP_SEEDS").map_or(2_000, |seeds| seeds.parse().expect("a number"));
-    for (seed, nodes) in (0..seeds).flat_map(|seed| [(seed, 1), (seed, 3)]) {
-        let violation = simulation::run(seed, nodes, None);
-        assert!(violation.is_none(), "seed {seed}, {nodes} nodes: {violation:#?}");
-    }
-}
-
-#[test]
-fn the_simulation_catches_every_injected_bug() {
-    // No history of the simulation breaks T1.
-    for (bug, _) in BUGS.into_iter().filter(|(bug, _)| *bug != Bug::SurplusIgnored) {
-        // These two need a rare coincidence, so their search starts at a seed that is known to have it.
-        let first = match bug {
-            Bug::ConfirmationCheckedAtRoundStart => 31_140,
-            Bug::TermKeptWhileConfirmed => 59_553,
-            _ => 0,
-        };
-        let seed = (first..200_000).find(|seed| simulation::run(*seed, 1, Some(bug)).is_some());
-        println!("{bug:?}: seed {seed:?}");
-        assert!(seed.is_some(), "{bug:?} was not caught");
     }
 }
 

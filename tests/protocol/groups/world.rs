@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use redquorum::protocol::answer::Answer;
-use redquorum::protocol::group::{
-    Confirmation, Confirmer, MAX_STEPS, Outcome, Reading, Request, Step, Term, Verified, predecessor_wait,
-};
+use redquorum::protocol::group::{MAX_STEPS, Reading, Request};
 use redquorum::protocol::lease::{Asking, Lease, Options, Params, ToSend};
 use redquorum::protocol::message::{ConnectionId, Holder, Key, Operation, Owner, Reply};
 use redquorum::protocol::quorum::{NodeId, Quorum};
@@ -14,65 +12,11 @@ use redquorum::protocol::time::Instant;
 use redquorum::protocol::timeout::Timeouts;
 use redquorum::protocol::validity::{Drift, Ttl};
 
-use super::released::{self, Released};
+use super::monitor::{Bug, Monitor, Setup};
 use super::servers::{Change, Group};
 
 pub const TTL: Duration = Duration::from_millis(4_500);
 const DRIFT: Drift = Drift::parts_per_million(0);
-
-/// A mistake in the use of the protocol, which must lead to two holders.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Bug {
-    NoConfirmation,
-    ConfirmationCountedFromReply,
-    ConfirmationCheckedAtRoundStart,
-    DelayWithoutConfirmationValidity,
-    EarlyExtension,
-    TermWithoutLinks,
-    ConfirmTakenFromServer,
-    /// Keeps the term's date after a replica reconnects, if the client's previous confirmation is still running.
-    TermKeptWhileConfirmed,
-    /// Applies the single node's wait for extensions in a quorum.
-    EarlyExtensionInQuorum,
-    OneAckSuffices,
-    /// Keeps the term's date if enough replicas are listed.
-    NoVerification,
-    VerificationAlwaysPasses,
-    /// Takes the oldest links for those that acknowledged.
-    OldestLinkAcknowledged,
-    /// Takes a link that was made after the record for a verified one.
-    EveryLinkVerified,
-    /// Keeps the term's date after a partial synchronisation, even if the replica has restarted.
-    RestartIgnored,
-    /// Keeps the term's date after a full synchronisation, if the replica has not restarted.
-    FullSyncIgnored,
-    /// Asks for `confirm` acknowledgements, however many replicas are listed.
-    SurplusIgnored,
-}
-
-/// The deployment.
-#[derive(Clone, Copy, Debug)]
-pub struct Setup {
-    /// In each group.
-    pub servers: usize,
-    pub confirm: u8,
-    pub keeps_dead_links: bool,
-    /// Whether clients may list links and ask replicas.
-    pub has_permissions: bool,
-    /// The client that follows the rules of release 0.1.1.
-    pub released_client: Option<usize>,
-}
-
-impl Setup {
-    pub const THREE: Self = Self {
-        servers: 3,
-        confirm: 1,
-        keeps_dead_links: false,
-        has_permissions: true,
-        released_client: None,
-    };
-    pub const FIVE: Self = Self { servers: 5, confirm: 2, ..Self::THREE };
-}
 
 /// A client and one of its nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -93,7 +37,6 @@ pub enum Action {
     StepConfirmation(Route),
     Acquire(usize),
     Extend(usize),
-    Release(usize),
     /// One phase of the call in flight: execute or read.
     StepCall(Route),
 }
@@ -107,10 +50,7 @@ pub enum Confirming {
 #[derive(Clone, Debug)]
 pub struct Connection {
     pub server: usize,
-    pub confirmer: Confirmer,
-    /// Takes the decisions of `confirmer` in the client of the earlier release.
-    pub released: Option<Released>,
-    pub confirmation: Confirmation,
+    pub monitor: Monitor,
     pub confirming: Option<Confirming>,
     /// With its reply, once the server has executed it.
     pub call: Option<(ToSend, Option<Reply>)>,
@@ -172,7 +112,7 @@ impl World {
             Action::Confirm(route) => self.route(route).confirming.is_none(),
             Action::StepConfirmation(_) => true,
             Action::Acquire(client) => self.clients[client].lease.is_none(),
-            Action::Extend(client) | Action::Release(client) => self.holds(client),
+            Action::Extend(client) => self.holds(client),
             Action::StepCall(route) => self.route(route).call.is_some(),
         }
     }
@@ -186,7 +126,6 @@ impl World {
             Action::StepConfirmation(route) => drop(self.step_confirmation(route)),
             Action::Acquire(client) => self.acquire(client),
             Action::Extend(client) => self.drive(client, |lease, now| lease.extend(Ttl::unchecked(TTL), now)),
-            Action::Release(client) => self.drive(client, Lease::abandon),
             Action::StepCall(route) => self.step_call(route),
         }
     }
@@ -210,17 +149,9 @@ impl World {
     }
 
     fn connection(&self, client: usize, server: usize) -> Connection {
-        let alone = Quorum::of(1).filter(|_| self.bug == Some(Bug::EarlyExtensionInQuorum));
         let delay = RestartDelay::new(Ttl::unchecked(TTL), DRIFT);
-        let confirm = if self.bug == Some(Bug::OneAckSuffices) { 1 } else { self.setup.confirm };
-        Connection {
-            server,
-            confirmer: Confirmer::new(confirm, alone.unwrap_or(self.quorum), Some(delay)),
-            released: (self.setup.released_client == Some(client)).then(Released::default),
-            confirmation: Confirmation::default(),
-            confirming: None,
-            call: None,
-        }
+        let monitor = Monitor::new(self.setup, client, self.quorum, delay, self.bug);
+        Connection { server, monitor, confirming: None, call: None }
     }
 
     fn next_serial(&mut self) -> [u8; 16] {
@@ -265,14 +196,10 @@ impl World {
     /// Returns whether the confirmation has ended.
     fn step_confirmation(&mut self, route: Route) -> bool {
         let now = self.now;
-        let confirm = self.setup.confirm.into();
         let connection = self.route_mut(route);
         let server = connection.server;
         let next = match connection.confirming.take() {
-            None => {
-                let released = connection.released.map(|released| released.request(confirm));
-                Some(Confirming::Sent(now, released.unwrap_or(connection.confirmer.request())))
-            }
+            None => Some(Confirming::Sent(now, connection.monitor.request())),
             Some(Confirming::Sent(sent, request)) => {
                 self.groups[route.node].read(server, request, sent, now).map(Confirming::Executed)
             }
@@ -283,83 +210,11 @@ impl World {
         has_ended
     }
 
-    fn handle_reading(&mut self, route: Route, mut reading: Reading) -> bool {
-        reading.received = self.now;
-        reading.links = reading.links.filter(|_| self.setup.has_permissions);
-        self.inject(route, &mut reading);
-        let uptimes = match self.bug {
-            _ if !self.setup.has_permissions => Vec::new(),
-            Some(Bug::RestartIgnored) => vec![Duration::MAX; 2],
-            _ => self.groups[route.node].uptimes(reading.counters.history, self.now),
-        };
-        let World { bug, setup, .. } = *self;
-        let connection = self.route_mut(route);
-        if let Some(released) = &mut connection.released {
-            match released.handle_reading(&reading, setup.confirm.into()) {
-                // Both releases derive the same waits from a term.
-                released::Outcome::Confirmed(term) => {
-                    reading.record = Some(Term {
-                        verified: Some(Verified { full_syncs: reading.counters.full_syncs, newest_link: 0 }),
-                        ..term
-                    });
-                }
-                released::Outcome::Again => return false,
-                released::Outcome::Failed => return true,
-            }
-        }
-        let confirmation = match connection.confirmer.handle_reading(&reading) {
-            Outcome::Confirmed(confirmation) => confirmation,
-            Outcome::Failed(_) => return true,
-            Outcome::Again => return false,
-            Outcome::AskReplicas => {
-                connection.confirmer.handle_uptimes(uptimes);
-                return false;
-            }
-        };
-        connection.confirmation = match bug {
-            Some(Bug::EarlyExtension) => Confirmation { extends_from: Instant::default(), ..confirmation },
-            Some(Bug::DelayWithoutConfirmationValidity) => Confirmation {
-                grants_from: confirmation.grants_from.before(predecessor_wait(DRIFT)),
-                ..confirmation
-            },
-            _ => confirmation,
-        };
-        true
-    }
-
-    /// Falsifies a reading, so that the shipped `Confirmer` decides as one with the bug would.
-    fn inject(&self, route: Route, reading: &mut Reading) {
-        let connection = self.route(route);
-        let confirm = u64::from(self.setup.confirm);
-        let is_verifying = matches!(connection.confirmer.progress().0, Step::Verify { .. });
-        let Reading { counters, replicas, .. } = *reading;
-        let without_new_links = reading.record.map(|term| Term { links: counters.syncs, ..term });
-        let has_enough_listed =
-            reading.record.is_some_and(|term| replicas + term.links >= confirm + counters.syncs);
-        let verified = reading.record.as_mut().and_then(|term| term.verified.as_mut());
-        match (self.bug, verified) {
-            (Some(Bug::NoConfirmation), _) => reading.acks = connection.confirmer.request().acks,
-            (Some(Bug::ConfirmTakenFromServer), _) if replicas == 0 => reading.acks = confirm,
-            (Some(Bug::ConfirmationCountedFromReply), _) => reading.sent = self.now,
-            (Some(Bug::TermWithoutLinks), _) => reading.record = without_new_links,
-            (Some(Bug::TermKeptWhileConfirmed), _) if self.now < connection.confirmation.until => {
-                reading.record = without_new_links;
-            }
-            (Some(Bug::NoVerification), _) if has_enough_listed => reading.record = without_new_links,
-            (Some(Bug::VerificationAlwaysPasses), _) if is_verifying && reading.acks >= confirm => {
-                reading.acks = connection.confirmer.request().acks;
-            }
-            (Some(Bug::OldestLinkAcknowledged), _) => {
-                reading.links.iter_mut().for_each(|links| links.truncate(reading.acks as usize));
-            }
-            (Some(Bug::EveryLinkVerified), Some(verified)) => verified.newest_link = u64::MAX,
-            (Some(Bug::FullSyncIgnored), Some(verified)) => verified.full_syncs = counters.full_syncs,
-            (Some(Bug::SurplusIgnored), _) => reading.replicas = replicas.min(2 * confirm),
-            _ => {}
-        }
-        if self.bug == Some(Bug::OneAckSuffices) {
-            reading.replicas = replicas.min(2);
-        }
+    fn handle_reading(&mut self, route: Route, reading: Reading) -> bool {
+        let history = reading.counters.history;
+        let uptimes = || self.groups[route.node].uptimes(history, self.now);
+        let monitor = &mut self.clients[route.client].connections[route.node].monitor;
+        monitor.handle_reading(Reading { received: self.now, ..reading }, uptimes).is_some()
     }
 
     fn acquire(&mut self, client: usize) {
@@ -400,7 +255,7 @@ impl World {
             self.route_mut(route).call = Some((send, Some(reply)));
             return;
         };
-        let (confirmation, bug) = (self.route(route).confirmation, self.bug);
+        let (confirmation, bug) = (self.route(route).monitor.confirmation, self.bug);
         self.drive(route.client, |lease, now| {
             let is_early = bug == Some(Bug::ConfirmationCheckedAtRoundStart);
             let answer = Answer {

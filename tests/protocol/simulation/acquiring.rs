@@ -20,7 +20,7 @@ use super::clock::{MILLI, TrueTime};
 use super::counters::Seen;
 use super::host::Actor;
 use super::invariants::{self, Invariant};
-use super::network::{Purpose, connection_id};
+use super::network::{Link, Purpose, connection_id};
 use super::task::{State, Task};
 use super::trace::note;
 use super::world::{Event, World};
@@ -275,12 +275,12 @@ impl World {
         let keys = std::mem::take(&mut self.tasks[task].acquiring.probed);
         let Some(key) = keys.first().cloned() else { return };
         let probe = Operation::Auxiliary { key, request: Auxiliary::Probe(keys.into()) };
-        let now = self.now;
-        let reply = |node: &mut super::node::Node| match node.answers() {
-            true => node.store.execute(&probe, node.clock.at(now)),
-            false => Reply::NotSent(NotSent::Suspect),
+        let first = self.link_of(self.tasks[task].client, 0);
+        let reply = |link: &Link| match &mut self.servers[link.server] {
+            server if server.answers() => server.store.execute(&probe, server.clock.at(self.now)),
+            _ => Reply::NotSent(NotSent::Suspect),
         };
-        let replies: Vec<_> = self.nodes.iter_mut().map(reply).collect();
+        let replies: Vec<_> = self.links[first..first + self.plan.nodes].iter().map(reply).collect();
         self.counters.add(Seen::SlotsProbed);
         let attempts = self.tenures.len();
         self.drive(task, |request, host| request.handle_probe(&replies, host));

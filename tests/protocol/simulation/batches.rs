@@ -3,7 +3,6 @@
 //! Each set remains a call of its own, but only the first travels, and stands for all. Two sets are enough for a batch.
 
 use redquorum::protocol::message::Unknown;
-use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::set_batching::Outcome;
 
 use super::bugs::Bug;
@@ -11,7 +10,7 @@ use super::counters::Seen;
 use super::draw::Draw;
 use super::invariants::{self, Invariant};
 use super::network::{Call, Purpose};
-use super::node::Mood;
+use super::server::Mood;
 use super::trace::note;
 use super::world::World;
 
@@ -67,31 +66,33 @@ impl World {
     }
 
     /// A node executes a batch, and replies.
-    pub fn perform_batch(&mut self, node: usize, batch: usize) {
+    pub fn perform_batch(&mut self, server: usize, batch: usize) {
         let sets = self.batches[batch].sets.clone();
-        let outcome = match self.nodes[node].mood {
-            Mood::Well => self.set_all_or_none(node, &sets),
+        let outcome = match self.servers[server].mood {
+            Mood::Well => self.set_all_or_none(server, &sets),
             Mood::Refusing => Outcome::Refused,
             Mood::Failing => {
                 if self.draw.chance(500) {
-                    self.set_all_or_none(node, &sets);
+                    self.set_all_or_none(server, &sets);
                     sets.iter().for_each(|set| self.calls[*set].truly_granted = false);
                 }
                 Outcome::Unknown(Unknown::Error(self.words.failed.clone()))
             }
         };
-        note!(self, "{} executes a batch of {} sets: {outcome:?}", NodeId::new(node), sets.len());
+        note!(self, "s{server} executes a batch of {} sets: {outcome:?}", sets.len());
         self.batches[batch].outcome = Some(outcome);
         self.respond(sets[0]);
     }
 
-    fn set_all_or_none(&mut self, node: usize, sets: &[usize]) -> Outcome {
-        if sets.iter().any(|set| self.nodes[node].value(self.calls[*set].operation.key(), self.now).is_some())
+    fn set_all_or_none(&mut self, server: usize, sets: &[usize]) -> Outcome {
+        if sets
+            .iter()
+            .any(|set| self.servers[server].value(self.calls[*set].operation.key(), self.now).is_some())
         {
             return Outcome::NoneSet;
         }
         for set in sets {
-            self.execute(node, *set);
+            self.execute(server, *set);
         }
         Outcome::AllSet
     }

@@ -5,7 +5,7 @@ use redquorum::protocol::primitives::once::{Until, is_recorded};
 use redquorum::protocol::quorum::NodeSet;
 
 use super::bugs::Bug;
-use super::network::{NO_OWNER, Purpose};
+use super::network::{Connection, NO_OWNER, Purpose};
 use super::world::{Event, World};
 
 /// What a broadcast is for, and so who gets its replies.
@@ -62,7 +62,7 @@ impl World {
         let number = self.broadcasts.len();
         let timeout = self.plan.timeouts().longest();
         let mut replies =
-            vec![vec![Reply::Unknown(Unknown::Timeout(timeout)); self.nodes.len()]; operations.len()];
+            vec![vec![Reply::Unknown(Unknown::Timeout(timeout)); self.plan.nodes]; operations.len()];
         let mut pending = 0;
         for (index, (nodes, operation)) in operations.into_iter().enumerate() {
             let owner = match topic {
@@ -91,7 +91,13 @@ impl World {
         );
     }
 
-    pub fn broadcast_answered(&mut self, number: usize, index: usize, node: usize, reply: Reply) {
+    pub fn broadcast_answered(&mut self, number: usize, index: usize, call: usize, reply: Reply) {
+        let Connection { client, node, .. } = self.connections[self.calls[call].connection];
+        let reply = self.weigh_acks(call, reply);
+        let reply = match self.calls[call].operation {
+            Operation::Inspect { .. } => reply,
+            _ => self.eligibility(client, node).weigh_auxiliary(reply),
+        };
         let broadcast = &mut self.broadcasts[number];
         let Some(topic) = broadcast.topic else { return };
         broadcast.replies[index][node] = reply;
@@ -126,24 +132,27 @@ impl World {
     }
 
     /// Executes an operation that has no owner. None may remove a key on which a valid lease relies.
-    pub fn execute_auxiliary(&mut self, node: usize, call: usize) -> Reply {
-        let protected = self.protected_by(node, None);
+    pub fn execute_auxiliary(&mut self, server: usize, call: usize) -> Reply {
+        let protected = self.protected_by(server, None);
         let operation = &self.calls[call].operation;
-        let local = self.nodes[node].clock.at(self.now);
-        let reply = self.nodes[node].store.execute(operation, local);
+        let local = self.servers[server].clock.at(self.now);
+        let reply = self.servers[server].store.execute(operation, local);
         match operation {
             Operation::Auxiliary { key, request: Auxiliary::Revoke(_) }
                 if self.broken == Some(Bug::RevocationDeletesKey) =>
             {
-                self.nodes[node].store.remove(key);
+                self.servers[server].store.remove(key);
             }
             Operation::Auxiliary { request: Auxiliary::LeaveQueue { owner, .. }, .. } => {
                 let owner = self.owner_number(*owner).expect("an owner");
-                self.owners[owner].nodes[node].in_queue = false;
+                self.owners[owner].nodes[self.servers[server].node].in_queue = false;
+            }
+            Operation::Auxiliary { request: Auxiliary::AwaitReplicas { .. }, .. } => {
+                self.calls[call].acks = self.await_replicas(server);
             }
             _ => {}
         }
-        self.see_still_protected(node, None, &protected);
+        self.see_still_protected(server, None, &protected);
         reply
     }
 }

@@ -5,6 +5,7 @@
 
 use super::invariants::Invariant;
 use super::primitives::Primitive;
+use crate::groups::monitor;
 
 macro_rules! bugs {
     ($(#[doc = $what:literal] $name:ident => $invariant:ident,)+) => {
@@ -237,6 +238,20 @@ bugs! {
     RepetitionAlwaysConfirms => ConfirmedReleaseReachedQuorum,
     /// A job goes on although another client has its lock.
     JobRunsWithoutLock => JobStartsOnlyIfDue,
+    /// A primary votes although no replica acknowledges its writes.
+    GroupIsNotConfirmed => MutualExclusion,
+    /// A primary that lists no replicas needs no acknowledgement.
+    GroupSizeTakenFromServer => MutualExclusion,
+    /// One replica confirms the primary of five servers.
+    GroupNeedsOneAck => MutualExclusion,
+    /// A new primary waits only the restart delay, and not for its predecessor's confirmations to end.
+    GroupDoesNotAwaitPredecessor => MutualExclusion,
+    /// A new primary confirms extensions at once.
+    GroupExtendsAtOnce => MutualExclusion,
+    /// A job's record counts before any replica has it.
+    JobIgnoresReplicas => JobStartsOnlyIfDue,
+    /// A job's record counts at once although a replica is missing.
+    JobIgnoresMissingReplica => JobStartsOnlyIfDue,
 }
 
 impl Bug {
@@ -281,6 +296,23 @@ impl Bug {
 
     pub fn is_about_transfers(self) -> bool {
         matches!(self, Self::TransferredOwnerIsRetired | Self::WritesInFlightIgnored | Self::ResumeSetsKeys)
+    }
+
+    pub fn is_about_groups(self) -> bool {
+        self.in_confirmation().is_some()
+            || matches!(self, Self::JobIgnoresReplicas | Self::JobIgnoresMissingReplica)
+    }
+
+    /// The same bug in the model checker for groups, which has the code that injects it.
+    pub fn in_confirmation(self) -> Option<monitor::Bug> {
+        Some(match self {
+            Self::GroupIsNotConfirmed => monitor::Bug::NoConfirmation,
+            Self::GroupSizeTakenFromServer => monitor::Bug::ConfirmTakenFromServer,
+            Self::GroupNeedsOneAck => monitor::Bug::OneAckSuffices,
+            Self::GroupDoesNotAwaitPredecessor => monitor::Bug::DelayWithoutConfirmationValidity,
+            Self::GroupExtendsAtOnce => monitor::Bug::EarlyExtension,
+            _ => return None,
+        })
     }
 
     pub fn is_about_jobs(self) -> bool {

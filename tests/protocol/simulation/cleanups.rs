@@ -94,7 +94,7 @@ impl World {
     pub fn settle(&mut self, owner: usize, node: usize) {
         let record = &mut self.owners[owner];
         record.nodes[node].settled = true;
-        if self.nodes[node].carries(&self.keys[record.key], record.owner, self.now) {
+        if self.servers[node].carries(&self.keys[record.key], record.owner, self.now) {
             self.demand(
                 Invariant::SettledStaysClear,
                 invariants::settled_stays_clear(&self.owners[owner], node),

@@ -363,7 +363,7 @@ impl World {
         let purpose = Purpose::Lease { tenure, call };
         // Half of the releases are in no batch. There the hand-over replaces a release script.
         if owner.is_multiple_of(2)
-            && !self.nodes[node.index()].deletes_natively
+            && !self.servers[node.index()].deletes_natively
             && let Some(hand_over) =
                 pending_cleanup.as_ref().and_then(|pending_cleanup| pending_cleanup.hand_over_for(&operation))
         {
@@ -425,7 +425,7 @@ impl World {
             Purpose::Settlement { cleanup } => self.settlement_answered(client, cleanup, connection, reply),
             Purpose::Lease { tenure, .. } => self.feed(tenure, node, call, reply),
             Purpose::Line { waiter, .. } => self.feed_waiter(waiter, call, reply),
-            Purpose::Broadcast { number, index } => self.broadcast_answered(number, index, node, reply),
+            Purpose::Broadcast { number, index } => self.broadcast_answered(number, index, call, reply),
             Purpose::Nobody => {}
         }
     }
@@ -448,6 +448,7 @@ impl World {
             read: self.client_now(client),
         };
         let weighed = self.tenures[tenure].lease.weighed(&answer);
+        self.see_group_reply(tenure, call, &weighed);
         let told = if let Reply::Fenced(number) = answer.reply { number.as_u64() } else { 0 };
         self.witness_reply(tenure, node, call, &weighed, told);
         let answer = self.falsify_answer(tenure, call, answer, &weighed);

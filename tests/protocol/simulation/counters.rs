@@ -302,6 +302,24 @@ counters! {
     JobRetriedAfterSplit,
     /// A job asked for its lock again during an outage.
     JobRetriedInOutage,
+    /// A job's record had to wait because a replica was missing.
+    JobAwaitedMissingReplica,
+    /// A job acquired its lock again because a group had not recorded its attempt.
+    JobRelocked,
+    /// A replica was promoted that lacked some of its primary's writes.
+    PromotedWithLag,
+    /// A replica connected to its primary again.
+    ReplicaReconnected,
+    /// A grant of a replaced primary counted, since it was still confirmed.
+    ReplacedPrimaryCounted,
+    /// A grant did not count, since its primary was not confirmed.
+    PrimaryUnconfirmed,
+    /// A client left a primary that was not confirmed.
+    LeftUnconfirmedPrimary,
+    /// A grant of a promoted replica counted.
+    SuccessorCounted,
+    /// A lock on a single group was extended by the successor of the primary that had granted it.
+    SurvivedFailover,
 }
 
 /// How often each was seen.

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use redquorum::protocol::in_doubt::CleanupQueue;
-use redquorum::protocol::quorum::NodeId;
 
 use super::bugs::Bug;
 use super::clock::MILLI;
 use super::counters::Seen;
 use super::draw::Draw;
 use super::invariants::{self, Invariant};
-use super::node::{Mood, Presence};
+use super::server::{Mood, Presence};
 use super::task::State;
 use super::trace::note;
 use super::world::{Event, World};
@@ -95,6 +94,8 @@ impl World {
             return;
         }
         let fault = match self.broken {
+            // Data loss would excuse a second start.
+            Some(bug) if bug.is_about_groups() => self.draw.pick(&[Fault::Reset, Fault::Pause]),
             Some(Bug::ServerClockSteps) if self.draw.chance(200) => Fault::ServerStep,
             Some(Bug::WallClock) if self.draw.chance(200) => Fault::WallStep,
             Some(Bug::RanksAreKept) if self.draw.chance(300) => Fault::Amnesia,
@@ -115,26 +116,27 @@ impl World {
     }
 
     fn befall(&mut self, fault: Fault) {
-        let node = self.draw.below(self.nodes.len() as u64) as usize;
+        let node = self.draw.below(self.plan.nodes as u64) as usize;
         let client = self.draw.below(self.clients.len() as u64) as usize;
         let connection = self.links[self.link_of(client, node)].connection;
+        let server = self.find_primary(node);
         let duration = self.draw.spread(2 * self.plan.latency, 2 * self.plan.guard());
         self.faults += 1;
         self.lose_counters(node);
         self.forge_counter();
         self.spend_counters();
-        note!(self, "fault: {fault:?}, c{client}, {}, {} ms", NodeId::new(node), duration / MILLI);
+        note!(self, "fault: {fault:?}, c{client}, s{server}, {} ms", duration / MILLI);
         match fault {
             Fault::Reset | Fault::Stall | Fault::Detour | Fault::Mute => {
                 if let Some(connection) = connection {
                     self.befall_connection(fault, connection, duration);
                 }
             }
-            Fault::Freeze => self.freeze(node, duration),
-            Fault::Crash | Fault::Amnesia => self.crash(node, duration, fault == Fault::Amnesia),
+            Fault::Freeze => self.freeze(server, duration),
+            Fault::Crash | Fault::Amnesia => self.crash(server, duration, fault == Fault::Amnesia),
             Fault::Refuse | Fault::Fail => {
-                self.nodes[node].mood = if fault == Fault::Fail { Mood::Failing } else { Mood::Refusing };
-                self.schedule(self.now + duration.min(100 * MILLI), Event::Well(node));
+                self.servers[server].mood = if fault == Fault::Fail { Mood::Failing } else { Mood::Refusing };
+                self.schedule(self.now + duration.min(100 * MILLI), Event::Well(server));
             }
             Fault::Pause => self.pause(client, duration),
             Fault::Kill => self.kill(client),
@@ -142,26 +144,27 @@ impl World {
             Fault::Unpolled => self.stop_polling(),
             Fault::Revoke => self.revoke(client),
             Fault::Flush => {
-                self.nodes[node].forget();
+                self.servers[server].forget();
                 self.fencing.counters_lost();
                 self.forget_queues(node);
+                self.forget_term(server);
                 self.counters.add(Seen::Flushed);
             }
             Fault::Foreign if self.draw.chance(500) => {
                 let key = self.draw.below(self.keys.len() as u64) as usize;
                 let longer = if self.broken.is_some_and(Bug::is_about_moving) { 4 } else { 1 };
-                (0..self.nodes.len()).for_each(|node| self.put_foreign(node, key, longer * duration));
+                (0..self.servers.len()).for_each(|server| self.put_foreign(server, key, longer * duration));
             }
             Fault::Foreign => {
                 let key = self.draw.below(self.keys.len() as u64) as usize;
-                self.put_foreign(node, key, duration);
+                self.put_foreign(server, key, duration);
             }
             Fault::Evict => {
                 let key = self.draw.below(self.keys.len() as u64) as usize;
-                self.nodes[node].store.remove(&self.keys[key]);
+                self.servers[server].store.remove(&self.keys[key]);
             }
             Fault::WallStep => self.step_wall_clock(client, duration),
-            Fault::ServerStep => self.nodes[node].clock.step(duration as i64),
+            Fault::ServerStep => self.servers[server].clock.step(duration as i64),
         }
     }
 
@@ -194,22 +197,22 @@ impl World {
         self.befall_connection(fault, connection, duration);
     }
 
-    fn freeze(&mut self, node: usize, duration: u64) {
-        if self.nodes[node].presence == Presence::Up {
-            self.nodes[node].presence = Presence::Frozen;
-            self.schedule(self.now + duration, Event::Thaw(node));
+    fn freeze(&mut self, server: usize, duration: u64) {
+        if self.servers[server].presence == Presence::Up {
+            self.servers[server].presence = Presence::Frozen;
+            self.schedule(self.now + duration, Event::Thaw(server));
         }
     }
 
     /// A node that was frozen reads the waiting requests now: in order on each connection, and in any order across
     /// connections.
-    pub fn thaw(&mut self, node: usize) {
-        if self.nodes[node].presence != Presence::Frozen {
+    pub fn thaw(&mut self, server: usize) {
+        if self.servers[server].presence != Presence::Frozen {
             return;
         }
-        self.nodes[node].presence = Presence::Up;
-        let mut unread = std::mem::take(&mut self.nodes[node].unread);
-        note!(self, "{} thaws with {} unread", NodeId::new(node), unread.len());
+        self.servers[server].presence = Presence::Up;
+        let mut unread = std::mem::take(&mut self.servers[server].unread);
+        note!(self, "s{server} thaws with {} unread", unread.len());
         if !unread.is_empty() {
             self.counters.add(Seen::ThawedWithBacklog);
         }
@@ -221,23 +224,29 @@ impl World {
         }
     }
 
-    pub fn crash(&mut self, node: usize, duration: u64, forgets: bool) {
-        if self.nodes[node].presence == Presence::Down {
+    pub fn crash(&mut self, server: usize, duration: u64, forgets: bool) {
+        if self.servers[server].presence == Presence::Down {
             return;
         }
         // A node that lost its data mostly restarts soon, since only then can it do harm.
         let down = if forgets && self.draw.chance(700) { duration.min(10 * MILLI) } else { duration };
         if forgets {
-            self.forget(node);
+            self.forget(server);
         }
-        let place = &mut self.nodes[node];
+        let place = &mut self.servers[server];
         place.presence = Presence::Down;
         place.down_until = self.now + down;
         place.unread.clear();
         place.mood = Mood::Well;
-        self.schedule(self.now + down, Event::Restart(node));
+        self.schedule(self.now + down, Event::Restart(server));
+        self.drop_replicas(server);
+        self.drop_clients(server);
+    }
+
+    /// A server closes the connections of all clients.
+    pub fn drop_clients(&mut self, server: usize) {
         for connection in 0..self.connections.len() {
-            if self.connections[connection].node == node {
+            if self.connections[connection].server == server {
                 self.break_connection(connection, false);
                 self.connections[connection].loses_what_is_under_way();
                 self.unsubscribe(connection);
@@ -245,21 +254,23 @@ impl World {
         }
     }
 
-    pub fn forget(&mut self, node: usize) {
+    pub fn forget(&mut self, server: usize) {
         self.counters.add(Seen::MemoryLost);
-        self.nodes[node].forget();
+        self.servers[server].forget();
         self.fencing.counters_lost();
-        self.forget_queues(node);
-        self.nodes[node].lost_memory = Some(self.now);
+        self.forget_queues(self.servers[server].node);
+        self.forget_term(server);
+        self.servers[server].lost_memory = Some(self.now);
     }
 
-    pub fn restart(&mut self, node: usize) {
-        let place = &mut self.nodes[node];
+    pub fn restart(&mut self, server: usize) {
+        let place = &mut self.servers[server];
         if place.presence == Presence::Down && place.down_until <= self.now {
             place.presence = Presence::Up;
             place.start(self.now);
             self.counters.add(Seen::Restarted);
-            note!(self, "{} is back", NodeId::new(node));
+            note!(self, "s{server} is back");
+            self.restart_primary(server);
         }
     }
 
@@ -307,8 +318,8 @@ impl World {
         self.clients[client].pending_cleanups.clear();
     }
 
-    fn put_foreign(&mut self, node: usize, key: usize, duration: u64) {
-        let place = &mut self.nodes[node];
+    fn put_foreign(&mut self, server: usize, key: usize, duration: u64) {
+        let place = &mut self.servers[server];
         let local = place.clock.at(self.now);
         if place.presence == Presence::Up && place.store.holder(&self.keys[key], local).is_none() {
             let ttl = Duration::from_millis(1 + duration / MILLI);
@@ -338,12 +349,13 @@ impl World {
         if !self.plan.calm && self.plan.faults.contains(&Fault::Unpolled) {
             self.stop_polling();
         }
-        for node in 0..self.nodes.len() {
-            self.nodes[node].mood = Mood::Well;
-            self.thaw(node);
-            self.nodes[node].down_until = self.now;
-            self.schedule(self.now, Event::Restart(node));
+        for server in 0..self.servers.len() {
+            self.servers[server].mood = Mood::Well;
+            self.thaw(server);
+            self.servers[server].down_until = self.now;
+            self.schedule(self.now, Event::Restart(server));
         }
+        self.reunite_groups();
         for connection in 0..self.connections.len() {
             if self.connections[connection].mute {
                 self.break_connection(connection, true);

@@ -165,9 +165,9 @@ impl World {
         }
         let wall = (NOON + self.now / 1_000).saturating_add_signed(self.fencing.off[client]);
         // All clients know the first node.
-        let met: Vec<_> = (0..self.nodes.len())
+        let met: Vec<_> = (0..self.plan.nodes)
             .filter(|node| *node == 0 || !self.fencing.draw.chance(self.fencing.unmet))
-            .map(|node| micros(self.nodes[node].clock.at(self.now)))
+            .map(|node| micros(self.servers[node].clock.at(self.now)))
             .collect();
         // The node that forges counters reports a time to match, unless the client's clock may be wrong as well.
         let lie = self.fencing.liar.and(self.fencing.tame).map(|_| END);
@@ -192,9 +192,9 @@ impl World {
         let Some(liar) = self.fencing.liar.filter(|_| self.fencing.draw.chance(100)) else { return };
         let key = self.fencing.draw.below(self.keys.len() as u64) as usize;
         let ahead = self.fencing.draw.pick(&[60_000_000, 4 * FAR_OFF, END - 2 * NOON]);
-        let local = micros(self.nodes[liar].clock.at(self.now));
+        let local = micros(self.servers[liar].clock.at(self.now));
         let number = (2 * FAR_OFF + local.max(NOON) + ahead).min(END - 4);
-        self.nodes[liar].store.put_counter(&self.keys[key], Counter { number, expires: u64::MAX });
+        self.servers[liar].store.put_counter(&self.keys[key], Counter { number, expires: u64::MAX });
         self.counters.add(Seen::CounterForged);
     }
 
@@ -205,7 +205,7 @@ impl World {
         }
         let key = self.fencing.draw.below(self.keys.len() as u64) as usize;
         let spent = Counter { number: END, expires: u64::MAX };
-        for node in &mut self.nodes {
+        for node in &mut self.servers {
             if self.fencing.draw.chance(800) {
                 node.store.put_counter(&self.keys[key], spent);
             }
@@ -213,7 +213,7 @@ impl World {
     }
 
     /// Records the value of a node's counter, and how it got there, after the node executed a command of a lease.
-    pub fn witness_counter(&mut self, node: usize, call: usize, reply: &Reply) {
+    pub fn witness_counter(&mut self, server: usize, call: usize, reply: &Reply) {
         let Call { owner, ref operation, purpose, .. } = self.calls[call];
         let Purpose::Lease { tenure, call: number } = purpose else { return };
         let fenced = matches!(
@@ -228,7 +228,7 @@ impl World {
         }
         let subject = self.owners[owner].owner;
         let key = &self.keys[self.owners[owner].key];
-        let place = &mut self.nodes[node];
+        let place = &mut self.servers[server];
         let local = place.clock.at(self.now);
         let stands = place.store.counter(key, local).map_or(0, |counter| counter.number);
         let carries = super::primitives::carries(&mut place.store, key, subject, local);
@@ -237,7 +237,7 @@ impl World {
         }
         let round = &mut self.tenures[tenure].round;
         if carries && round.call == number {
-            round.stands[node] = stands;
+            round.stands[place.node] = stands;
         }
     }
 
@@ -247,7 +247,7 @@ impl World {
         let (owner, began, round, client) = (holder.owner, holder.began, holder.round, holder.client);
         let Some(token) = holder.lease.fencing_token() else { return };
         let key = self.owners[owner].key;
-        let highest = self.nodes.iter().map(|node| micros(node.clock.at(self.now))).max().unwrap_or(0);
+        let highest = self.servers.iter().map(|node| micros(node.clock.at(self.now))).max().unwrap_or(0);
         self.counters.add(Seen::TokenHandedOut);
         let finding = token_stands_at_quorum(&round, token, self.plan.quorums[client]);
         self.demand(Invariant::TokenStandsAtQuorum, finding);
@@ -278,7 +278,8 @@ impl World {
     /// that the wall clock was paused, in which case it proves nothing.
     fn clocks_may_tell(&self, began: TrueTime, stood: bool) -> bool {
         let expire = self.fencing.retention < Duration::from_secs(3_600);
-        if !self.fencing.lost && !expire || self.broken == Some(Bug::ClocksApart) {
+        let lost = self.fencing.lost || self.groups.has_failed_over;
+        if !lost && !expire || self.broken == Some(Bug::ClocksApart) {
             return true;
         }
         let guard = self.plan.guard().min(self.fencing.retention.as_nanos() as u64) / 1_000;
@@ -292,7 +293,7 @@ impl World {
     pub fn lose_counters(&mut self, node: usize) {
         if self.broken == Some(Bug::CountersLost) {
             for key in &self.keys {
-                self.nodes[node].store.remove_counter(key);
+                self.servers[node].store.remove_counter(key);
             }
         }
     }

@@ -29,7 +29,7 @@ impl World {
             return;
         }
         let forgotten = !self.may_be_read(client, node, connection);
-        let answers = self.nodes[node].answers() && !line.mute && !line.stalled;
+        let answers = self.servers[line.server].answers() && !line.mute && !line.stalled;
         if answers && (forgotten || self.broken == Some(Bug::ForgottenTooSoon)) {
             let way = self.way(connection);
             let at = self.reply_arrival(connection, way);
@@ -43,7 +43,7 @@ impl World {
         let earlier = self.connections[..before].iter().enumerate();
         let mut earlier = earlier.filter(|(_, line)| (line.client, line.node) == (client, node));
         earlier.any(|(number, line)| {
-            let unread = &self.nodes[node].unread;
+            let unread = &self.servers[line.server].unread;
             line.is_known_to_node
                 || line.arrives_still()
                 || line.divided
@@ -57,7 +57,7 @@ impl World {
         let mut unexecuted = calls.filter(|(_, call)| call.operation.creates() && call.reply.is_none());
         unexecuted.any(|(number, call)| {
             let (line, number) = (&self.connections[call.connection], self.carrier(number));
-            let waits = self.nodes[node].unread.contains(&number) || line.behind.contains(&number);
+            let waits = self.servers[line.server].unread.contains(&number) || line.behind.contains(&number);
             line.node == node && (line.brings(call) || waits)
         })
     }

@@ -81,13 +81,13 @@ impl World {
     /// The nodes that may keep the queue for a key, as a client knows them.
     pub fn ranks(&self, client: usize, key: &Key) -> Ranks {
         let name = |node: usize| self.links[self.link_of(client, node)].name;
-        let names: Vec<Option<NodeName>> = (0..self.nodes.len()).map(name).collect();
+        let names: Vec<Option<NodeName>> = (0..self.plan.nodes).map(name).collect();
         rank::rank(key, &names, self.plan.quorums[client])
     }
 
     /// A client learns the name of a node.
-    pub fn name_node(&mut self, link: usize, client: usize, node: usize) {
-        let name = Some(self.nodes[node].name(self.links[link].other_marker));
+    pub fn name_node(&mut self, link: usize, client: usize) {
+        let name = Some(self.servers[self.links[link].server].name(self.links[link].other_marker));
         if self.links[link].name != name {
             self.links[link].name = name;
             self.clients[client].ranked = self.client_now(client);
@@ -117,9 +117,10 @@ impl World {
 
     /// Whether the waiter's node has reserved the key for it by now.
     pub fn has_vote(&mut self, number: usize) -> bool {
-        let Queued { key, node, owner, .. } = self.waiters[number];
+        let Queued { client, key, node, owner, .. } = self.waiters[number];
+        let server = self.links[self.link_of(client, node)].server;
         let Some(owner) = owner.map(|owner| self.owners[owner].owner) else { return false };
-        self.nodes[node].carries(&self.keys[key], owner, self.now)
+        self.servers[server].carries(&self.keys[key], owner, self.now)
     }
 }
 
@@ -215,7 +216,7 @@ impl Host for Actor<'_> {
     }
 
     fn hears_wake_ups(&self, node: NodeId) -> bool {
-        !self.world.clients[self.client].deaf && !self.world.nodes[node.index()].forbids_wake_ups
+        !self.world.clients[self.client].deaf && !self.world.servers[node.index()].forbids_wake_ups
     }
 
     fn eligibility(&self, node: NodeId) -> Option<Eligibility> {

@@ -28,6 +28,7 @@ const SLOWLY: u64 = 1_000;
 
 impl World {
     /// The current time, as the client sees it.
+    #[inline]
     pub fn client_now(&self, client: usize) -> Instant {
         let client = &self.clients[client];
         let now = client.clock.at(self.now);

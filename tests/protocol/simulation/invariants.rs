@@ -13,8 +13,8 @@ use redquorum::protocol::wait_queue::rank::QUEUE_TTL;
 use super::acquiring::Acquiring;
 use super::client::Client;
 use super::clock::TrueTime;
-use super::node::Node;
 use super::queue_witness::Change;
+use super::server::Server;
 use super::witness::{CleanupWitness, OwnerWitness, RoundKind, RoundWitness};
 use super::world::World;
 
@@ -115,8 +115,8 @@ pub fn mutual_exclusion(world: &World, tenure: usize) -> Finding {
 }
 
 /// Rule 1: the validity never ends after the keys of a quorum. Q nodes really keep the key for this owner until the
-/// holder's deadline has really passed. A node that lost its memory since the round began does not break this
-/// invariant, since the restart delay protects the lock.
+/// holder's deadline has really passed. A server that lost its memory or was demoted since the round began does not
+/// break this invariant, since the restart delay protects the lock.
 pub fn validity_is_covered(world: &mut World, tenure: usize, until: Instant) -> Finding {
     let holder = &world.tenures[tenure];
     if world.is_excused(holder.client) {
@@ -126,17 +126,14 @@ pub fn validity_is_covered(world: &mut World, tenure: usize, until: Instant) -> 
     let end = world.clients[holder.client].clock.when(until);
     let key = &world.keys[record.key];
     let started = holder.round.started;
-    let covers = |node: &mut Node| {
-        let excused = node.lost_memory.is_some_and(|lost| lost >= started);
-        excused || node.keeps_until(key, record.owner, world.now).is_some_and(|kept| kept >= end)
-    };
-    let covering: NodeSet =
-        world.nodes.iter_mut().enumerate().fold(NodeSet::EMPTY, |mut set, (index, node)| {
-            if covers(node) {
-                set.insert(NodeId::new(index));
-            }
-            set
-        });
+    let mut covering = NodeSet::EMPTY;
+    for server in &mut world.servers {
+        let excused = server.lost_memory.max(server.membership.demoted).is_some_and(|lost| lost >= started);
+        let keeps = server.keeps_until(key, record.owner, world.now).is_some_and(|kept| kept >= end);
+        if excused || (keeps && !server.membership.is_replica) {
+            covering.insert(NodeId::new(server.node));
+        }
+    }
     let (quorum, owner) = (world.plan.quorums[holder.client], holder.owner);
     require(quorum.is_reached_by(covering), || {
         format!("o{owner} is valid until {end} ns, and {covering:?} alone keep it for so long")
@@ -249,7 +246,7 @@ pub fn cleanups_are_bounded(client: &Client) -> Finding {
 pub fn cleanup_outlasts_its_key(world: &mut World, cleanup: &CleanupWitness) -> Finding {
     let record = &world.owners[cleanup.owner];
     let late = record.nodes[cleanup.node].effective_late;
-    let carried = world.nodes[cleanup.node].carries(&world.keys[record.key], record.owner, world.now);
+    let carried = world.servers[cleanup.node].carries(&world.keys[record.key], record.owner, world.now);
     require(late || !carried, || format!("{} still carries it", NodeId::new(cleanup.node)))
 }
 
@@ -286,11 +283,14 @@ pub fn still_held_by_quorum(round: &RoundWitness, quorum: Quorum) -> Finding {
 pub fn forgotten_votes_end(world: &World, round: &RoundWitness, quorum: Quorum) -> Finding {
     // Clocks may be wrong by a hundredth of that.
     let forgotten = world.plan.longest_ttl().duration().as_nanos() as u64 * 98 / 100;
-    let counts = |node: &NodeId| {
-        let lost = world.nodes[node.index()].lost_memory.filter(|lost| *lost < round.started);
-        lost.is_none_or(|lost| lost + forgotten <= round.started)
+    let counts = |server: &&Server| {
+        let lost = server.lost_memory.filter(|lost| *lost < round.started);
+        let is_intact = lost.is_none_or(|lost| lost + forgotten <= round.started);
+        (is_intact && !server.membership.is_replica) || server.membership.demoted >= Some(round.started)
     };
-    let voters: NodeSet = round.still.filter(counts).collect();
+    let intact: NodeSet =
+        world.servers.iter().filter(counts).map(|server| NodeId::new(server.node)).collect();
+    let voters = round.still & intact;
     let holds = round.kind != RoundKind::Extend || quorum.is_reached_by(voters);
     require(holds, || format!("extended by {:?}, of which {voters:?} forgot nothing of late", round.still))
 }
@@ -377,9 +377,10 @@ pub fn all_cleanups_end(world: &World) -> Finding {
 }
 
 /// Rule 4: when all leases and cleanups have ended, a node has a key of ours only if the cleanup was left to the
-/// TTL. Once the TTL has passed, no node has one.
+/// TTL, or a failover has lost it. Once the TTL has passed, no node has one.
 pub fn no_leftovers(world: &mut World, ttl_has_passed: bool) -> Finding {
-    for (index, node) in world.nodes.iter_mut().enumerate() {
+    for node in world.servers.iter_mut().filter(|server| !server.membership.is_replica) {
+        let index = node.node;
         for key in &world.keys {
             let mut owners = node.store.readers(key, node.clock.at(world.now));
             if let Some(HolderValue::Owner(owner)) = node.value(key, world.now) {
@@ -388,6 +389,7 @@ pub fn no_leftovers(world: &mut World, ttl_has_passed: bool) -> Finding {
             for owner in owners {
                 let record = world.owners.iter().find(|record| record.owner == owner);
                 let left = record.is_some_and(|record| record.nodes[index].left_to_ttl);
+                let left = left || world.groups.has_failed_over;
                 require(left && !ttl_has_passed, || format!("{} still carries {owner}", NodeId::new(index)))?;
             }
         }

@@ -24,8 +24,8 @@ use super::trace::note;
 use super::world::World;
 use crate::features::Feature;
 
-/// The periods of each key's job.
-pub const PERIODS: usize = 3;
+/// The most periods of each key's job.
+pub const PERIODS: usize = 8;
 
 /// Longer than any history.
 const RETENTION: Duration = Duration::from_secs(3_600);
@@ -61,7 +61,9 @@ pub struct PeriodWitness {
 impl World {
     pub fn begin_job(&mut self, task: usize) {
         let key = self.draw_plain_key();
-        let period = self.draw.below(PERIODS as u64) as usize;
+        // Histories with groups are longer, and some periods must still be due at a failover.
+        let periods = if self.plan.groups.is_empty() { 3 } else { PERIODS };
+        let period = self.draw.below(periods as u64) as usize;
         note!(self, "task {task} runs period {period} of {}", self.keys[key]);
         let params = Params {
             period: vec![period as u8],
@@ -107,16 +109,27 @@ impl World {
         self.tasks[task].state = State::RunningJob;
         self.wake_after(task, None);
         let client = self.tasks[task].client;
+        let ignores_replicas = self.broken == Some(Bug::JobIgnoresReplicas);
         let context = Context {
             quorum: self.plan.quorums[client],
-            groups: NodeSet::EMPTY,
+            groups: if ignores_replicas {
+                NodeSet::EMPTY
+            } else {
+                self.plan.groups & self.plan.quorums[client].all()
+            },
             now: self.client_now(client),
             wall: self.now / MILLI,
             validity: self.job_validity(task),
         };
         match handle(&mut self.run_of(task).job, context) {
             Step::Connect => unreachable!("only the first step"),
-            Step::Lock => self.lock_for_job(task, true),
+            Step::Lock => {
+                if let Some(tenure) = self.run_of(task).lock.take() {
+                    self.counters.add(Seen::JobRelocked);
+                    self.drop_tenure(tenure);
+                }
+                self.lock_for_job(task, true);
+            }
             Step::Send(batch) => self.after(task, batch.delay.as_nanos() as u64, Next::Send(batch)),
             Step::Start => self.start_work(task, context.validity),
             Step::End(end) => self.end_job(task, &end, context.validity),
@@ -218,7 +231,9 @@ impl World {
         let period = *self.period_of(task);
         // The records are not promised to survive data loss together with lost messages, and the lock of a client whose
         // clock was paused proves nothing.
-        let is_excused = self.fencing.has_lost_data() || self.probes.has_paused_a_clock;
+        let is_excused = self.fencing.has_lost_data()
+            || self.probes.has_paused_a_clock
+            || self.groups.may_have_lost_records;
         let is_due =
             !period.is_confirmed && self.plan.max_attempts.is_none_or(|limit| period.starts <= limit);
         self.demand(

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use redquorum::protocol::in_doubt::{Cleanup, CleanupId};
 use redquorum::protocol::message::{CallId, ConnectionId, NotSent, Operation, Reply, Unknown};
+use redquorum::protocol::primitives::once::Acks;
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::restart::{Eligibility, Memory};
 use redquorum::protocol::set_batching::SetBatching;
@@ -13,10 +14,11 @@ use redquorum::protocol::wait_queue::rank::NodeName;
 
 use super::bugs::Bug;
 use super::clock::{MILLI, TrueTime};
+use super::confirmations::Confirmations;
 use super::counters::Seen;
 use super::invariants::{self, Invariant};
-use super::node::Presence;
 use super::probes::Probed;
+use super::server::Presence;
 use super::trace::note;
 use super::world::{Event, World};
 
@@ -24,6 +26,8 @@ use super::world::{Event, World};
 #[derive(Debug)]
 pub struct Link {
     pub connection: Option<usize>,
+    /// The server of its last connection. It changes only if the node is a group.
+    pub server: usize,
     /// The node was silent for some time, and gets no new requests.
     pub suspect: bool,
     /// Since when the node has accepted calls, on the client's clock.
@@ -47,6 +51,9 @@ pub struct Link {
 pub struct Connection {
     pub client: usize,
     pub node: usize,
+    pub server: usize,
+    /// Set if the node is a group.
+    pub confirmations: Option<Box<Confirmations>>,
     /// The client has given it up.
     pub closed: bool,
     /// Whether the network has cut it: no more replies arrive, and the client will notice.
@@ -120,6 +127,8 @@ pub struct Call {
     pub reply: Option<Reply>,
     /// Whether the node really granted: it set the key, or extended an existing one.
     pub truly_granted: bool,
+    /// What a group's primary reported about its replicas, if the call waits for them.
+    pub acks: Option<Acks>,
 }
 
 impl Connection {
@@ -145,7 +154,7 @@ pub fn connection_id(connection: usize) -> ConnectionId {
 
 impl World {
     pub fn link_of(&self, client: usize, node: usize) -> usize {
-        client * self.nodes.len() + node
+        client * self.plan.nodes + node
     }
 
     pub fn is_usable(&self, client: usize, node: usize) -> bool {
@@ -164,6 +173,7 @@ impl World {
         cleanup: Option<Cleanup>,
     ) -> Result<ConnectionId, NotSent> {
         let connection = self.admit(client, node, operation.creates())?;
+        self.confirm_before_request(connection);
         if operation.creates() {
             self.probe_first(client, node);
         }
@@ -192,6 +202,7 @@ impl World {
             cleanup,
             reply,
             truly_granted: false,
+            acks: None,
         });
         if !self.join_batch(call) {
             self.write(call);
@@ -281,6 +292,7 @@ impl World {
     /// A node replies. The reply travels back, unless the connection has ended or loses it.
     pub fn respond(&mut self, call: usize) {
         let connection = self.calls[call].connection;
+        self.replicate_eventually(self.connections[connection].server);
         let line = &self.connections[connection];
         if line.closed || line.broken || line.mute {
             return;
@@ -390,14 +402,15 @@ impl World {
 
     /// Tries to connect. If the node is down or frozen, it tries again later.
     pub fn connect(&mut self, link: usize) {
-        let (client, node) = (link / self.nodes.len(), link % self.nodes.len());
+        let (client, node) = (link / self.plan.nodes, link % self.plan.nodes);
         if self.links[link].connection.is_some() {
             return;
         }
-        if self.nodes[node].presence == Presence::Down {
+        let server = self.find_primary(node);
+        if self.servers[server].presence == Presence::Down {
             self.nobody_listens(client, node);
         }
-        if !self.nodes[node].answers() {
+        if !self.servers[server].answers() {
             let again = self.draw.between(10 * MILLI, 100 * MILLI);
             return self.schedule(self.now + again, Event::Connect(link));
         }
@@ -405,6 +418,8 @@ impl World {
         self.connections.push(Connection {
             client,
             node,
+            server,
+            confirmations: None,
             closed: false,
             broken: false,
             stalled: false,
@@ -423,14 +438,15 @@ impl World {
             set_batching: SetBatching::new(self.plan.free_sets.is_some(), self.plan.free_sets.unwrap_or(0)),
             watched: false,
         });
-        self.links[link].connection = Some(connection);
-        self.name_node(link, client, node);
+        (self.links[link].connection, self.links[link].server) = (Some(connection), server);
+        self.name_node(link, client);
         self.subscribe(connection);
         if self.broken != Some(Bug::SuspectForEver) {
             self.links[link].suspect = false;
         }
-        note!(self, "c{client}: connected to {} by #{connection}", NodeId::new(node));
+        note!(self, "c{client}: connected to {} (s{server}) by #{connection}", NodeId::new(node));
         self.read_node(link);
+        self.begin_confirmations(connection);
         self.node_is_usable(client, node);
         self.ask_about_earlier(connection);
     }
@@ -438,23 +454,29 @@ impl World {
     /// Probes the node on a new connection. Sometimes the client first forgets its earlier evidence, like a client that
     /// was just started.
     fn read_node(&mut self, link: usize) {
-        let (client, node) = (link / self.nodes.len(), link % self.nodes.len());
+        let (client, server) = (link / self.plan.nodes, self.links[link].server);
         if self.draw.chance(100) {
-            self.links[link].memory = self.plan.new_memory(self.broken);
+            self.links[link].memory = self.plan.new_memory(link % self.plan.nodes, self.broken);
             self.links[link].probed.probe_counter = None;
             self.links[link].probed.known_since = self.now;
         }
         let read = self.client_now(client);
         let known = self.links[link].probed.probe_counter.map(|(run, _)| run);
-        let readings = self.nodes[node].reading(self.now, read, known);
+        let readings = self.servers[server].reading(self.now, read, known);
         self.take_readings(link, readings, self.now);
-        let raised = self.nodes[node].raise_probe_counter();
+        let raised = self.servers[server].raise_probe_counter();
         self.take_probe_counter(link, raised, read);
         self.links[link].probed.settle(read);
     }
 
     /// A node's vote eligibility, as a client sees it.
     pub fn eligibility(&self, client: usize, node: usize) -> Eligibility {
+        let server = self.server_eligibility(client, node);
+        self.confirmation(client, node).map_or(server, |it| it.apply(server, self.client_now(client)))
+    }
+
+    /// The eligibility that the node would have as an independent server.
+    pub fn server_eligibility(&self, client: usize, node: usize) -> Eligibility {
         match self.broken {
             Some(Bug::MemoryLossUnguarded) => Eligibility::COUNTS,
             _ => self.seen(client, node, self.links[self.link_of(client, node)].memory.eligibility()),
@@ -463,19 +485,19 @@ impl World {
 
     /// A connection listens for wake-ups, if the node can send them.
     fn subscribe(&mut self, connection: usize) {
-        let Connection { client, node, .. } = self.connections[connection];
+        let Connection { client, server, .. } = self.connections[connection];
         if self.clients[client].in_queue && !self.clients[client].deaf {
             self.connections[connection].listens = true;
-            self.nodes[node].store.subscribe(self.clients[client].id);
+            self.servers[server].store.subscribe(self.clients[client].id);
         }
     }
 
     /// A node notices that a connection has ended.
     pub fn unsubscribe(&mut self, connection: usize) {
         self.connections[connection].is_known_to_node = false;
-        let Connection { client, node, ref mut listens, .. } = self.connections[connection];
+        let Connection { client, server, ref mut listens, .. } = self.connections[connection];
         if std::mem::take(listens) {
-            self.nodes[node].store.unsubscribe(self.clients[client].id);
+            self.servers[server].store.unsubscribe(self.clients[client].id);
         }
     }
 

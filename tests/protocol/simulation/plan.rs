@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redquorum::protocol::lease::Params;
 use redquorum::protocol::message::Key;
-use redquorum::protocol::quorum::Quorum;
+use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
 use redquorum::protocol::restart::{Memory, RestartDelay};
 use redquorum::protocol::timeout::Timeouts;
 use redquorum::protocol::validity::{Drift, Ttl};
@@ -21,6 +21,8 @@ use super::steps;
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub nodes: usize,
+    /// The nodes that are replicated groups.
+    pub groups: NodeSet,
     /// The node lists and quorum of each client.
     pub quorums: Vec<Quorum>,
     pub clients: usize,
@@ -94,10 +96,23 @@ fn share(draw: &mut Draw, broken: Option<Bug>, needs: fn(Bug) -> bool) -> u64 {
     broken.map_or(any, |bug| if needs(bug) { 500 } else { 0 })
 }
 
+/// Draws the nodes that are groups, from a stream of its own. Returns the number of nodes too, since a group is often
+/// the only one.
+fn draw_groups(draw: &Draw, nodes: usize, broken: Option<Bug>) -> (usize, NodeSet) {
+    let mut draw = Draw::new(draw.clone().next() ^ 0x6772_6f75_7073);
+    if !broken.map_or(draw.chance(100), Bug::is_about_groups) {
+        return (nodes, NodeSet::EMPTY);
+    }
+    let nodes = if broken.is_some() { 1 } else { draw.pick(&[1, 1, nodes.min(3), nodes]) };
+    let share = draw.pick(&[300, 1_000]);
+    (nodes, (0..nodes).filter(|node| *node == 0 || draw.chance(share)).map(NodeId::new).collect())
+}
+
 impl Plan {
     pub fn draw(draw: &mut Draw, broken: Option<Bug>) -> Self {
         let primitive = Primitive::draw(draw, broken);
         let nodes = draw.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 5, 6, 7]);
+        let (nodes, groups) = draw_groups(draw, nodes, broken);
         let clients = draw.between(1, 5) as usize;
         let latency = draw.spread(50_000, 8 * MILLI);
         let longest = draw.spread(12 * latency / MILLI + 20, 2_000);
@@ -105,6 +120,7 @@ impl Plan {
         let shortest = draw.between(longest / 4 + 5, longest / 2 + 5);
         let mut plan = Self {
             nodes,
+            groups,
             quorums: vec![Quorum::of(nodes).expect("at least one node"); clients],
             clients,
             tasks: (0..clients).map(|_| draw.pick(&[1, 1, 1, 1, 2, 3])).collect(),
@@ -150,7 +166,19 @@ impl Plan {
         {
             return plan.calmed(draw);
         }
-        Self { quorums: steps::draw(draw, nodes, clients), ..plan }
+        let plan = Self { quorums: steps::draw(draw, nodes, clients), ..plan };
+        if groups.is_empty() { plan } else { plan.slowed(draw) }
+    }
+
+    /// The same on the time scale of a failover, which takes seconds.
+    fn slowed(mut self, draw: &mut Draw) -> Self {
+        let longest = draw.spread(1_500, 12_000);
+        self.ttls = [longest / 2, longest * 3 / 4, longest].map(ttl);
+        self.think = draw.spread(200 * MILLI, 3_000 * MILLI);
+        self.fault_pause = draw.spread(300 * MILLI, 10_000 * MILLI);
+        self.backoff = Duration::from_millis(500);
+        self.operations *= 2;
+        self
     }
 
     /// The same without faults, and with TTLs that are long enough for a hand-over.
@@ -197,10 +225,14 @@ impl Plan {
 
     /// The state of a client that has not probed a node yet. With one injected bug, its restart delay covers only the
     /// shortest TTL.
-    pub fn new_memory(&self, broken: Option<Bug>) -> Memory {
+    pub fn new_memory(&self, node: usize, broken: Option<Bug>) -> Memory {
         let longest =
             if broken == Some(Bug::RestartDelayTooShort) { self.ttls[0] } else { self.longest_ttl() };
-        Memory::new(Some(RestartDelay::new(longest, Drift::default())))
+        let mut memory = Memory::new(Some(RestartDelay::new(longest, Drift::default())));
+        if self.groups.contains(NodeId::new(node)) {
+            memory.expect_failovers();
+        }
+        memory
     }
 
     /// The restart delay, in nanoseconds: the longest TTL × (1 + drift) + 2 ms.

@@ -144,6 +144,7 @@ impl World {
                 (Feature::ReadWrite, matches!(target, Some(Target::Read { .. } | Target::Write { .. }))),
                 (Feature::Fencing, holder.lease.fencing_token().is_some()),
                 (Feature::NodeChange, self.plan.changes_nodes()),
+                (Feature::ReplicatedGroup, self.groups.has_failed_over),
             ];
             let features = &mut self.features[self.owners[holder.owner].key];
             used.into_iter()
@@ -153,23 +154,23 @@ impl World {
     }
 
     /// The valid leases of other owners whose keys this node keeps until their deadlines.
-    pub fn protected_by(&mut self, node: usize, subject: Option<usize>) -> Vec<usize> {
+    pub fn protected_by(&mut self, server: usize, subject: Option<usize>) -> Vec<usize> {
         let mut holders = self.holders.clone();
         holders.retain(|tenure| {
             let holder = &self.tenures[*tenure];
             let (record, now) = (&self.owners[holder.owner], self.now);
             let end = self.clients[holder.client].clock.when(holder.valid_until.unwrap_or_default());
-            let kept = self.nodes[node].keeps_until(&self.keys[record.key], record.owner, now);
+            let kept = self.servers[server].keeps_until(&self.keys[record.key], record.owner, now);
             Some(holder.owner) != subject && now < end && kept.is_some_and(|kept| kept >= end)
         });
         holders
     }
 
     /// Checks that neither a reader nor a revocation removed a key that another valid lease relies on.
-    pub fn see_still_protected(&mut self, node: usize, subject: Option<usize>, before: &[usize]) {
-        let after = self.protected_by(node, subject);
+    pub fn see_still_protected(&mut self, server: usize, subject: Option<usize>, before: &[usize]) {
+        let after = self.protected_by(server, subject);
         let finding = require(before.iter().all(|tenure| after.contains(tenure)), || {
-            format!("n{node} protected the leases {before:?}, and now {after:?}")
+            format!("s{server} protected the leases {before:?}, and now {after:?}")
         });
         self.demand(Invariant::OthersAreUntouched, finding);
     }

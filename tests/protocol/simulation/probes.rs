@@ -14,8 +14,9 @@ use super::clock::{MILLI, TrueTime};
 use super::counters::Seen;
 use super::draw::Draw;
 use super::invariants::{self, Invariant};
-use super::node::Presence;
+use super::network::Connection;
 use super::plan::Plan;
+use super::server::Presence;
 use super::trace::note;
 use super::world::{Event, World};
 
@@ -93,7 +94,8 @@ impl Probes {
             Some(Bug::EligibilityNeverExpires | Bug::StandstillUnnoticed) => false,
             _ => draw.chance(700),
         };
-        let share = if plan.calm { 0 } else { draw.pick(&[0, 50, 200]) };
+        let share =
+            if plan.calm || broken.is_some_and(Bug::is_about_groups) { 0 } else { draw.pick(&[0, 50, 200]) };
         let share = if broken.is_some_and(Bug::is_about_probes) { 500 } else { share };
         let every = plan.guard() / 16;
         Self { draw, told, every, share, probes: Vec::new(), has_paused_a_clock: false }
@@ -130,7 +132,7 @@ impl World {
 
     /// Sends a probe, in order with the other requests on its connection.
     fn probe(&mut self, link: usize) {
-        let client = link / self.nodes.len();
+        let client = link / self.plan.nodes;
         let Some(connection) = self.links[link].connection else { return };
         let began = self.client_now(client);
         let probed = &mut self.links[link].probed;
@@ -168,16 +170,17 @@ impl World {
     pub fn probe_arrives(&mut self, probe: usize) {
         let connection = self.probes.probes[probe].connection;
         let line = &self.connections[connection];
-        let (client, node) = (line.client, line.node);
-        if line.closed || line.broken || line.mute || !self.nodes[node].answers() {
+        let Connection { client, node, server, .. } = *line;
+        if line.closed || line.broken || line.mute || !self.servers[server].answers() {
             return;
         }
         let link = self.link_of(client, node);
         let known = self.links[link].probed.probe_counter.map(|(run, _)| run);
-        let [mut first, second] = self.nodes[node].reading(self.now, self.probes.probes[probe].began, known);
+        let [mut first, second] =
+            self.servers[server].reading(self.now, self.probes.probes[probe].began, known);
         // On an old connection the run cannot have changed.
         first.run = None;
-        let raised = self.nodes[node].raise_probe_counter();
+        let raised = self.servers[server].raise_probe_counter();
         self.probes.probes[probe].told = Some(([first, second], raised));
         let way = self.probes_way(link);
         let at = self.reply_arrival(connection, way);
@@ -188,8 +191,8 @@ impl World {
     pub fn probe_answered(&mut self, probe: usize) {
         let Probe { connection, doubts, began, sent, ref mut told } = self.probes.probes[probe];
         let Some((readings, raised)) = told.take() else { return };
-        let (client, node) = (self.connections[connection].client, self.connections[connection].node);
-        if self.connections[connection].closed {
+        let Connection { client, node, closed, .. } = self.connections[connection];
+        if closed {
             return;
         }
         let link = self.link_of(client, node);
@@ -200,7 +203,7 @@ impl World {
         let probed = &mut self.links[link].probed;
         (probed.at, probed.settled) = (began, probed.settled.max(doubts));
         let again = probed.settled != probed.doubts;
-        self.name_node(link, client, node);
+        self.name_node(link, client);
         if again {
             self.probe(link);
         }
@@ -209,7 +212,7 @@ impl World {
     /// Applies the first reading of a probe, and the second if the client had to set a marker.
     pub fn take_readings(&mut self, link: usize, [first, second]: [Reading; 2], sent: TrueTime) {
         self.take_reading(link, &first);
-        self.see_clock(link / self.nodes.len(), link % self.nodes.len(), sent);
+        self.see_clock(link / self.plan.nodes, link % self.plan.nodes, sent);
         if first.marker == MarkerSeen::Absent {
             self.take_reading(link, &second);
         }
@@ -223,15 +226,15 @@ impl World {
             note!(
                 self,
                 "c{}: {} is too young: {cause}",
-                link / self.nodes.len(),
-                NodeId::new(link % self.nodes.len())
+                link / self.plan.nodes,
+                NodeId::new(link % self.plan.nodes)
             );
         }
     }
 
     /// Applies the result of incrementing a node's probe counter.
     pub fn take_probe_counter(&mut self, link: usize, raised: u64, now: Instant) {
-        let run = self.nodes[link % self.nodes.len()].run();
+        let run = self.servers[self.links[link].server].run();
         if self.links[link].memory.handle_count(raised, now).is_some() {
             self.counters.add(Seen::TooYoung);
         }
@@ -239,13 +242,13 @@ impl World {
     }
 
     /// A node sends an invalidation to all connected clients.
-    fn tell_of_loss(&mut self, node: usize) {
+    fn tell_of_loss(&mut self, server: usize) {
         for connection in 0..self.connections.len() {
             let line = &self.connections[connection];
-            if line.node != node || line.closed || line.broken || line.mute {
+            if line.server != server || line.closed || line.broken || line.mute {
                 continue;
             }
-            let way = self.probes_way(self.link_of(line.client, node));
+            let way = self.probes_way(self.link_of(line.client, line.node));
             let at = self.reply_arrival(connection, way);
             self.schedule(at, Event::ToldOfLoss(connection));
         }
@@ -282,7 +285,8 @@ impl World {
         let link = self.link_of(client, node);
         let now = self.client_now(client);
         let late = |moment: Instant| now.since(moment) > self.probes.lasts();
-        if self.eligibility(client, node) == Eligibility::UNSEEN && late(self.links[link].probed.began) {
+        if self.server_eligibility(client, node) == Eligibility::UNSEEN && late(self.links[link].probed.began)
+        {
             self.counters.add(Seen::ProbedFirst);
             self.probe(link);
         }
@@ -306,14 +310,14 @@ impl World {
             self.wake_all(client);
         }
         if let (Some(stood), true) = (self.clients[client].client_clock.paused(), goes_on) {
-            for node in 0..self.nodes.len() {
+            for node in 0..self.plan.nodes {
                 let link = self.link_of(client, node);
                 self.links[link].memory.handle_pause(stood);
             }
         }
         if jump.is_some() && goes_on {
             // Each jump of a node's clock triggers probes of all nodes.
-            let links = (0..self.nodes.len()).map(|node| self.link_of(client, node)).collect::<Vec<_>>();
+            let links = (0..self.plan.nodes).map(|node| self.link_of(client, node)).collect::<Vec<_>>();
             links.into_iter().for_each(|link| self.probe(link));
         }
         let quorum = self.plan.quorums[client];
@@ -369,12 +373,17 @@ impl World {
                 Fault::StandStill,
             ]),
         };
-        let node = self.probes.draw.below(self.nodes.len() as u64) as usize;
+        let node = self.probes.draw.below(self.plan.nodes as u64) as usize;
         let client = self.probes.draw.below(self.clients.len() as u64) as usize;
         note!(self, "fault: {fault:?}, c{client}, {}", NodeId::new(node));
         match fault {
             Fault::FlushAll => self.flush_all(),
-            Fault::Restore => self.restore(node),
+            Fault::Restore => {
+                let server = self.find_primary(node);
+                self.restore(server);
+            }
+            // A group has real failovers instead.
+            Fault::Replace if self.plan.groups.contains(NodeId::new(node)) => {}
             Fault::Replace => self.replace(node),
             Fault::StopAndFlush => self.stop_and_flush(),
             Fault::StandStill => self.stand_still(client),
@@ -384,47 +393,47 @@ impl World {
     /// Flushes every running node, which then sends invalidations if the history has them.
     pub fn flush_all(&mut self) {
         self.counters.add(Seen::FlushedTogether);
-        for node in 0..self.nodes.len() {
-            if self.nodes[node].presence == Presence::Up {
-                self.forget(node);
+        for server in 0..self.servers.len() {
+            if self.servers[server].answers() && !self.servers[server].membership.is_replica {
+                self.forget(server);
                 if self.probes.told {
-                    self.tell_of_loss(node);
+                    self.tell_of_loss(server);
                 }
             }
         }
     }
 
     /// Deletes the node's keys, but not its marker or its probe counters.
-    fn lose_keys(&mut self, node: usize) {
-        self.nodes[node].store.wipe();
+    fn lose_keys(&mut self, server: usize) {
+        self.servers[server].store.wipe();
         self.fencing.counters_lost();
-        self.forget_queues(node);
-        self.nodes[node].lost_memory = Some(self.now);
+        self.forget_queues(self.servers[server].node);
+        self.servers[server].lost_memory = Some(self.now);
     }
 
     /// Restarts the node with data that is older than each client's last probe.
-    fn restore(&mut self, node: usize) {
-        if self.nodes[node].presence == Presence::Down {
+    fn restore(&mut self, server: usize) {
+        if self.servers[server].presence == Presence::Down {
             return;
         }
         self.counters.add(Seen::Restored);
-        let links = (0..self.clients.len()).map(|client| self.link_of(client, node));
+        let links = (0..self.clients.len()).map(|client| self.link_of(client, self.servers[server].node));
         let probed: Vec<_> = links.filter_map(|link| self.links[link].probed.probe_counter).collect();
-        self.nodes[node].lower_probe_counters(&probed);
-        self.lose_keys(node);
+        self.servers[server].lower_probe_counters(&probed);
+        self.lose_keys(server);
         let down = self.probes.draw.below(10 * MILLI);
-        self.crash(node, down, false);
+        self.crash(server, down, false);
     }
 
     /// Replaces the node with another server, which has been running and has copies of its marker and probe counters.
     fn replace(&mut self, node: usize) {
-        if self.nodes[node].presence != Presence::Up {
+        if self.servers[node].presence != Presence::Up {
             return;
         }
         self.counters.add(Seen::Replaced);
         self.lose_keys(node);
-        self.nodes[node].is_another_run();
-        self.nodes[node].is_replaced_until = self.now + 2 * self.plan.guard();
+        self.servers[node].is_another_run();
+        self.servers[node].is_replaced_until = self.now + 2 * self.plan.guard();
         for connection in 0..self.connections.len() {
             if self.connections[connection].node == node {
                 self.break_connection(connection, false);

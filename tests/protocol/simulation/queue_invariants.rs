@@ -107,17 +107,20 @@ pub fn turn_comes(waiter: usize, waited: Duration) -> Finding {
     require(waited <= Duration::from_secs(1), || format!("w{waiter} waits for its turn for {waited:?}"))
 }
 
-/// A waiter that has left a queue has no entry in it, unless its cleanup was left to the queue's TTL. After that TTL,
-/// there is no entry at all.
+/// A waiter that has left a queue has no entry in it, unless its cleanup was left to the queue's TTL or a failover
+/// has lost it. After that TTL, there is no entry at all.
 pub fn no_leftovers_in_queue(world: &mut World, life_is_over: bool) -> Finding {
-    for node in 0..world.nodes.len() {
-        let now = world.nodes[node].clock.at(world.now);
+    for server in 0..world.servers.len() {
+        if world.servers[server].membership.is_replica {
+            continue;
+        }
+        let (node, now) = (world.servers[server].node, world.servers[server].clock.at(world.now));
         for key in 0..world.keys.len() {
-            let left = world.nodes[node].store.in_queue(&world.keys[key], now);
+            let left = world.servers[server].store.in_queue(&world.keys[key], now);
             for owner in left {
                 let number = world.owner_number(owner);
                 let excused = number.is_some_and(|number| world.owners[number].nodes[node].left_to_ttl);
-                require(excused && !life_is_over, || {
+                require((excused || world.groups.has_failed_over) && !life_is_over, || {
                     format!("o{number:?} still waits in the queue at {}", NodeId::new(node))
                 })?;
             }

@@ -4,7 +4,7 @@
 
 use redquorum::node::store::WakeUp;
 use redquorum::protocol::message::{ConnectionId, HolderValue, Operation, Owner, Reply};
-use redquorum::protocol::quorum::NodeId;
+use redquorum::protocol::quorum::{NodeId, NodeSet};
 
 use super::clock::TrueTime;
 use super::counters::Seen;
@@ -40,8 +40,7 @@ pub struct Change {
 impl World {
     /// The index of an owner, which is encoded in the bytes after its `OwnerKind` mark.
     pub fn owner_number(&self, owner: Owner) -> Option<usize> {
-        let number = u64::from_str_radix(std::str::from_utf8(&owner.to_hex()[8..16]).ok()?, 16).ok()?;
-        let number = usize::try_from(number).ok()?;
+        let number = u32::from_be_bytes(owner.to_bytes()[4..8].try_into().ok()?) as usize;
         self.owners.get(number).filter(|record| record.owner == owner).map(|_| number)
     }
 
@@ -53,7 +52,7 @@ impl World {
     }
 
     pub fn queue_record(&mut self, key: usize, node: usize) -> &mut QueueWitness {
-        let place = key * self.nodes.len() + node;
+        let place = key * self.plan.nodes + node;
         &mut self.queue_records[place]
     }
 
@@ -102,7 +101,7 @@ impl World {
                             self.see_turn(node, subject, false);
                         }
                         // An owner that missed an offer may have re-entered. Repeating that offer leaves the new entry.
-                        let place = &mut self.nodes[node];
+                        let place = &mut self.servers[node];
                         let entries = place.store.in_queue(operation.key(), place.clock.at(self.now));
                         self.owners[subject].nodes[node].in_queue =
                             waits && entries.contains(&self.owners[subject].owner);
@@ -166,7 +165,7 @@ impl World {
     /// A release left the key free. If a client waits, the reply says so, and a hand-over follows.
     pub fn witness_release_that_asked(&mut self, node: usize, subject: usize, reply: &Reply) {
         let key = self.owners[subject].key;
-        let is_free = self.nodes[node].value(&self.keys[key], self.now).is_none();
+        let is_free = self.servers[node].value(&self.keys[key], self.now).is_none();
         if *reply == Reply::Awaited {
             self.counters.add(Seen::ReleaseAwaited);
             let until = self.now + queue_invariants::ANSWER_AND_COMMAND * self.plan.latency;
@@ -238,7 +237,7 @@ impl World {
         }
         let Some(waiter) = self.owners[subject].waiter else { return };
         let arrival = *self.waiters[waiter].arrival.get_or_insert(self.now);
-        let waiting = &mut self.queue_records[key * self.nodes.len() + node].waiting;
+        let waiting = &mut self.queue_records[key * self.plan.nodes + node].waiting;
         if !waiting.contains(&waiter) {
             // After a failed claim, a reader or a waiter for a permit re-enters at its old position. Waiters that
             // arrived in the same instant came over one connection, in the order in which they began to wait.
@@ -248,9 +247,9 @@ impl World {
             };
             waiting.insert(waiting.iter().position(is_later).unwrap_or(waiting.len()), waiter);
         }
-        let elsewhere = (0..self.nodes.len()).any(|other| {
+        let elsewhere = (0..self.plan.nodes).any(|other| {
             let live = |waiter: &usize| !self.waiters[*waiter].over;
-            other != node && self.queue_records[key * self.nodes.len() + other].waiting.iter().any(live)
+            other != node && self.queue_records[key * self.plan.nodes + other].waiting.iter().any(live)
         });
         if elsewhere {
             self.counters.add(Seen::TwoQueues);
@@ -332,14 +331,14 @@ impl World {
                 self.demand(Invariant::OvertakenRarely, finding);
             }
         }
-        for node in 0..self.nodes.len() {
+        for node in 0..self.plan.nodes {
             self.queue_record(key, node).voted.retain(|other| *other != waiter);
         }
     }
 
     /// A lease that never queued was acquired. Counts it if the key was reserved for a waiter.
     pub fn grant_beside_the_queue(&mut self, key: usize) {
-        let overtaken = (0..self.nodes.len()).any(|node| self.queue_record(key, node).idle_vote.is_some());
+        let overtaken = (0..self.plan.nodes).any(|node| self.queue_record(key, node).idle_vote.is_some());
         if overtaken {
             self.counters.add(Seen::NewcomerWon);
         }
@@ -356,7 +355,7 @@ impl World {
             let finding = invariants::release_reaches_every_write(&self.owners[one]);
             self.demand(Invariant::ReleaseReachesEveryWrite, finding);
         }
-        for node in 0..self.nodes.len() {
+        for node in 0..self.plan.nodes {
             self.queue_record(key, node).voted.retain(|other| *other != waiter);
         }
     }
@@ -394,8 +393,9 @@ impl World {
     /// A waiter polls its queue.
     pub fn witness_poll(&mut self, waiter: usize, node: usize, operation: &Operation) {
         let Operation::Queue { owner, rename_from, polls, .. } = operation else { return };
-        let Queued { client, key, place, .. } = self.waiters[waiter];
-        let urged = std::mem::take(&mut self.waiters[waiter].urged);
+        let Queued { client, key, place, takes_turns, had_turn, .. } = self.waiters[waiter];
+        // After a failed claim, a waiter polls when its slot is no longer withheld.
+        let urged = std::mem::take(&mut self.waiters[waiter].urged) || (takes_turns && had_turn);
         let now = self.client_now(client);
         self.witness_turn(waiter);
         let polled_before =
@@ -418,7 +418,15 @@ impl World {
         let client = self.waiters[waiter].client;
         let now = self.client_now(client);
         let resumed = self.clients[client].clock.at(self.clients[client].paused_until);
-        let Queued { node, key, takes_turns, .. } = self.waiters[waiter];
+        let Queued { node, key, takes_turns, had_turn, .. } = self.waiters[waiter];
+        // While its client lacks a quorum, a waiter's claims fail before a better node can reply to them.
+        let quorum = self.plan.quorums[client];
+        let usable = quorum.all().filter(|node| self.is_usable(client, node.index()));
+        let usable = usable.map(|node| (self.links[self.link_of(client, node.index())].usable_since, node));
+        let resumed = match had_turn {
+            true => resumed.max(quorum.reached_at(NodeSet::EMPTY, usable).unwrap_or(now)),
+            false => resumed,
+        };
         // A semaphore's queue is at the nodes of its first slot.
         let (node, ranks) =
             (NodeId::new(node), self.ranks(client, &self.keys[if takes_turns { 0 } else { key }]));

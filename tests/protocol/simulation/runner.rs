@@ -28,8 +28,7 @@ pub struct Run {
     pub operations: u64,
     pub grants: u64,
     pub faults: u64,
-    /// The longest time after the last fault until every task had its lock, beyond twice the restart delay, and its
-    /// seed.
+    /// The longest time after the last fault until every task had its lock, beyond the settling time, and its seed.
     pub longest_recovery: (TrueTime, u64),
     pub counters: Counters,
     pub meetings: Meetings,

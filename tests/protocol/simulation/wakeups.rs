@@ -35,7 +35,7 @@ pub fn client_id(client: usize) -> ClientId {
 
 impl World {
     /// Sends a node's publish to the clients that listen there.
-    pub fn publish(&mut self, node: usize, wake_ups: Vec<WakeUp>) {
+    pub fn publish(&mut self, server: usize, wake_ups: Vec<WakeUp>) {
         for wake_up in wake_ups {
             let client = self.clients.iter().position(|client| client.id == wake_up.client);
             let key = self.keys.iter().position(|key| *key == wake_up.key);
@@ -49,7 +49,7 @@ impl World {
             self.strike_at_hand_over(owner);
             for connection in 0..self.connections.len() {
                 let line = &self.connections[connection];
-                if line.listens && (line.client, line.node) == (client, node) {
+                if line.listens && (line.client, line.server) == (client, server) {
                     self.send_wake_up(Publication { connection, owner, key });
                 }
             }

@@ -17,15 +17,16 @@ use super::clock::{Clock, MILLI, TrueTime, draw_clock};
 use super::counters::{Counters, Seen};
 use super::draw::Draw;
 use super::fencing::Fencing;
+use super::groups::Groups;
 use super::host::Queued;
 use super::invariants::{self, Finding, Invariant, Violation};
 use super::jobs::{PERIODS, PeriodWitness};
 use super::network::{Call, Connection, Link};
-use super::node::Node;
 use super::plan::Plan;
 use super::probes::{Probed, Probes};
 use super::queue_invariants;
 use super::queue_witness::QueueWitness;
+use super::server::Server;
 use super::steps;
 use super::task::Task;
 use super::trace::{Trace, note};
@@ -34,7 +35,7 @@ use super::witness::OwnerWitness;
 use crate::features::Features;
 
 /// An event at a moment.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub enum Event {
     /// A request reaches its node.
     Arrive(usize),
@@ -60,6 +61,14 @@ pub enum Event {
     SecondCommand(usize),
     /// A probe reaches its node.
     ProbeArrives(usize),
+    GroupFault,
+    /// A server of a group is told to follow the current primary.
+    Rejoin(usize),
+    /// A round trip of a confirmation reaches its server.
+    ConfirmationArrives {
+        connection: usize,
+        serial: u32,
+    },
     /// The time for progress is over.
     Deadline,
     // The following events are for a client. They are delayed while the client is paused.
@@ -77,6 +86,12 @@ pub enum Event {
     ProbeAnswered(usize),
     /// A client receives a node's invalidation.
     ToldOfLoss(usize),
+    /// A client checks whether a connection to a group is due for a confirmation, or should be replaced.
+    ConfirmationTimer(usize),
+    ConfirmationAnswered {
+        connection: usize,
+        serial: u32,
+    },
     LeaseTimer(usize),
     CleanupTimer(usize),
     /// An interrupted fan-out goes on.
@@ -99,15 +114,34 @@ pub enum Event {
     },
 }
 
+/// The events to come, by time and then in the order of their scheduling.
+#[derive(Debug, Default)]
+struct Events {
+    /// The time in the upper half, and the index in `scheduled` in the lower. Plain numbers keep the heap fast.
+    order: BinaryHeap<Reverse<u128>>,
+    scheduled: Vec<Event>,
+}
+
+impl Events {
+    fn push(&mut self, at: TrueTime, event: Event) {
+        self.order.push(Reverse((u128::from(at) << 64) | self.scheduled.len() as u128));
+        self.scheduled.push(event);
+    }
+
+    fn pop(&mut self) -> Option<(TrueTime, Event)> {
+        let Reverse(next) = self.order.pop()?;
+        Some(((next >> 64) as u64, self.scheduled[next as u64 as usize]))
+    }
+}
+
 /// The latest end of all faults.
 const LONGEST_SAFETY_PHASE: TrueTime = 30_000 * MILLI;
 
 /// A history with more events than this is stuck in a loop.
 const MOST_EVENTS: u64 = 200_000;
 
-/// After the last fault, every task must get its lock within twice the restart delay plus this time. One delay is for
-/// nodes that come back late, one for keys that no client can delete, and this time is for many tasks that retry in
-/// random order.
+/// After the last fault, every task must get its lock within the settling time plus this time, which is for many tasks
+/// that retry in random order.
 const CROWD: TrueTime = 3_000 * MILLI;
 
 /// Like `CROWD`, for tasks that wait in the queue. A hung waiter or a lost wake-up costs one reservation and one poll
@@ -126,14 +160,15 @@ pub struct Words {
 #[derive(Debug)]
 pub struct World {
     pub now: TrueTime,
-    queue: BinaryHeap<Reverse<(TrueTime, u64, Event)>>,
-    scheduled: u64,
+    queue: Events,
     pub draw: Draw,
     pub plan: Plan,
     pub fencing: Fencing,
     pub probes: Probes,
     pub keys: Vec<Key>,
-    pub nodes: Vec<Node>,
+    /// Each node's first server has the number of the node. The further servers of groups follow.
+    pub servers: Vec<Server>,
+    pub groups: Groups,
     pub clients: Vec<Client>,
     pub tasks: Vec<Task>,
     pub links: Vec<Link>,
@@ -184,19 +219,20 @@ impl World {
             plan.quorums = steps::draw_skipped(&draw, plan.nodes, plan.clients);
         }
         let node = |number| {
-            Node::new(
+            Server::new(
                 node_clock(&mut draw, broken),
                 number,
                 draw.chance(plan.forbidden),
                 draw.chance(plan.durable),
             )
         };
-        let mut nodes: Vec<Node> = (0..plan.nodes).map(node).collect();
+        let mut servers: Vec<Server> = (0..plan.nodes).map(node).collect();
         let mut fencing = Fencing::draw(seed, &plan, broken);
         let probes = Probes::draw(seed, &plan, broken);
         if fencing.is_on() {
-            nodes.iter_mut().for_each(|node| node.clock = node.clock.begun_at(fencing.node_origin()));
+            servers.iter_mut().for_each(|it| it.clock = it.clock.begun_at(fencing.node_origin()));
         }
+        let groups = Groups::draw(seed, &plan, &mut servers, broken);
         let client = |number| {
             let (in_queue, deaf) = (draw.chance(plan.in_queue), draw.chance(plan.deaf));
             Client::new(draw_clock(&mut draw), number, in_queue, deaf, plan.quorums[number])
@@ -204,24 +240,26 @@ impl World {
         let clients = (0..plan.clients).map(client).collect();
         let tasks = plan.tasks.iter().enumerate();
         let tasks = tasks.flat_map(|(client, count)| (0..*count).map(move |_| Task::new(client))).collect();
-        let link = |draw: &mut Draw| Link {
+        let link = |draw: &mut Draw, node| Link {
             connection: None,
+            server: node,
             suspect: false,
             usable_since: Instant::default(),
             name: None,
             other_marker: draw.chance(plan.other_markers),
             speed: draw.between(300, 1_200),
-            memory: plan.new_memory(broken),
+            memory: plan.new_memory(node, broken),
             probed: Probed::default(),
             left: false,
         };
-        let links = (0..plan.clients * plan.nodes).map(|_| link(&mut draw)).collect();
+        let links =
+            (0..plan.clients * plan.nodes).map(|number| link(&mut draw, number % plan.nodes)).collect();
         let mut world = Self {
             now: 0,
-            queue: BinaryHeap::with_capacity(256),
-            scheduled: 0,
+            queue: Events::default(),
             keys: plan.keys.clone(),
-            nodes,
+            servers,
+            groups,
             clients,
             tasks,
             links,
@@ -262,7 +300,7 @@ impl World {
     fn begin(&mut self) {
         note!(self, "{:?}", self.plan);
         for link in 0..self.links.len() {
-            let (client, node) = (link / self.nodes.len(), NodeId::new(link % self.nodes.len()));
+            let (client, node) = (link / self.plan.nodes, NodeId::new(link % self.plan.nodes));
             if self.plan.quorums[client].all().contains(node) {
                 self.schedule(0, Event::Connect(link));
             }
@@ -274,13 +312,13 @@ impl World {
             self.think(task);
         }
         self.begin_probes();
+        self.schedule_group_fault();
         let first = self.draw.below(2 * self.plan.fault_pause);
         self.schedule(first, Event::Fault);
     }
 
     pub fn schedule(&mut self, at: TrueTime, event: Event) {
-        self.scheduled += 1;
-        self.queue.push(Reverse((at, self.scheduled, event)));
+        self.queue.push(at, event);
     }
 
     /// Records a checker's violation, if its invariant applies. While a bug is injected, only that bug's invariant
@@ -297,7 +335,17 @@ impl World {
                     | Invariant::TokenStandsAtQuorum
                     | Invariant::JobStartsOnlyIfDue
             );
-        let counts = self.broken.map_or(!excused, |bug| bug.invariant() == invariant);
+        // A successor may have a key or a queue entry whose deletion was not replicated, and may lack a revocation.
+        let is_lost_in_failover = self.groups.has_failed_over
+            && matches!(
+                invariant,
+                Invariant::SettledStaysClear
+                    | Invariant::CleanupsOutlastTheirKey
+                    | Invariant::HandedOnlyToTheQueue
+                    | Invariant::PlaceIsKept
+                    | Invariant::RevokedIsNotExtended
+            );
+        let counts = self.broken.map_or(!excused && !is_lost_in_failover, |bug| bug.invariant() == invariant);
         if counts && self.violation.is_none() {
             note!(self, "VIOLATION of {invariant:?}: {detail}");
             self.violation = Some(Violation { invariant, at: self.now, detail });
@@ -307,7 +355,7 @@ impl World {
     /// Plays the history to its end, or to the first violation.
     pub fn run(&mut self) -> Option<Violation> {
         let mut events = 0;
-        while let Some(Reverse((at, _, event))) = self.queue.pop() {
+        while let Some((at, event)) = self.queue.pop() {
             self.now = at;
             events += 1;
             if events > MOST_EVENTS {
@@ -325,7 +373,7 @@ impl World {
                 let crowd = if self.plan.in_queue > 0 { LINE } else { CROWD };
                 let still = self.clients.iter().filter_map(|client| client.stood).map(|(until, _)| until);
                 let all_there = still.fold(self.now, TrueTime::max);
-                self.schedule(all_there + 2 * self.plan.guard() + crowd, Event::Deadline);
+                self.schedule(all_there + self.settling_time() + crowd, Event::Deadline);
             }
         }
         self.end();
@@ -347,9 +395,9 @@ impl World {
             Event::AskedOfEarlier { connection, pause } => self.asked_of_earlier(connection, pause),
             Event::Flow(connection) => self.release_stuck(connection, false),
             Event::Break(connection) => self.break_connection(connection, true),
-            Event::Thaw(node) => self.thaw(node),
-            Event::Restart(node) => self.restart(node),
-            Event::Well(node) => self.nodes[node].mood = super::node::Mood::Well,
+            Event::Thaw(server) => self.thaw(server),
+            Event::Restart(server) => self.restart(server),
+            Event::Well(server) => self.servers[server].mood = super::server::Mood::Well,
             Event::Deafen(connection) => self.unsubscribe(connection),
             Event::Fault => self.strike(),
             Event::Deadline => {
@@ -372,6 +420,15 @@ impl World {
             Event::LossAlarm(tenure) => self.report_loss(tenure),
             Event::BroadcastEnds(number) => self.end_broadcast(number),
             Event::Task { task, alarm } => self.wake(task, alarm),
+            Event::GroupFault => self.strike_group(),
+            Event::Rejoin(server) => self.rejoin(server),
+            Event::ConfirmationTimer(connection) => self.confirmation_timer(connection),
+            Event::ConfirmationArrives { connection, serial } => {
+                self.confirmation_arrives(connection, serial)
+            }
+            Event::ConfirmationAnswered { connection, serial } => {
+                self.confirmation_answered(connection, serial)
+            }
             Event::FlushAll => self.flush_all(),
             Event::SecondCommand(call) => self.second_command(call),
             Event::ProbeArrives(probe) => self.probe_arrives(probe),
@@ -387,11 +444,13 @@ impl World {
             Event::Answer(call) => Some(self.connections[self.calls[call].connection].client),
             Event::Lost(connection)
             | Event::Watch(connection)
+            | Event::ConfirmationTimer(connection)
+            | Event::ConfirmationAnswered { connection, .. }
             | Event::ToldOfEarlier(connection)
             | Event::ToldOfLoss(connection) => Some(self.connections[connection].client),
             Event::ProbeAnswered(probe) => Some(self.connections[self.probes.connection(probe)].client),
             Event::Connect(link) | Event::Probe(link) | Event::ProbeAgain(link) => {
-                Some(link / self.nodes.len())
+                Some(link / self.plan.nodes)
             }
             Event::LeaseTimer(tenure) | Event::Drain(tenure) | Event::LossAlarm(tenure) => {
                 Some(self.tenures[tenure].client)
@@ -417,7 +476,7 @@ impl World {
         self.demand(Invariant::NoLeftovers, finding);
         let finding = queue_invariants::no_leftovers_in_queue(self, false);
         self.demand(Invariant::NoLeftoversInQueue, finding);
-        self.now += 2 * self.plan.guard();
+        self.now += self.settling_time();
         let finding = invariants::no_leftovers(self, true);
         self.demand(Invariant::NoLeftovers, finding);
         self.now += queue_invariants::LIFE;
@@ -426,9 +485,14 @@ impl World {
         note!(self, "the end");
     }
 
-    /// How long after the last fault the last task got its lock, beyond twice the restart delay.
+    /// One restart delay for nodes that come back late, one for keys that no client can delete, and what groups need.
+    fn settling_time(&self) -> TrueTime {
+        2 * self.plan.guard() + self.groups.settling_time()
+    }
+
+    /// How long after the last fault the last task got its lock, beyond the settling time.
     pub fn recovery(&self) -> TrueTime {
-        self.all_in_at.saturating_sub(self.healed_at + 2 * self.plan.guard())
+        self.all_in_at.saturating_sub(self.healed_at + self.settling_time())
     }
 
     /// Grants so far.

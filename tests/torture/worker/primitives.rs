@@ -55,8 +55,8 @@ impl Client {
                 };
                 self.work(feature, due).await;
             }
-            // The nodes change for all requests of a run, or for none.
-            Feature::NodeChange => self.work(feature, lock).await,
+            // These apply to all requests of a run, or to none.
+            Feature::NodeChange | Feature::ReplicatedGroup => self.work(Feature::NodeChange, lock).await,
         }
     }
 

@@ -1,4 +1,4 @@
-//! One node: the real `Store`, a clock of its own, and its faults.
+//! One server: the real `Store`, a clock of its own, and its faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +6,6 @@ use std::time::Duration;
 use redquorum::node::store::Store;
 use redquorum::protocol::fencing::{Fence, FencingToken};
 use redquorum::protocol::message::{Holder, HolderValue, Key, Operation, Owner, Reply, Unknown};
-use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::restart::{Id, Marker, MarkerSeen, Reading, Run};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::rank::NodeName;
@@ -14,9 +13,10 @@ use redquorum::protocol::wait_queue::rank::NodeName;
 use super::bugs::Bug;
 use super::clock::{Clock, MILLI, TrueTime};
 use super::counters::Seen;
+use super::groups::Membership;
 use super::inject;
 use super::invariants::{self, Invariant};
-use super::network::{NO_OWNER, Purpose};
+use super::network::{Connection, NO_OWNER, Purpose};
 use super::primitives::{carries, exclusive_form, holder_for, meets_writer};
 use super::queue_witness::Change;
 use super::request_invariants::gate_refuses_readers;
@@ -24,7 +24,7 @@ use super::trace::note;
 use super::witness::FIRST_CALL;
 use super::world::{Event, World};
 
-/// The state of a node.
+/// The state of a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Presence {
     Up,
@@ -33,7 +33,7 @@ pub enum Presence {
     Down,
 }
 
-/// How a running node handles commands.
+/// How a running server handles commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mood {
     Well,
@@ -43,8 +43,11 @@ pub enum Mood {
     Failing,
 }
 
+/// An independent node, or one of the servers of a replicated group.
 #[derive(Debug)]
-pub struct Node {
+pub struct Server {
+    pub node: usize,
+    pub membership: Membership,
     pub store: Store,
     pub clock: Clock,
     pub presence: Presence,
@@ -63,7 +66,6 @@ pub struct Node {
     probe_counters: BTreeMap<u64, u64>,
     /// Whether it fsyncs every write before replying, and reports so.
     durable: bool,
-    number: usize,
     /// Whether it has a native compare-and-delete. A release that checks for waiters is then two commands.
     pub deletes_natively: bool,
     /// Nobody may publish on it.
@@ -76,23 +78,24 @@ pub struct Node {
     pub is_replaced_until: TrueTime,
 }
 
-impl Node {
-    pub fn new(clock: Clock, number: usize, forbids_wake_ups: bool, durable: bool) -> Self {
+impl Server {
+    pub fn new(clock: Clock, node: usize, forbids_wake_ups: bool, durable: bool) -> Self {
         let mut store = Store::default();
         store.set_may_publish(!forbids_wake_ups);
         // Low enough that some polls hit the limit for skipping dead entries: one on the first node, three on the
         // third.
-        store.set_max_skipped(1 + number as u64 % 3);
+        store.set_max_skipped(1 + node as u64 % 3);
         Self {
             store,
-            number,
+            node,
+            membership: Membership::default(),
             marker: 0,
             marked: Some(0),
             started: None,
             run: 0,
             probe_counters: BTreeMap::new(),
             durable,
-            deletes_natively: number.is_multiple_of(2),
+            deletes_natively: node.is_multiple_of(2),
             forbids_wake_ups,
             clock,
             presence: Presence::Up,
@@ -104,6 +107,24 @@ impl Node {
         }
     }
 
+    /// The replica with this number in the server's group. Its clock is `ahead` by so many nanoseconds.
+    pub fn replica(&self, number: usize, ahead: i64) -> Self {
+        let mut replica = Self::new(self.clock, self.node, self.forbids_wake_ups, self.durable);
+        replica.clock.step(ahead);
+        replica.membership = Membership { number, is_replica: true, ..Membership::default() };
+        replica.run = (number as u64) << 32;
+        replica
+    }
+
+    /// Catches up with its primary.
+    pub fn copy_from(&mut self, primary: &Self) {
+        self.store.copy_data_from(&primary.store);
+        self.probe_counters.clone_from(&primary.probe_counters);
+        (self.marker, self.marked, self.lost_memory) = (primary.marker, primary.marked, primary.lost_memory);
+        self.membership.missed_record = primary.membership.missed_record;
+        self.membership.lags = false;
+    }
+
     pub fn answers(&self) -> bool {
         self.presence == Presence::Up
     }
@@ -112,7 +133,7 @@ impl Node {
     /// older one.
     pub fn name(&self, older: bool) -> NodeName {
         let older = if older { "old " } else { "" };
-        NodeName::of(format!("{older}marker {} of {}", self.marker, self.number).as_bytes())
+        NodeName::of(format!("{older}marker {} of {}", self.marker, self.node).as_bytes())
     }
 
     /// All its data is gone, the marker too.
@@ -219,21 +240,21 @@ impl World {
         if connection.divided {
             return connection.behind.push(call);
         }
-        let node = connection.node;
-        match self.nodes[node].presence {
-            Presence::Up => self.perform(node, call),
-            Presence::Frozen => self.nodes[node].unread.push(call),
+        let server = connection.server;
+        match self.servers[server].presence {
+            Presence::Up => self.perform(server, call),
+            Presence::Frozen => self.servers[server].unread.push(call),
             Presence::Down => {}
         }
     }
 
-    fn perform(&mut self, node: usize, call: usize) {
+    fn perform(&mut self, server: usize, call: usize) {
         if let Some(batch) = self.batch_of(call) {
-            return self.perform_batch(node, batch);
+            return self.perform_batch(server, batch);
         }
-        let reply = match self.nodes[node].mood {
-            Mood::Well if self.is_divided(node, call) => return self.first_command(node, call),
-            Mood::Well => self.execute(node, call),
+        let reply = match self.servers[server].mood {
+            Mood::Well if self.is_divided(server, call) => return self.first_command(server, call),
+            Mood::Well => self.execute(server, call),
             Mood::Refusing => {
                 self.counters.add(Seen::ServerRefused);
                 Reply::Refused(self.words.refused.clone())
@@ -241,40 +262,40 @@ impl World {
             Mood::Failing => {
                 self.counters.add(Seen::ServerInDoubt);
                 if self.draw.chance(500) {
-                    self.execute(node, call);
+                    self.execute(server, call);
                     self.calls[call].truly_granted = false;
                 }
                 Reply::Unknown(Unknown::Error(self.words.failed.clone()))
             }
         };
-        self.answer_with(node, call, reply);
+        self.answer_with(server, call, reply);
     }
 
-    fn answer_with(&mut self, node: usize, call: usize, reply: Reply) {
+    fn answer_with(&mut self, server: usize, call: usize, reply: Reply) {
         let done = &self.calls[call];
-        note!(self, "{} executes {} o{}: {reply:?}", NodeId::new(node), done.operation.name(), done.owner);
+        note!(self, "s{server} executes {} o{}: {reply:?}", done.operation.name(), done.owner);
         self.calls[call].reply = Some(reply);
         self.respond(call);
     }
 
     /// Whether a request is two commands, between which other clients' commands may run.
-    fn is_divided(&self, node: usize, call: usize) -> bool {
+    fn is_divided(&self, server: usize, call: usize) -> bool {
         match self.calls[call].operation {
             Operation::SetFenced { .. } => self.broken != Some(Bug::TokenOfAllNodes),
-            Operation::Release { asks: true, .. } => self.nodes[node].deletes_natively,
+            Operation::Release { asks: true, .. } => self.servers[server].deletes_natively,
             _ => false,
         }
     }
 
     /// Executes the first of a request's two commands, and schedules the second. A release deletes the key and then
     /// checks for waiters; an injected bug reverses that. A fenced set sets the key and then raises its counter.
-    fn first_command(&mut self, node: usize, call: usize) {
+    fn first_command(&mut self, server: usize, call: usize) {
         let reply = match self.calls[call].operation.clone() {
             Operation::SetFenced { key, owner, ttl, .. } => {
-                self.execute_instead(node, call, Operation::Set { key, owner, ttl })
+                self.execute_instead(server, call, Operation::Set { key, owner, ttl })
             }
-            _ if self.broken == Some(Bug::AsksBeforeDeleting) => self.ask(node, call),
-            _ => self.execute(node, call),
+            _ if self.broken == Some(Bug::AsksBeforeDeleting) => self.ask(server, call),
+            _ => self.execute(server, call),
         };
         self.calls[call].reply = Some(reply);
         self.connections[self.calls[call].connection].divided = true;
@@ -286,14 +307,14 @@ impl World {
     /// connection.
     pub fn second_command(&mut self, call: usize) {
         let connection = self.calls[call].connection;
-        let node = self.connections[connection].node;
+        let Connection { node, server, .. } = self.connections[connection];
         let first = self.calls[call].reply.take().unwrap_or(Reply::Absent);
         let reply = if let Operation::SetFenced { .. } = self.calls[call].operation {
-            self.count(node, call, first)
+            self.count(server, call, first)
         } else {
             let (deleted, asked) = match first {
-                asked if self.broken == Some(Bug::AsksBeforeDeleting) => (self.execute(node, call), asked),
-                deleted => (deleted, self.ask(node, call)),
+                asked if self.broken == Some(Bug::AsksBeforeDeleting) => (self.execute(server, call), asked),
+                deleted => (deleted, self.ask(server, call)),
             };
             let was_ours = matches!(deleted, Reply::Granted | Reply::Awaited);
             let reply = if was_ours { asked } else { deleted };
@@ -302,7 +323,7 @@ impl World {
             }
             reply
         };
-        self.answer_with(node, call, reply);
+        self.answer_with(server, call, reply);
         self.connections[connection].divided = false;
         for next in std::mem::take(&mut self.connections[connection].behind) {
             self.read_request(next);
@@ -311,13 +332,13 @@ impl World {
 
     /// The second part of a fenced set: raises the counter. If the key was set, and the counter is as high as the
     /// candidate already, the claim that follows is made at once.
-    fn count(&mut self, node: usize, call: usize, set: Reply) -> Reply {
+    fn count(&mut self, server: usize, call: usize, set: Reply) -> Reply {
         let Operation::SetFenced { key, owner, ttl, candidate, retention } =
             self.calls[call].operation.clone()
         else {
             return set;
         };
-        let place = &mut self.nodes[node];
+        let place = &mut self.servers[server];
         let taken = place.store.offer_candidate(&key, candidate, retention, place.clock.at(self.now));
         let taken = match self.broken {
             Some(Bug::CandidateAlwaysTaken) => Some(Reply::Fenced(FencingToken::new(candidate))),
@@ -330,46 +351,46 @@ impl World {
             }
             Some(fenced) => {
                 self.counters.add(Seen::CandidateTaken);
-                self.witness_counter(node, call, &fenced);
+                self.witness_counter(server, call, &fenced);
                 fenced
             }
             // It was released in between, on a later connection. Then the client sends no claim.
-            None if !self.nodes[node].carries(&key, owner, self.now) => {
+            None if !self.servers[server].carries(&key, owner, self.now) => {
                 Reply::Unknown(Unknown::Error(self.words.failed.clone()))
             }
             None => {
                 self.counters.add(Seen::CandidateTooLow);
                 let fence = Some(Fence::Advance { candidate, retention });
-                self.execute_instead(node, call, Operation::Claim { key, owner, ttl, fence })
+                self.execute_instead(server, call, Operation::Claim { key, owner, ttl, fence })
             }
         }
     }
 
     /// Executes `part` as one of the commands of a call.
-    fn execute_instead(&mut self, node: usize, call: usize, part: Operation) -> Reply {
+    fn execute_instead(&mut self, server: usize, call: usize, part: Operation) -> Reply {
         let whole = std::mem::replace(&mut self.calls[call].operation, part);
-        let reply = self.execute(node, call);
+        let reply = self.execute(server, call);
         self.calls[call].operation = whole;
         reply
     }
 
     /// Checks for waiters. Returns the reply of a release that has deleted the key.
-    fn ask(&mut self, node: usize, call: usize) -> Reply {
-        let place = &mut self.nodes[node];
+    fn ask(&mut self, server: usize, call: usize) -> Reply {
+        let place = &mut self.servers[server];
         let local = place.clock.at(self.now);
         let awaited = place.store.is_awaited(self.calls[call].operation.key(), local);
         if awaited { Reply::Awaited } else { Reply::Granted }
     }
 
     /// Executes one operation on the store, watching what it does to the key.
-    pub fn execute(&mut self, node: usize, call: usize) -> Reply {
-        let owner = self.calls[call].owner;
+    pub fn execute(&mut self, server: usize, call: usize) -> Reply {
+        let (node, owner) = (self.servers[server].node, self.calls[call].owner);
         if owner == NO_OWNER {
-            return self.execute_auxiliary(node, call);
+            return self.execute_auxiliary(server, call);
         }
         self.owners[owner].nodes[node].executed_release |= self.calls[call].operation.releases();
         let (subject, is_reader) = (self.owners[owner].owner, self.owners[owner].is_reader);
-        let protected = if is_reader { self.protected_by(node, Some(owner)) } else { Vec::new() };
+        let protected = if is_reader { self.protected_by(server, Some(owner)) } else { Vec::new() };
         // The other readers of a key are no obstacle to a reader. `protected` checks that they keep it.
         let seen = |holder: Option<Holder>| {
             holder
@@ -377,7 +398,7 @@ impl World {
                 .map(|holder| (holder.value, holder.remaining))
                 .unzip()
         };
-        let place = &mut self.nodes[node];
+        let place = &mut self.servers[server];
         let local = place.clock.at(self.now);
         let key = self.calls[call].operation.key();
         let (before, life) = seen(holder_for(&mut place.store, key, subject, local));
@@ -389,7 +410,7 @@ impl World {
             Some(Bug::HandsOverToReleased) => self.retired_before(owner),
             _ => None,
         };
-        let place = &mut self.nodes[node];
+        let place = &mut self.servers[server];
         let reply =
             inject::execute(self.broken, &mut place.store, operation, &self.plan.ttls, released, local);
         let (after, left) = seen(holder_for(&mut place.store, key, subject, local));
@@ -423,11 +444,11 @@ impl World {
         }
         self.witness_execution(node, call, creates && carries && !carried, carries && carried);
         if is_reader {
-            self.see_still_protected(node, Some(owner), &protected);
+            self.see_still_protected(server, Some(owner), &protected);
         }
         self.witness_queue(node, owner, &operation, &reply, &change, &wake_ups);
-        self.witness_counter(node, call, &reply);
-        self.publish(node, wake_ups);
+        self.witness_counter(server, call, &reply);
+        self.publish(server, wake_ups);
         reply
     }
 }
