@@ -5,6 +5,7 @@ mod exhaustive;
 mod features;
 mod groups;
 mod jobs;
+mod permits;
 mod search;
 mod simulation;
 

@@ -215,6 +215,9 @@ pub struct Waiter {
     waits_for_turns: bool,
     /// The semaphore slot that the queue most recently offered to this waiter.
     slot: u8,
+    /// The slots that the queue may still withhold because this waiter failed to claim them. No wake-up announces the
+    /// end of that, so this waiter polls then, or passes the slots on if it leaves.
+    withheld: Vec<u8>,
     sends: VecDeque<ToSend>,
     event: Option<Event>,
 }
@@ -250,6 +253,7 @@ impl Waiter {
             must_leave: false,
             waits_for_turns: false,
             slot: 0,
+            withheld: Vec::new(),
             sends: VecDeque::new(),
             event: None,
         }
@@ -415,11 +419,15 @@ impl Waiter {
     }
 
     /// Sets whether this waiter polls for all of its client's waiters on the key. If so, it sends its next poll no
-    /// later than `poll`. If not, it has no poll timer.
+    /// later than `poll`. If not, it has no poll timer, except for a withheld slot.
     pub fn set_leads(&mut self, leads: bool, poll: Instant) {
         self.leads = leads;
         if let State::Queued { poll: own } = &mut self.state {
-            *own = if leads { poll.min(*own) } else { Instant::FAR_FUTURE };
+            if leads {
+                *own = poll.min(*own);
+            } else if self.withheld.is_empty() {
+                *own = Instant::FAR_FUTURE;
+            }
         }
     }
 
@@ -601,7 +609,11 @@ impl Waiter {
         };
         pause = pause.min(self.poll_interval());
         let remaining = place.holder.as_ref().and_then(|holder| holder.remaining);
-        if place.before <= 1 {
+        // A withheld slot is reported like a held one, and is withheld for at most the length of an offer.
+        if !place.unfinished && remaining.is_none_or(|left| left > self.settings.hand_over.duration()) {
+            self.withheld.clear();
+        }
+        if place.before <= 1 || !self.withheld.is_empty() {
             // Add a millisecond, because a server still shows the key in the millisecond in which it expires.
             pause = remaining.map_or(pause, |left| pause.min(left.saturating_add(Duration::from_millis(1))));
         }

@@ -75,6 +75,9 @@ impl Waiter {
             self.settings.hand_over = Ttl::unchecked(longer);
         }
         if claim_failure.best && !gives_way {
+            if self.semaphore().is_some() && !self.withheld.contains(&self.slot) {
+                self.withheld.push(self.slot);
+            }
             self.state = State::Wanting(Want::Rename);
             self.event = None;
             self.limit_retry(claim_failure.remaining);

@@ -3,6 +3,7 @@
 
 use super::{Entry, State, Waiter, WaiterSettings, Want};
 use crate::protocol::in_doubt::Cleanup;
+use crate::protocol::message::Operation;
 
 impl Waiter {
     /// Leaves the queue, in any state. A claim in progress is undone by its lease.
@@ -34,6 +35,19 @@ impl Waiter {
 
     pub(super) fn leave(&mut self) {
         self.release(self.own);
+        self.pass_on_withheld_slots();
+    }
+
+    /// Lets the queue offer the withheld slots to other waiters. If such a call is lost, their next poll does that.
+    fn pass_on_withheld_slots(&mut self) {
+        let WaiterSettings { client, hand_over, .. } = self.settings;
+        for slot in std::mem::take(&mut self.withheld) {
+            // The waiter's own release has covered the slot that it was offered last.
+            if let Some(semaphore) = self.semaphore().filter(|_| slot != self.slot) {
+                let key = semaphore.slot(slot);
+                self.push(Operation::HandOver { key, owner: self.own.owner, client, hand_over }, None);
+            }
+        }
     }
 
     /// Removes the queue entry that the waiter may still have after it gave up its reservation.
