@@ -459,6 +459,7 @@ mod tests {
             NodeLists(vec![members.collect()])
         };
         assert!(!many(0, 20).exclude(&many(20, 20)));
+        assert!(!many(0, 20).exclude(&many(20 - MAX_SHARED_NODES, 20)));
         assert!(many(0, 40).exclude(&many(40, 40)), "more nodes than a lock can have");
         assert!(many(0, 30).exclude(&many(0, 31)), "too many in common");
         assert!(NodeLists::default().exclude(&many(0, 3)));
@@ -561,5 +562,62 @@ mod tests {
         let change = record(100, &entries).change(&mine, true).unwrap();
         assert_eq!(change.remove, [text("use", &old), text("start", &other), text("start", &old)]);
         assert_eq!(record(1, &[]).change(&written_as("abc", "", &"x".repeat(MAX_ENTRY_BYTES)), true), None);
+    }
+
+    #[test]
+    fn a_recent_conflict_is_reported_unless_a_compatible_reconfiguration_followed_it() {
+        let mine = lists("abc", "");
+        let other = lists("abd", "");
+        let used = |present, next, at| ("use", lists(present, next), at);
+        for (entries, is_reported) in [
+            (vec![used("abd", "", 92)], true),
+            (vec![used("abd", "", 91)], false),
+            (vec![("start", other.clone(), 99), used("abc", "", 99)], false),
+            (vec![used("abd", "", 95), used("abc", "", 99)], true),
+            (vec![used("abd", "", 95), used("abc", "abd", 99)], false),
+            (vec![used("abd", "", 95), used("abc", "abd", 94)], true),
+            (vec![used("abd", "", 95), used("abd", "xyz", 99)], true),
+        ] {
+            assert_eq!(
+                record(100, &entries).recent_conflict(&mine),
+                is_reported.then_some(&other),
+                "{entries:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_next_list_is_in_use_if_the_latest_client_with_one_list_has_exactly_its_nodes() {
+        let mine = lists("abc", "abd");
+        let used = |present, at| ("use", lists(present, ""), at);
+        for (entries, expected) in [
+            (vec![used("abc", 1), used("dba", 2), ("use", mine.clone(), 3)], true),
+            (vec![used("abd", 1), used("abc", 2)], false),
+            (vec![used("abde", 1)], false),
+            (vec![("start", lists("abd", ""), 1)], false),
+        ] {
+            assert_eq!(record(3, &entries).is_next_in_use(&mine), expected, "{entries:?}");
+        }
+    }
+
+    #[test]
+    fn two_node_lists_are_shown_in_order() {
+        assert_eq!(lists("ab", "c").to_string(), "a:6379 b:6379 and next c:6379");
+    }
+
+    #[test]
+    fn an_entry_is_renewed_after_a_second_and_removed_after_a_minute() {
+        let mine = lists("abc", "");
+        let entries = [("use", mine.clone(), 99), ("use", lists("x", ""), 41), ("use", lists("y", ""), 40)];
+        let change = record(100, &entries).change(&mine, false).unwrap();
+        assert_eq!(change.remove, [format!("use {}", lists("y", "").write())]);
+    }
+
+    #[test]
+    fn the_longest_entry_that_is_read_is_also_written() {
+        let spare = MAX_ENTRY_BYTES - format!("use {}", lists("a", "").write()).len();
+        let longest = written_as("a", "", &"x".repeat(spare));
+        assert_eq!(record(1, &[("use", longest.clone(), 1)]).entries.len(), 1);
+        assert!(record(1, &[]).change(&longest, false).is_some());
     }
 }

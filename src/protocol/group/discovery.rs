@@ -219,4 +219,30 @@ mod tests {
             assert_eq!(overrules, [if_established, if_not], "{verdict:?}");
         }
     }
+
+    #[test]
+    fn a_search_waits_only_while_the_awaited_seeds_could_change_its_result() {
+        assert_eq!(decide(&[vote('a', None)], 2, 1, None), Verdict::Pending);
+        let votes = ['a', 'a', 'a', 'b'].map(|primary| vote(primary, None));
+        let chosen = Verdict::Chosen(choice('a', None, false));
+        assert_eq!([1, 2].map(|awaited| decide(&votes, 6, awaited, None)), [chosen, Verdict::Pending]);
+        assert_eq!(
+            [0, 1].map(|awaited| decide::<char>(&[], 3, awaited, None)),
+            [Verdict::NoVotes, Verdict::Pending]
+        );
+    }
+
+    #[test]
+    fn stragglers_get_a_part_of_their_timeout() {
+        let timeout = Duration::from_millis(500);
+        assert!((timeout / 10..timeout).contains(&straggler_wait(timeout)));
+    }
+
+    #[test]
+    fn the_seeds_are_asked_less_often_as_time_passes_but_never_continuously() {
+        for pause in [recheck_pause, crate::protocol::group::discovery_pause] {
+            let [first, second, third] = [0, 60, 120].map(|seconds| pause(Duration::from_secs(seconds)));
+            assert!(!first.is_zero() && first < second && second < third);
+        }
+    }
 }

@@ -227,3 +227,73 @@ fn a_primary_is_confirmed_more_often_while_in_use_or_after_a_failure() {
     schedule.handle_result(false, at(50_500));
     assert!(!schedule.should_reconnect(at(51_999)) && schedule.should_reconnect(at(52_000)));
 }
+
+#[test]
+fn a_connection_becomes_idle_some_time_after_its_last_request() {
+    for (elapsed, is_due) in [(IN_USE_FOR - ms(1), true), (IN_USE_FOR, false)] {
+        let mut schedule = Schedule::new(ms(60_000), at(0));
+        schedule.handle_result(true, at(0));
+        schedule.handle_requests(at(0));
+        assert_eq!(schedule.poll_due(at(0).after(elapsed)), is_due);
+    }
+}
+
+#[test]
+fn a_confirmation_is_overdue_once_it_takes_longer_than_the_interval() {
+    let schedule = Schedule::new(ms(60_000), at(0));
+    assert_eq!([0, 1].map(|late| schedule.is_failing(at(late).after(CONFIRM_INTERVAL))), [false, true]);
+}
+
+#[test]
+fn an_abandoned_confirmation_starts_again_with_a_plain_read() {
+    let mut abandoned = confirmer(1);
+    abandoned.handle_reading(&Reading { record: None, ..reading() });
+    assert!(matches!(abandoned.progress(), (Step::Verify { .. }, 0, Some(_))));
+    abandoned.reset();
+    assert_eq!(abandoned.request(), confirmer(1).request());
+}
+
+#[test]
+fn a_sighting_of_the_server_with_another_replication_id_does_not_date_its_term() {
+    let counters = Counters { history: Id::of(b"earlier"), ..counters(2, 2) };
+    let mut confirmer = confirmer(1);
+    confirmer.handle_reading(&Reading { counters, acks: 0, time: 93_000_000, ..reading() });
+    assert_eq!(
+        recorded(confirmer, &Reading { record: None, links: links(&[(9, 5)]), ..reading() }, &[]).0,
+        100
+    );
+}
+
+#[test]
+fn a_verification_is_not_retried_if_more_acknowledgements_could_not_help() {
+    let kept = Reading { counters: counters(9, 9), links: links(&[(3, 50), (4, 50)]), ..reading() };
+    assert_eq!(recorded(confirmer(1), &kept, &[]), (0, 2));
+    let complete = Reading { counters: counters(9, 9), acks: 2, ..reading() };
+    assert_eq!(recorded(confirmer(1), &complete, &[]), (100, 2));
+}
+
+#[test]
+fn after_a_statistics_reset_all_replicas_are_awaited_only_if_there_is_a_term_to_keep() {
+    for (record, acks) in [(Some(term(2, 0)), 2), (None, 1)] {
+        let mut confirmer = confirmer(1);
+        confirmer.handle_reading(&Reading { record, counters: counters(0, 0), ..reading() });
+        assert_eq!(confirmer.request().acks, acks);
+    }
+}
+
+/// The wait of 13.134 s ended 86.866 s ago on the server's clock, which may run 1 % fast.
+#[test]
+fn the_age_of_an_old_term_is_reduced_by_the_drift_allowance() {
+    let Outcome::Confirmed(confirmation) = confirmer(1).handle_reading(&reading()) else {
+        panic!("unconfirmed")
+    };
+    assert!((at(14_002)..at(14_003)).contains(&confirmation.grants_from), "{confirmation:?}");
+}
+
+#[test]
+fn a_new_primary_waits_longer_with_a_larger_configured_drift() {
+    let delay = RestartDelay::new(ttl(10_000), Drift::parts_per_million(100_000));
+    let mut confirmer = Confirmer::new(1, Quorum::of(1).unwrap(), Some(delay));
+    let outcome = confirmer.handle_reading(&Reading { record: Some(term(2, 100_000)), ..reading() });
+    assert!(matches!(outcome, Outcome::Confirmed(it) if it.extends_from == at(103_302)), "{outcome:?}");
+}

@@ -7,7 +7,9 @@ use crate::protocol::restart::Eligibility;
 
 mod fenced;
 mod joint;
+mod reader;
 mod reserved;
+mod waiting;
 
 const C1: ConnectionId = ConnectionId(1);
 const OWNER: Owner = Owner::from_bytes([7; 16]);
@@ -838,4 +840,30 @@ fn one_late_absent_reply_triggers_a_restore_but_does_not_end_the_lock() {
     lease.extend(ttl(10_000), at(9_898));
     assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Expired)));
     assert_eq!(lease.end(), Some(End::Expired));
+}
+
+#[test]
+fn a_check_confirms_the_lock_without_moving_its_deadline() {
+    let mut lease = held_lease(3);
+    let validity = lease.validity().unwrap();
+    lease.check(at(5_000));
+    round_trip(&mut lease, at(5_000), &Reply::Granted, at(5_001));
+    assert_eq!(lease.poll_event(), Some(Event::Extended(validity)));
+}
+
+/// Rule G5: a new primary may have a replicated copy of a key that has expired.
+#[test]
+fn a_new_primary_confirms_a_resume_only_if_the_original_deadline_is_known() {
+    let new_primary = Eligibility::Confirmed { from: at(5_000), extends_from: at(0) };
+    for (before, eligibility, is_held) in [
+        (at(1_000), new_primary, true),
+        (Instant::FAR_FUTURE, new_primary, false),
+        (Instant::FAR_FUTURE, Eligibility::CountsFrom(at(5_000)), true),
+    ] {
+        let (mut lease, sends) = resumed(before, at(500));
+        for send in &sends {
+            weighed_answer(&mut lease, send, Reply::Granted, eligibility, at(501));
+        }
+        assert_eq!(lease.validity().is_some(), is_held, "{before:?}, {eligibility:?}");
+    }
 }

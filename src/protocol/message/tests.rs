@@ -116,3 +116,64 @@ fn reply_predicates_classify_each_reply() {
         assert_eq!(counts, (answer, released, granted, denied), "{reply:?}");
     }
 }
+
+#[test]
+fn auxiliary_requests_create_a_key_only_if_they_store_a_record() {
+    let owner = Owner::from_bytes([1; 16]);
+    for (request, name, creates) in [
+        (Auxiliary::RaiseCount { count: 1, ttl: ttl() }, "record", true),
+        (Auxiliary::ReadRecord, "inspect", false),
+        (Auxiliary::Revoke(b"a"[..].into()), "revoke", false),
+        (Auxiliary::ClearTombstone(owner), "release", false),
+        (Auxiliary::LeaveQueue { owner, client: ClientId::default() }, "queue", false),
+    ] {
+        let operation = Operation::Auxiliary { key: Key::new(*b"k"), request };
+        assert_eq!((operation.name(), operation.creates(), operation.extends()), (name, creates, false));
+    }
+}
+
+#[test]
+fn an_auxiliary_key_has_the_prefix_and_the_hash_tag_of_its_lock_and_leads_back_to_it() {
+    for (key, prefix, name) in [
+        ("k", "", "{k}:s"),
+        ("p:k", "p:", "p:{p:k}:s"),
+        ("p:{t}k", "p:", "p:{t}k:s"),
+        ("{k}", "", "{k}::s"),
+        ("{k}:", "", "{k}:::s"),
+        ("a{}", "", "{a{}}:s"),
+        ("a}{", "", "{a}{}:s"),
+    ] {
+        let key = Key::new(key.as_bytes());
+        let auxiliary = auxiliary_key(&key, prefix.as_bytes(), b":s");
+        assert_eq!(auxiliary, name);
+        assert_eq!(key_of_auxiliary(&auxiliary, prefix.as_bytes(), b":s"), Some(key));
+    }
+    assert_eq!(key_of_auxiliary(&Key::new(*b"k:s"), b"", b":s"), None);
+}
+
+#[test]
+fn keys_show_printable_text_and_escape_everything_else() {
+    assert_eq!(Key::new("caf\u{e9}\u{200b}\0".as_bytes()).to_string(), "caf\u{e9}\\u{200b}\\x00");
+    assert_eq!(format!("{:?}", Key::new(*b"a\xff")), r#""a\xff""#);
+}
+
+#[test]
+fn keys_that_differ_in_one_byte_have_different_quick_hashes() {
+    let hash = |position: usize| {
+        let mut bytes = [0xff; 19];
+        bytes[position] = b'a';
+        Key::new(bytes).quick_hash()
+    };
+    assert_eq!((0..19).map(hash).collect::<std::collections::BTreeSet<_>>().len(), 19);
+}
+
+#[test]
+fn a_reply_that_is_no_vote_shows_its_reason() {
+    for (reply, reason) in [
+        (Reply::Uncounted(Uncounted::Replica), "it is a replica"),
+        (Reply::NotSent(NotSent::Down("no route".into())), "no route"),
+        (Reply::Unknown(Unknown::ConnectionLost("reset".into())), "reset"),
+    ] {
+        assert!(reply.to_string().contains(reason), "{reply}");
+    }
+}

@@ -7,6 +7,8 @@ pub mod once;
 pub mod owner;
 pub mod revocation;
 pub mod slots;
+#[cfg(test)]
+mod tests;
 
 use crate::protocol::message::Reply;
 use crate::protocol::quorum::{NodeId, NodeSet};

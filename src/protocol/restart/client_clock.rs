@@ -228,4 +228,12 @@ mod tests {
             assert_eq!(handle(&mut clock, 1, jump(60_000, after, before)), Some(Duration::from_secs(60)));
         }
     }
+
+    #[test]
+    fn a_pause_that_another_node_list_showed_is_not_reported_again() {
+        let mut other = clock(1);
+        other.handle_pause(clock(1).handle_jump(NodeId::new(0), jump(60_000, 10, 15)).unwrap());
+        assert_eq!(handle(&mut other, 0, jump(60_000, 10, 15)), None);
+        assert!(handle(&mut other, 0, jump(60_000, 5, 10)).is_some(), "an earlier pause");
+    }
 }

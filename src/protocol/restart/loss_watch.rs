@@ -103,4 +103,13 @@ mod tests {
         });
         assert_eq!(checks, [true, false, false, false, true]);
     }
+
+    #[test]
+    fn held_leases_are_rechecked_on_a_nodes_first_connection_if_it_missed_a_lock() {
+        for has_missed_lock in [true, false] {
+            let mut watch = LossWatch::default();
+            assert_eq!(watch.handle_connected(has_missed_lock), has_missed_lock);
+            assert!(!watch.handle_connected(true));
+        }
+    }
 }

@@ -2,6 +2,8 @@ use super::*;
 use crate::protocol::message::{Holder, Reply, Uncounted};
 use crate::protocol::quorum::{NodeId, Quorum};
 
+mod markers;
+
 const MIN_AGE: Duration = Duration::from_millis(10_102);
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -578,4 +580,92 @@ fn the_marker_is_replaced_after_a_forward_step_of_the_nodes_clock() {
     let new = marker(b"new", DAY + Duration::from_millis(26_001));
     memory.handle_reading(&Reading { marker: new, ..ahead(6_002) });
     assert!(!memory.is_marker_outdated(), "renewed");
+}
+
+/// After 100 s, the uptime may be off by 2 s for rounding and by 1 s for drift.
+#[test]
+fn without_a_run_id_an_uptime_that_does_not_fit_the_elapsed_time_shows_a_restart() {
+    for (id, grown_by, restarted) in [
+        (None, 96, true),
+        (None, 97, false),
+        (None, 103, false),
+        (None, 104, true),
+        (Some(Id::of(b"run")), 96, false),
+    ] {
+        let reading = |millis, uptime| Reading {
+            run: Some(Run { id, uptime: Some(uptime), durable: false }),
+            ..probe(millis)
+        };
+        let mut memory = Memory::new(Some(delay()));
+        memory.handle_reading(&reading(0, DAY));
+        let evidence = memory.handle_reading(&reading(100_000, DAY + Duration::from_secs(grown_by)));
+        assert_eq!(evidence.is_some(), restarted, "{id:?}, {grown_by} s");
+    }
+}
+
+#[test]
+fn a_group_that_fails_back_to_its_old_primary_votes_after_the_restart_delay() {
+    let mut memory = known(false);
+    memory.expect_failovers();
+    memory.handle_reading(&connect(1_000, b"other", DAY, false));
+    memory.handle_reading(&connect(2_000, b"run", DAY, false));
+    assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(2_000).after(MIN_AGE)));
+}
+
+#[test]
+fn a_probe_counter_that_could_not_be_raised_does_not_prove_a_restart_durable() {
+    let mut memory = known(true);
+    memory.handle_refused_count();
+    assert_eq!(memory.handle_reading(&durable_restart(5_000)), Some(Evidence::Restarted));
+}
+
+/// A pause of the client between 1 s and 5 s, which all of its nodes showed. It lasted at most a minute, and may have
+/// been shorter by `within` milliseconds.
+fn pause_of_a_minute(nodes: usize, within: u64) -> Paused {
+    let within = Duration::from_millis(within);
+    let jump = Jump { by: Duration::from_secs(60), within, after: at(1_000), before: at(5_000) };
+    let mut clock = ClientClock::new(Quorum::of(nodes).unwrap());
+    (0..nodes).find_map(|node| clock.handle_jump(NodeId::new(node), jump)).unwrap()
+}
+
+#[test]
+fn the_uncertainty_of_a_client_pause_prolongs_a_running_restart_delay_once() {
+    let mut memory = Memory::new(Some(delay()));
+    memory.handle_reading(&connect(0, b"run", Duration::ZERO, false));
+    for _ in 0..2 {
+        assert!(!memory.handle_pause(pause_of_a_minute(3, 300)));
+        assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(300).after(MIN_AGE)));
+    }
+}
+
+/// The node's only probe came before the pause, or after it and before the client's clock was corrected.
+#[test]
+fn after_a_client_pause_only_a_real_step_is_detected_on_a_node_that_showed_no_jump() {
+    for (sent, node_time) in [(0, 0), (5_000, 65_000)] {
+        for (step, evidence) in [(0, None), (20_000, Some(Evidence::ClockSet))] {
+            let mut memory = Memory::new(Some(delay()));
+            memory.handle_reading(&Reading { time: probe(node_time).time, ..probe(sent) });
+            memory.handle_pause(pause_of_a_minute(3, 0));
+            let next = Reading { time: probe(70_000 + step).time, ..probe(70_000) };
+            assert_eq!(memory.handle_reading(&next), evidence, "probed at {sent}");
+        }
+    }
+}
+
+/// The marker is replaced only if other nodes show that this node's clock was stepped as well.
+#[test]
+fn a_jump_that_a_client_pause_does_not_fully_explain_keeps_its_whole_restart_delay() {
+    for (nodes, jump, replaces_marker) in [(1, 60_000, false), (3, 62_000, true)] {
+        let mut memory = known(false);
+        memory.handle_reading(&Reading { time: probe(5_000 + jump).time, ..probe(5_000) });
+        assert!(!memory.handle_pause(pause_of_a_minute(nodes, 0)));
+        assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(65_000).after(MIN_AGE)));
+        assert_eq!(memory.awaits_clock(), replaces_marker);
+    }
+}
+
+#[test]
+fn a_restart_delay_that_has_just_ended_is_not_reported() {
+    let reading = Reading { marker: marker(b"marker", DAY - MIN_AGE), ..probe(0) };
+    assert_eq!(Memory::new(Some(delay())).handle_reading(&reading), None);
 }

@@ -287,3 +287,12 @@ fn a_release_that_finds_a_waiter_is_confirmed() {
     round_trip(&mut lease, at(2), &Reply::Awaited, at(3));
     assert_eq!(lease.poll_event(), Some(Event::Released(Released::Confirmed)));
 }
+
+#[test]
+fn a_waiters_lease_is_portable_only_after_it_has_left_the_queue() {
+    let mut lease = claim(false);
+    round_trip(&mut lease, at(0), &Reply::Granted, at(1));
+    assert_eq!((lease.queue_entry(), lease.is_portable()), (Some(NodeId::new(VOTER)), false));
+    lease.handle_left_queue();
+    assert_eq!((lease.queue_entry(), lease.is_portable()), (None, true));
+}

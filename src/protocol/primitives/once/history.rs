@@ -238,4 +238,11 @@ mod tests {
             [retry, other]
         );
     }
+
+    #[test]
+    fn a_long_description_is_cut_at_a_character_boundary() {
+        for (character, kept) in [("a", MAX_TEXT), ("€", MAX_TEXT / 3)] {
+            assert_eq!(field(&character.repeat(200)), character.repeat(kept));
+        }
+    }
 }

@@ -11,6 +11,8 @@
 mod history;
 mod records;
 mod replication;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 

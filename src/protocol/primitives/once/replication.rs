@@ -166,4 +166,12 @@ mod tests {
         assert_eq!(reply(201, 2, 3, 5), partly, "a third replica lacks it");
         assert!(matches!(reply(202, 0, 2, 5), Reply::Refused(_)));
     }
+
+    /// With `confirm` = 2 the group may have four replicas, even if the primary lists only two.
+    #[test]
+    fn each_further_missing_replica_lengthens_the_settling_time() {
+        let now = Instant::default();
+        let reply = Followers::new(2).handle_acks(Acks { acks: 2, replicas: 2, syncs: 4 }, now, now);
+        assert_eq!(reply, Reply::Data(Data::PartlyReplicated(SETTLING_TIME + SETTLING_TIME_PER_REPLICA)));
+    }
 }
