@@ -250,7 +250,124 @@ pub fn pause_after_failure(began: Instant, now: Instant, remaining: Duration) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::fixtures::{at, ms, ttl};
+    use crate::protocol::answer::Answer;
+    use crate::protocol::fixtures::{at, ms, owner, ttl};
+    use crate::protocol::lease::{Asking, End, Options, Params};
+    use crate::protocol::message::{ConnectionId, Key, Reply};
+    use crate::protocol::quorum::Quorum;
+    use crate::protocol::restart::Eligibility;
+    use crate::protocol::timeout::Timeouts;
+    use crate::protocol::validity::Drift;
+
+    /// A lease on one node, held since the start with a TTL of 9 s.
+    fn held(max_hold: Option<Duration>) -> Lease {
+        let params = Params {
+            quorum: Quorum::of(1).unwrap(),
+            ttl: ttl(9_000),
+            drift: Drift::default(),
+            min_validity: ms(900),
+            timeouts: Timeouts::fixed(ms(200)),
+        };
+        let options = Options { max_hold, ..Options::default() };
+        let mut lease = Lease::acquire(params, Key::new(*b"k"), owner(1), Asking::Set, options, at(0));
+        answer(&mut lease, Reply::Granted, at(0));
+        lease
+    }
+
+    /// Answers the lease's call, and returns the resulting event.
+    fn answer(lease: &mut Lease, reply: Reply, now: Instant) -> Event {
+        let send = lease.poll_send().unwrap();
+        let (node, call, creates) = (send.node, send.call, send.operation.creates());
+        let (connection, eligibility) = (ConnectionId(1), Eligibility::COUNTS);
+        lease.handle_sent(node, call, Ok(connection), now);
+        lease.handle_answer(Answer { node, call, connection, creates, reply, eligibility, read: now }, now);
+        lease.poll_event().unwrap()
+    }
+
+    /// Runs one extension, and returns whether it was the holder's.
+    fn extend(renewal: &mut Renewal, lease: &mut Lease, reply: Reply, now: Instant) -> bool {
+        renewal.extend(lease, now);
+        let event = answer(lease, reply, now);
+        renewal.handle_event(event, lease, 0, now)
+    }
+
+    fn until(lease: &Lease) -> Instant {
+        lease.validity().unwrap().until()
+    }
+
+    #[test]
+    fn a_lease_is_renewed_until_it_is_lost() {
+        let mut lease = held(None);
+        let mut renewal = Renewal::new(&lease, ttl(9_000), 0);
+        for (now, reply, next) in [
+            (3_000, Reply::Refused("BUSY".into()), Due::Extension(at(3_150))),
+            (3_150, Reply::Granted, Due::Extension(at(6_058))),
+            (6_058, Reply::Absent, Due::Nothing),
+        ] {
+            assert_eq!(renewal.due(&lease), Due::Extension(at(now)));
+            assert!(!extend(&mut renewal, &mut lease, reply, at(now)));
+            assert_eq!(renewal.due(&lease), next);
+        }
+    }
+
+    #[test]
+    fn a_lease_that_has_reached_its_hold_limit_is_next_due_when_it_ends() {
+        let lease = held(Some(ms(5_000)));
+        assert_eq!(Renewal::new(&lease, ttl(9_000), 0).due(&lease), Due::Extension(at(5_000)));
+    }
+
+    #[test]
+    fn an_unanswered_extension_ends_the_lease_only_when_its_validity_ends() {
+        for (started, verdict, end) in [(3_000, 3_200, None), (8_800, 8_908, Some(End::Expired))] {
+            let mut lease = held(None);
+            let mut renewal = Renewal::new(&lease, ttl(9_000), 0);
+            renewal.extend(&mut lease, at(started));
+            assert_eq!(renewal.due(&lease), Due::Verdict(at(verdict)));
+            renewal.handle_timeout(&mut lease, at(verdict));
+            assert_eq!((lease.end(), lease.poll_event().is_some()), (end, true));
+        }
+    }
+
+    /// A check does not move the deadline. A round that began before the loss was seen proves nothing.
+    #[test]
+    fn after_data_loss_a_lease_is_checked_until_a_later_round_is_confirmed() {
+        let mut lease = held(None);
+        let deadline = until(&lease);
+        let mut renewal = Renewal::checks_only(ttl(9_000));
+        assert_eq!(renewal.due(&lease), Due::Nothing);
+
+        renewal.handle_data_loss(at(1_000));
+        for (now, reply, next) in [
+            (999, Reply::Granted, Due::Extension(at(1_000))),
+            (1_000, Reply::Refused("BUSY".into()), Due::Extension(at(1_150))),
+            (1_150, Reply::Granted, Due::Nothing),
+        ] {
+            extend(&mut renewal, &mut lease, reply, at(now));
+            assert_eq!((renewal.due(&lease), until(&lease)), (next, deadline));
+        }
+    }
+
+    #[test]
+    fn the_holders_extension_starts_at_once_and_gets_its_own_result() {
+        let mut lease = held(None);
+        let mut renewal = Renewal::new(&lease, ttl(9_000), 0);
+        renewal.extend(&mut lease, at(3_000));
+        renewal.request(ttl(20_000));
+        assert_eq!(renewal.due(&lease), Due::Extension(at(0)));
+        let automatic = answer(&mut lease, Reply::Granted, at(3_001));
+        assert!(!renewal.handle_event(automatic, &lease, 0, at(3_001)));
+
+        assert!(extend(&mut renewal, &mut lease, Reply::Granted, at(3_001)));
+        assert!(until(&lease) > at(22_000));
+    }
+
+    #[test]
+    fn jitter_brings_a_hastened_renewal_forward_by_up_to_a_third() {
+        let lease = held(None);
+        let mut renewal = Renewal::new(&lease, ttl(9_000), 0);
+        renewal.hasten(&lease, MAX_HASTENED, u32::MAX);
+        assert!(matches!(renewal.due(&lease), Due::Extension(due) if (at(666)..at(667)).contains(&due)));
+    }
 
     /// An extension is due a third of the TTL after the start of the confirmed round. Jitter shortens that interval by
     /// up to a third.

@@ -482,3 +482,30 @@ fn unknown_cleanups_and_nodes_are_ignored() {
     assert_eq!((queue.open(), queue.poll_timeout(), queue.poll_send(at(0))), (0, None, None));
     assert_eq!(queue.open_on(NodeId::new(3)), 0);
 }
+
+#[test]
+fn only_a_release_that_checks_for_waiters_on_a_queue_node_is_followed_by_a_hand_over() {
+    let plain = cleanup(unanswered_set(), 1);
+    let queued = plain.clone().in_queue(ClientId::default(), ttl());
+    for (cleanup, asks, follows) in [(&queued, true, true), (&queued, false, false), (&plain, true, false)] {
+        let release = Operation::Release { key: cleanup.key.clone(), owner: cleanup.owner, asks };
+        assert_eq!(cleanup.hand_over_for(&release).map(|it| it.name()), follows.then_some("hand over"));
+    }
+}
+
+/// A compare-and-delete would not find a reader.
+#[test]
+fn a_readers_cleanup_leaves_the_readers() {
+    let mut reader = cleanup(unanswered_set(), 1);
+    reader.is_reader = true;
+    assert!(matches!(reader.operation(), Operation::Reader { .. }) && reader.operation().releases());
+}
+
+#[test]
+fn a_set_counts_as_granted_only_after_its_reply() {
+    let mut doubt = unanswered_set();
+    assert!(!doubt.was_granted());
+    doubt.answered(C1, &Reply::Granted, at(1));
+    doubt.wrote(C1, at(2), ttl());
+    assert!(doubt.was_granted() && !doubt.is_granted());
+}

@@ -16,6 +16,8 @@ mod host;
 mod queued;
 mod retries;
 mod spec;
+#[cfg(test)]
+mod tests;
 
 use self::contender::Contender;
 pub use self::host::{Host, NodeStates, Observation};

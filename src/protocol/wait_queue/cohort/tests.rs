@@ -1,9 +1,11 @@
 //! Step-by-step tests of a client's waiter cohorts.
 
 use super::*;
-use crate::protocol::fixtures::{at, owner};
+use crate::protocol::fixtures::{at, owner, ttl};
+use crate::protocol::lease::{Asking, Options, Params};
 use crate::protocol::message::{ConnectionId, Holder, Operation, Place as QueuePlace, Reply};
 use crate::protocol::quorum::Quorum;
+use crate::protocol::timeout::Timeouts;
 use crate::protocol::wait_queue::rank::{NodeName, Ranks, rank};
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::WaiterSettings;
@@ -654,4 +656,91 @@ fn the_slowest_poll_time_decays_gradually() {
         cohorts.handle_round_trip(NodeId::new(0), ms(took));
         assert_eq!(cohorts.slowest_poll(), ms(slowest));
     }
+}
+
+#[test]
+fn the_first_waiter_follows_the_holder_and_any_other_the_entry_ahead_of_it() {
+    let holder = Some(Holder { value: message::HolderValue::Owner(owner(1)), remaining: None });
+    for (before, predecessor) in [(0, 1), (1, 2)] {
+        let (ahead, holder) = (Some(owner(2)), holder.clone());
+        let place = QueuePlace { before, ahead, score: 7, entered: true, time: 0, holder, unfinished: false };
+        assert_eq!(PollResult::of(&place, false, NodeSet::EMPTY).predecessor, Some(owner(predecessor)));
+    }
+}
+
+/// Waiters 1 to `count`, each directly behind the owner with the previous number.
+fn chain(count: u8) -> Cohorts {
+    let mut cohorts = cohorts();
+    for number in 1..=count {
+        let result = PollResult { predecessor: Some(owner(number - 1)), ..result(number.into()) };
+        cohorts.listen(owner(number), key());
+        cohorts.handle_poll(&mut queued(number, number.into(), at(0)), result, at(0));
+    }
+    cohorts
+}
+
+/// Without word from the node, the client would never notice that another client's waiter has re-entered ahead.
+#[test]
+fn a_release_wakes_the_clients_next_waiter_at_most_twice_without_a_wake_up_from_the_node() {
+    let mut cohorts = chain(4);
+    cohorts.handle_release(owner(9), &key(), at(1));
+    assert!(signals(&mut cohorts).is_empty(), "nobody waits behind that owner");
+
+    for (next, is_woken) in [(1, true), (2, true), (3, false), (4, true)] {
+        cohorts.handle_release(owner(next - 1), &key(), at(1));
+        assert_eq!(signals(&mut cohorts).contains(&(owner(next), Signal::Woken)), is_woken, "{next}");
+        if !is_woken {
+            assert_eq!(cohorts.handle_wake_up(ranks().as_slice()[0], owner(next), key(), at(1)), None);
+        }
+        cohorts.leave(owner(next), at(1));
+    }
+}
+
+/// Expected are the first wake-ups for a waiter that was woken by a release, for a leader, and for a reader.
+#[test]
+fn expected_wake_ups_are_exempt_from_the_rate_limit() {
+    let mut cohorts = chain(3);
+    let node = ranks().as_slice()[0];
+    let reader = OwnerKind::QueuedReader.owner([4; 16]);
+    cohorts.listen(reader, key());
+    cohorts.handle_release(owner(0), &key(), at(0));
+    cohorts.leave(owner(1), at(0));
+    cohorts.wake_up_windows.insert(node, (at(0), MAX_WAKE_UPS_PER_SECOND));
+    signals(&mut cohorts);
+
+    for now in [0, 500] {
+        for owner in [owner(1), owner(2), owner(3), reader] {
+            assert_eq!(cohorts.handle_wake_up(node, owner, key(), at(now)), None);
+        }
+    }
+    assert_eq!(signals(&mut cohorts), [owner(1), owner(2), reader].map(|owner| (owner, Signal::Woken)));
+}
+
+#[test]
+fn a_late_wake_up_does_not_pass_on_the_key_of_a_transferred_lease() {
+    let params = Params {
+        quorum: Quorum::of(3).unwrap(),
+        ttl: ttl(10_000),
+        drift: Drift::default(),
+        min_validity: Duration::ZERO,
+        timeouts: Timeouts::fixed(Duration::from_millis(200)),
+    };
+    for is_transferred in [false, true] {
+        let mut lease = Lease::acquire(params, key(), owner(1), Asking::Claim, Options::default(), at(0));
+        if is_transferred {
+            lease.transfer();
+        } else {
+            lease.release(at(0));
+        }
+        let mut cohorts = chain(1);
+        cohorts.forget_lease(&lease, at(0));
+        assert_eq!(cohorts.handle_wake_up(NodeId::new(0), owner(1), key(), at(1)).is_none(), is_transferred);
+    }
+}
+
+#[test]
+fn a_waiter_for_a_permit_is_offered_only_slots_of_its_semaphore() {
+    let [ours, other] = [b"s", b"t"].map(|name| Semaphore::new(name, 3).unwrap());
+    assert_eq!(wake_up_signal(ours.queue(), &ours.slot(2)), Some(Signal::Offered(2)));
+    assert_eq!(wake_up_signal(ours.queue(), &other.slot(2)), None);
 }

@@ -873,3 +873,12 @@ fn an_unanswered_change_of_owner_releases_both_owners() {
     }
     assert_eq!(released, [owner(1), owner(2)]);
 }
+
+/// The claim would use an owner that the failed claim has released (rule 2).
+#[test]
+fn a_wake_up_after_a_failed_claim_starts_no_claim() {
+    let mut waiter = voted();
+    waiter.claim_failed(waiter.doubt(), held_by_one(), at(3));
+    waiter.handle_wake();
+    assert_eq!((claimed(&mut waiter), waiter.wants_owner()), (None, true));
+}
