@@ -145,3 +145,97 @@ impl HolderView {
         matches!(self, Self::Over(Lost::Expired | Lost::MaxHoldReached))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::answer::Answer;
+    use crate::protocol::fixtures::{at, ms, owner, ttl};
+    use crate::protocol::lease::{Asking, Options, Params};
+    use crate::protocol::message::{ConnectionId, Key, Reply};
+    use crate::protocol::quorum::Quorum;
+    use crate::protocol::restart::Eligibility;
+    use crate::protocol::timeout::Timeouts;
+    use crate::protocol::validity::Drift;
+
+    /// A lease that one node granted at time zero for a second, and its holder's view.
+    fn held(options: Options) -> (Lease, HolderView) {
+        let params = Params {
+            quorum: Quorum::of(1).unwrap(),
+            ttl: ttl(1_000),
+            drift: Drift::default(),
+            min_validity: ms(1),
+            timeouts: Timeouts::fixed(ms(200)),
+        };
+        let mut lease = Lease::acquire(params, Key::new(*b"k"), owner(1), Asking::Set, options, at(0));
+        grant(&mut lease, at(0));
+        let mut view = HolderView::default();
+        view.follow(&lease);
+        (lease, view)
+    }
+
+    fn grant(lease: &mut Lease, now: Instant) {
+        let send = lease.poll_send().unwrap();
+        let connection = ConnectionId(1);
+        lease.handle_sent(send.node, send.call, Ok(connection), now);
+        let answer = Answer {
+            node: send.node,
+            call: send.call,
+            connection,
+            creates: send.operation.creates(),
+            reply: Reply::Granted,
+            eligibility: Eligibility::COUNTS,
+            read: now,
+        };
+        lease.handle_answer(answer, now);
+    }
+
+    #[test]
+    fn the_view_reports_why_the_validity_ended() {
+        for (max_hold, lost) in [(None, Lost::Expired), (Some(ms(500)), Lost::MaxHoldReached)] {
+            let (lease, mut view) = held(Options { max_hold, ..Options::default() });
+            assert_eq!(view.validity(), lease.validity());
+            let until = lease.validity().unwrap().until();
+            let before = until.before(ms(1));
+            assert_eq!([view.lost_by(before), view.lost_by(until)], [None, Some(lost)]);
+            assert_eq!([view.expire_by(before), view.expire_by(until)], [None, Some(lost)]);
+        }
+    }
+
+    /// Rule 8.
+    #[test]
+    fn a_reported_expiry_is_final_although_an_extension_succeeds() {
+        let (mut lease, mut view) = held(Options::default());
+        lease.extend(ttl(1_000), at(900));
+        assert!(!view.is_outlived_by(&lease, at(900)));
+        assert_eq!(view.expire_by(at(1_000)), Some(Lost::Expired));
+
+        grant(&mut lease, at(950));
+        view.follow(&lease);
+        view.end(Lost::Closed);
+
+        assert_eq!(view, HolderView::Over(Lost::Expired));
+        assert!(view.is_outlived_by(&lease, at(1_500)));
+        assert!(!view.is_outlived_by(&lease, at(2_000)));
+    }
+
+    #[test]
+    fn an_extension_succeeds_only_if_the_holder_was_not_told_of_an_expiry() {
+        let (lease, valid) = held(Options::default());
+        let expired = HolderView::Over(Lost::Expired);
+        let mut closed = valid;
+        closed.end(Lost::Closed);
+        let extended = lease.validity().map(Event::Extended);
+        let failed = |why| Some(Event::NotExtended(why));
+        for (view, event, expected) in [
+            (valid, extended, Ok(())),
+            (valid, failed(NotExtended::Unconfirmed), Err(NotExtended::Unconfirmed)),
+            (valid, None, Err(NotExtended::Unconfirmed)),
+            (closed, None, Err(NotExtended::Expired)),
+            (expired, extended, Err(NotExtended::Expired)),
+            (expired, failed(NotExtended::Lost), Err(NotExtended::Lost)),
+        ] {
+            assert_eq!(view.extension_result(event, at(1)), expected, "{view:?} after {event:?}");
+        }
+    }
+}

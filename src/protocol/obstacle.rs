@@ -94,4 +94,20 @@ mod tests {
             assert_eq!(Obstacle::of(&round).map(|it| (it.node.index(), it.kind)), expected, "{replies:?}");
         }
     }
+
+    #[test]
+    fn each_refusal_has_its_kind() {
+        let refused = |message: &str| Reply::Refused(message.into());
+        for (reply, kind) in [
+            (refused("CLUSTERDOWN Hash slot not served"), Kind::ClusterDown),
+            (refused("NOREPLICAS Not enough good replicas"), Kind::WritesNeedReplicas),
+            (refused("READONLY"), Kind::Demoted),
+            (Reply::Uncounted(Uncounted::Replica), Kind::Demoted),
+            (Reply::Uncounted(Uncounted::Unconfirmed), Kind::Unconfirmed),
+            (Reply::Uncounted(Uncounted::TooYoung { until: at(1) }), Kind::TooYoung),
+            (Reply::NotSent(NotSent::Suspect), Kind::Unreachable),
+        ] {
+            assert_eq!(Kind::of_reply(&reply), Some(kind), "{reply:?}");
+        }
+    }
 }

@@ -45,3 +45,65 @@ pub fn is_repetition_confirmed(
     let kept = round.quorum().all().filter(|node| was_valid && eligibility(*node).objection(now).is_none());
     round.is_released_after(replies, kept.collect())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::fixtures::{at, owner};
+    use crate::protocol::message::{Holder, HolderValue, TOMBSTONE, Unknown};
+    use crate::protocol::quorum::Quorum;
+
+    fn after(votes: [Reply; 3]) -> Round {
+        let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
+        for (node, reply) in votes.into_iter().enumerate() {
+            round.record(NodeId::new(node), reply, at(1));
+        }
+        round
+    }
+
+    fn lost() -> Reply {
+        Reply::Unknown(Unknown::ConnectionLost("reset".into()))
+    }
+
+    #[test]
+    fn a_release_is_repeated_only_on_nodes_whose_outcome_is_unknown() {
+        let follow_up = |votes| FollowUp::of(Released::Unconfirmed, &after(votes));
+        let second = [NodeId::new(1)].into_iter().collect();
+        assert_eq!(follow_up([Reply::Granted, lost(), Reply::Absent]), Some(FollowUp::Repeat(second)));
+        let refused = Reply::Refused("BUSY".into());
+        assert_eq!(follow_up([Reply::Granted, refused.clone(), refused]), None);
+    }
+
+    #[test]
+    fn tombstones_are_cleared_unless_the_replies_rule_them_out() {
+        let held = |value: &[u8]| Reply::Held(Holder { value: HolderValue::read(value), remaining: None });
+        let value = owner(1).to_string();
+        for (reply, expected) in [
+            (held(&[TOMBSTONE, value.as_bytes()].concat()), Some(FollowUp::ClearTombstones)),
+            (Reply::NotOurs, Some(FollowUp::ClearTombstones)),
+            (held(value.as_bytes()), None),
+            (Reply::Absent, None),
+        ] {
+            let round = after([reply.clone(), reply.clone(), reply.clone()]);
+            assert_eq!(FollowUp::of(Released::TakenOver, &round), expected, "{reply:?}");
+        }
+    }
+
+    /// The first node confirmed the first release, so the second node's reply to the repetition decides.
+    #[test]
+    fn a_missing_key_confirms_a_repeated_release_only_if_nothing_else_can_have_removed_it() {
+        let round = after([Reply::Granted, lost(), lost()]);
+        let restarted = Eligibility::CountsFrom(at(10_000));
+        for (reply, was_valid, eligibility, expected) in [
+            (Reply::Granted, false, restarted, true),
+            (Reply::Absent, true, Eligibility::COUNTS, true),
+            (Reply::Absent, false, Eligibility::COUNTS, false),
+            (Reply::Absent, true, restarted, false),
+            (lost(), true, Eligibility::COUNTS, false),
+        ] {
+            let replies = [lost(), reply, lost()];
+            let is_confirmed = is_repetition_confirmed(&round, &replies, was_valid, |_| eligibility, at(2));
+            assert_eq!(is_confirmed, expected, "{replies:?}, {was_valid}, {eligibility:?}");
+        }
+    }
+}

@@ -633,4 +633,57 @@ mod tests {
         round.record(NodeId::new(2), Reply::Refused("OOM".into()), at(2));
         assert_eq!(round.delayed_until(), Some(at(9_000)));
     }
+
+    fn nodes(indices: &[usize]) -> NodeSet {
+        indices.iter().copied().map(NodeId::new).collect()
+    }
+
+    /// The caller sleeps through the deferrable votes, so no combination of them may decide the round.
+    #[test]
+    fn deferrable_votes_cannot_decide_a_round() {
+        for (size, grants, expected) in
+            [(1, 0, 0), (3, 0, 1), (4, 0, 1), (5, 0, 2), (5, 1, 1), (5, 2, 0), (6, 0, 2)]
+        {
+            let mut round = round(size);
+            cast(&mut round, vec![Reply::Granted; grants]);
+            assert_eq!(round.deferrable_votes(), Some(expected), "{grants} of {size}");
+        }
+        assert_eq!(after(&[held_by(1)]).deferrable_votes(), None);
+    }
+
+    #[test]
+    fn the_time_of_a_quorums_replies_is_reported_only_if_they_disagree() {
+        let replied = |votes: [Reply; 3]| {
+            let mut round = round(5);
+            for (node, reply) in votes.into_iter().enumerate() {
+                round.record(NodeId::new(node), reply, at(10 * node as u64));
+            }
+            round.quorum_replied()
+        };
+        assert_eq!(replied([Reply::Granted, held_by(1), Reply::Granted]), Some(Duration::from_millis(20)));
+        assert_eq!(replied([Reply::Granted, down(), Reply::Granted]), None);
+        assert_eq!(replied([Reply::Granted, Reply::Granted, Reply::Granted]), None);
+    }
+
+    #[test]
+    fn cut_off_nodes_are_reported_only_if_they_could_complete_a_quorum() {
+        assert_eq!(after(&[down(), held_by(1), held_by(1), Reply::Granted]).cut_off(), Some(nodes(&[0])));
+        assert_eq!(after(&[down(), held_by(1), held_by(1), held_by(1)]).cut_off(), None);
+        assert_eq!(after(&[Reply::Granted]).cut_off(), None);
+    }
+
+    #[test]
+    fn a_script_error_may_have_set_the_key_but_a_refusal_has_not() {
+        let failed = Reply::Unknown(Unknown::Error("in a script".into()));
+        let replica = Reply::Uncounted(Uncounted::Replica);
+        let round = after(&[Reply::Granted, Reply::Refused("OOM".into()), failed, held_by(1), replica]);
+        assert_eq!(round.may_have_set(), nodes(&[0, 2, 4]));
+    }
+
+    #[test]
+    fn only_pending_nodes_time_out() {
+        let mut round = after(&[Reply::Granted, down(), held_by(1)]);
+        assert!(round.expire(at(200)));
+        assert_eq!(round.timed_out(), nodes(&[3, 4]));
+    }
 }

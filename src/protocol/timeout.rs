@@ -155,6 +155,7 @@ mod tests {
             (Timeouts::fixed(ms(100)), 300, 1_000),
             (Timeouts::fixed(ms(500)), 1_500, 2_000),
             (Timeouts::for_ttl(ms(10_000)), 600, 2_000),
+            (Timeouts { reply: ms(500), limit: Some(ms(1_000)) }, 750, 1_000),
         ] {
             assert_eq!((timeouts.suspect_after(), timeouts.close_after()), (ms(suspect), ms(close)));
         }
