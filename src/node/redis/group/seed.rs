@@ -278,5 +278,18 @@ mod tests {
         };
         assert_eq!(servers(&["10.0.0.1:1", "[::1]:1"]), ["a:1"]);
         assert_eq!(servers(&["10.0.0.1:1", "10.0.0.2:1"]), ["10.0.0.1:1", "10.0.0.2:1"]);
+        assert_eq!(servers(&["[::1]:1", "[::2]:1"]), ["[::1]:1", "[::2]:1"]);
+        assert_eq!(servers(&["10.0.0.1:1"]), ["a:1"]);
+    }
+
+    #[test]
+    fn a_sentinels_credentials_are_mentioned_only_if_it_rejected_them() {
+        let login = Address::parse("redis://192.0.2.1").unwrap();
+        let sentinel = Sentinel { group: "locks".into(), user: None, password: None };
+        for (reply, expected) in [("NOAUTH Authentication required.", true), ("LOADING the dataset", false)] {
+            let parsed = redis::parse_redis_value(format!("-{reply}\r\n").as_bytes());
+            let failed = sentinel_failure(&parsed.and_then(Value::extract_error).unwrap_err(), &login, &sentinel);
+            assert_eq!(failed.reason.contains("sentinel_pass"), expected, "{}", failed.reason);
+        }
     }
 }

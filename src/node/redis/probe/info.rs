@@ -325,4 +325,11 @@ mod tests {
         let former = |id: &str| info(&format!("master_replid2:{id}\r\n")).former;
         assert_eq!((former("0000"), former("00a0").as_deref()), (None, Some("00a0")));
     }
+
+    /// Some servers report zeros in place of an ID. Two such servers must not look like one.
+    #[test]
+    fn an_id_of_zeros_is_no_id() {
+        let found = info("run_id:0000\r\nmaster_replid2:0000\r\n");
+        assert_eq!((found.run_id, found.former), (None, None));
+    }
 }

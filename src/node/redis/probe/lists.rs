@@ -46,3 +46,25 @@ pub(crate) fn write(prefix: &[u8], change: &Change) -> Vec<Cmd> {
     commands.push(command!("PEXPIRE", &name, LISTS_TTL.as_secs() * 1_000));
     commands
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_writes_and_removes_its_entries_and_renews_the_ttl() {
+        let commands = |remove: &[&str]| {
+            let remove = remove.iter().map(|entry| entry.to_string()).collect();
+            let commands = write(b"", &Change { write: vec!["new".into()], time: 5, remove });
+            let words = |command: &Cmd| {
+                let packed = String::from_utf8(command.get_packed_command()).unwrap();
+                let mut words: Vec<_> = packed.lines().skip(2).step_by(2).collect();
+                words.remove(1);
+                words.join(" ")
+            };
+            commands.iter().map(words).collect::<Vec<_>>()
+        };
+        assert_eq!(commands(&[]), ["ZADD 5 new", "PEXPIRE 604800000"]);
+        assert_eq!(commands(&["old"]), ["ZADD 5 new", "ZREM old", "PEXPIRE 604800000"]);
+    }
+}

@@ -156,4 +156,15 @@ mod tests {
         assert_eq!(asked, MAX_CONNECTIONS - 1);
         assert!(earlier.handle_connected(run("b").as_ref()));
     }
+
+    #[test]
+    fn the_connection_id_is_read_from_resp2_and_resp3() {
+        for (hello, expected) in [
+            ("*4\r\n$5\r\nproto\r\n:2\r\n$2\r\nid\r\n:7\r\n", Some(7)),
+            ("%2\r\n+proto\r\n:3\r\n+id\r\n:7\r\n", Some(7)),
+            ("%1\r\n+proto\r\n:3\r\n", None),
+        ] {
+            assert_eq!(number(&redis::parse_redis_value(hello.as_bytes()).unwrap()), expected, "{hello:?}");
+        }
+    }
 }

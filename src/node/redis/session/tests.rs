@@ -36,6 +36,8 @@ use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::NodeName;
 use crate::registry::{CleanupChannel, ListsInUse, Mailbox, NodeTable, Wakeups};
 
+mod batching;
+
 const REPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// One node of a client, before its first connection.
@@ -510,4 +512,25 @@ async fn changed_credentials_are_sent() {
 
     commands.retain(|command| command.starts_with("AUTH"));
     assert_eq!(commands, ["AUTH app token-0", "AUTH app token-1"]);
+}
+
+#[tokio::test]
+async fn only_the_probe_counters_of_earlier_runs_are_pruned() {
+    let (Link { connected: Connected { connection, mut io, .. }, .. }, server) = link().await;
+    let (deleted, mut deletions) = tokio::sync::mpsc::unbounded_channel();
+    tokio::spawn(serve(server, move |command| {
+        if command.starts_with("HKEYS") {
+            return format!("*34\r\n$3\r\nnow\r\n{}", "$3\r\nold\r\n".repeat(33));
+        }
+        if command.starts_with("HDEL") {
+            deleted.send(command.to_owned()).unwrap();
+        }
+        ":1\r\n".to_owned()
+    }));
+
+    let settings = Fixture::new().settings;
+    io.run(super::super::probe::counter::increment(&connection, &settings, "now".into(), true)).await.unwrap();
+
+    let command = deletions.try_recv().unwrap();
+    assert_eq!(command.split(' ').skip(2).collect::<Vec<_>>(), ["old"; 33]);
 }
