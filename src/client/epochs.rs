@@ -217,7 +217,12 @@ impl Epochs {
         }
         // On failure or cancellation the new epoch is dropped, which shuts it down.
         let next = Epoch::start(&self.settings, lists.clone(), Some(&present));
-        connected(&next.shared).await?;
+        if let Err(error) = connected(&next.shared).await {
+            still_serves(&present)?;
+            // A runtime that shuts down ends its tasks one by one, so the present epoch's may still exist.
+            let has_ended = next.shared.nodes.iter().any(Node::has_ended);
+            return Err(if has_ended { ChangeError::RuntimeEnded } else { error.into() });
+        }
         self.until_it_votes(&present, &next.shared).await?;
         self.replace(next)?;
         Ok(true)

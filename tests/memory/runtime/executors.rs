@@ -246,6 +246,24 @@ fn block_on_during_runtime_shutdown_returns_an_error() {
     }
 }
 
+#[test]
+fn a_runtime_shutdown_while_new_nodes_connect_is_reported_as_such() {
+    let server = harness::Server::start();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let home = home();
+    let redlock = home.block_on(client(&server));
+    let handle = home.handle().clone();
+    let present = server.url();
+    let next = format!("redis://{}", silent.local_addr().unwrap());
+    let changer = thread::spawn(move || handle.block_on(redlock.change_nodes([present], [next])));
+    let _connection = silent.accept().unwrap();
+
+    drop(home);
+
+    let changed = changer.join().expect("no panic");
+    assert!(matches!(changed, Err(ChangeError::RuntimeEnded)), "{changed:?}");
+}
+
 /// A runtime that exists but is not driven blocks no guard call. The remaining work is done when it resumes.
 #[test]
 fn a_stalled_runtime_does_not_block_guard_calls() {
