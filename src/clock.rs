@@ -139,20 +139,22 @@ impl Clock {
         }
     }
 
+    /// By how much the clock has been put forward in all.
+    pub(crate) fn correction(&self) -> Duration {
+        match self {
+            Self::System(steady) => steady.forward(),
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Converts a time to the machine's uncorrected clock, which all processes share.
     pub(crate) fn to_machine(&self, moment: Instant) -> Instant {
-        match self {
-            Self::System(steady) => moment.before(steady.forward()),
-            _ => moment,
-        }
+        moment.before(self.correction())
     }
 
     /// The inverse of [`Clock::to_machine`].
     pub(crate) fn of_machine(&self, moment: Instant) -> Instant {
-        match self {
-            Self::System(steady) => moment.after(steady.forward()),
-            _ => moment,
-        }
+        moment.after(self.correction())
     }
 
     /// How often the clock has been put forward.

@@ -52,6 +52,13 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
+    /// The confirmation once the client's clock has been put forward to make up for a pause. It may have been read
+    /// before or after that pause, so its validity shortens while its waits keep their length.
+    #[must_use]
+    pub fn after_clock_correction(self, by: Duration) -> Self {
+        Self { grants_from: self.grants_from.after(by), extends_from: self.extends_from.after(by), ..self }
+    }
+
     /// The group's vote eligibility for a reply that is read at `now`. `server` is the eligibility that the primary
     /// would have as an independent server.
     pub fn apply(self, server: Eligibility, now: Instant) -> Eligibility {

@@ -297,3 +297,10 @@ fn a_new_primary_waits_longer_with_a_larger_configured_drift() {
     let outcome = confirmer.handle_reading(&Reading { record: Some(term(2, 100_000)), ..reading() });
     assert!(matches!(outcome, Outcome::Confirmed(it) if it.extends_from == at(103_302)), "{outcome:?}");
 }
+
+#[test]
+fn a_clock_correction_postpones_the_waits_but_not_the_end_of_a_confirmation() {
+    let confirmation = Confirmation { until: at(30), grants_from: at(20), extends_from: at(10) };
+    let expected = Confirmation { until: at(30), grants_from: at(25), extends_from: at(15) };
+    assert_eq!(confirmation.after_clock_correction(Duration::from_millis(5)), expected);
+}

@@ -2,6 +2,7 @@
 //! `replication ID:links:microseconds:full synchronisations:newest link`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, RedisError, RedisResult, Value};
@@ -65,6 +66,8 @@ pub(crate) struct Confirming {
     history: Arc<str>,
     /// Whether the server has refused a write for lack of memory during this confirmation.
     is_full: bool,
+    /// The clock's correction before the first confirmation.
+    pub(super) initial_correction: Duration,
 }
 
 impl Confirming {
@@ -75,6 +78,7 @@ impl Confirming {
             confirmer: Confirmer::new(acks, settings.node_table.quorum(), settings.delay),
             history: Arc::default(),
             is_full: false,
+            initial_correction: settings.clock.correction(),
         }
     }
 

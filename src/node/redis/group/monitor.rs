@@ -1,6 +1,7 @@
 //! Repeats the confirmation (rule G1) on one connection, and publishes the results.
 
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -29,6 +30,8 @@ pub(crate) struct Monitor<'a> {
     confirming: Confirming,
     schedule: Schedule,
     confirmation: Confirmation,
+    /// The clock's correction that `confirmation` accounts for.
+    correction: Duration,
     /// Why the last confirmation failed.
     failure: Option<ServerMessage>,
     job: Option<BoxFuture<'a, StepResult>>,
@@ -47,6 +50,7 @@ impl<'a> Monitor<'a> {
         let (confirming, first) = link.negotiated.confirmation.clone()?;
         let mut monitor = Self {
             settings,
+            correction: confirming.initial_correction,
             confirming,
             schedule: Schedule::new(settings.connection.probe_interval, settings.clock.now()),
             confirmation: Confirmation::default(),
@@ -124,7 +128,19 @@ impl<'a> Monitor<'a> {
                 Err(_) => self.schedule.handle_result(false, self.settings.clock.now()),
             }
         }
+        self.follow_clock();
         Ok(())
+    }
+
+    /// Keeps a correction of the client's clock from shortening the wait for a new primary (G4 and G5).
+    fn follow_clock(&mut self) {
+        let Settings { node, node_table, clock, .. } = self.settings;
+        let by = clock.correction().saturating_sub(self.correction);
+        if !by.is_zero() {
+            self.correction += by;
+            self.confirmation = self.confirmation.after_clock_correction(by);
+            node_table.set_confirmation(*node, self.confirmation);
+        }
     }
 
     fn confirm_if_due(&mut self, link: &Link) {

@@ -288,7 +288,8 @@ mod tests {
         let sentinel = Sentinel { group: "locks".into(), user: None, password: None };
         for (reply, expected) in [("NOAUTH Authentication required.", true), ("LOADING the dataset", false)] {
             let parsed = redis::parse_redis_value(format!("-{reply}\r\n").as_bytes());
-            let failed = sentinel_failure(&parsed.and_then(Value::extract_error).unwrap_err(), &login, &sentinel);
+            let failed =
+                sentinel_failure(&parsed.and_then(Value::extract_error).unwrap_err(), &login, &sentinel);
             assert_eq!(failed.reason.contains("sentinel_pass"), expected, "{}", failed.reason);
         }
     }
