@@ -43,10 +43,6 @@ const MAX_COMMANDS_PER_WRITE: usize = 64;
 pub(super) struct OutOfSync;
 
 /// A request that awaits its reply.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly all are calls, and a box would be freed on another thread"
-)]
 enum Pending {
     Call(Call, Form),
     /// A batch command that covers the next this many `Call` entries.

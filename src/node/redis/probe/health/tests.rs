@@ -14,8 +14,7 @@ fn probe(run: &str, role: &str, marker: &str) -> Probe {
 /// lock, or of an address with several servers behind it.
 #[test]
 fn vote_eligibility_survives_a_reconfiguration() {
-    let at =
-        |seconds| Instant::from_nanos(1_000_000_000_000).after(std::time::Duration::from_secs(seconds));
+    let at = |seconds| Instant::from_nanos(1_000_000_000_000).after(std::time::Duration::from_secs(seconds));
     let probed = |run: &str, seconds, ahead| {
         let mut probe = probe(run, "master", "x:0");
         let uptime = format!("uptime_in_seconds:{}", 1_000_000 + seconds);
@@ -67,8 +66,7 @@ fn a_persistent_error_is_logged_once() {
     let table = NodeTable::new(Quorum::of(1).unwrap());
     let mut several = Health::new(NodeId::new(0), "node".into(), table, delay, clock.clone());
     for (second, run) in ["a", "b", "a", "b", "a", "b"].into_iter().enumerate() {
-        let at =
-            Instant::from_nanos(1_000_000_000_000).after(std::time::Duration::from_secs(second as u64));
+        let at = Instant::from_nanos(1_000_000_000_000).after(std::time::Duration::from_secs(second as u64));
         let mut probe = probe(run, "master", run);
         probe.info.read(&redis::Value::SimpleString(format!("uptime_in_seconds:{}", 1_000 + second)));
         several.handle_probe(&Probe { sent: at, received: at, ..probe });
@@ -130,10 +128,10 @@ fn a_promoted_replica_needs_a_new_marker() {
     assert_eq!((primary.copied_marker(), replica.copied_marker()), (None, Some(b"x"[..].into())));
 }
 
-/// The only node of a client with a restart delay of 10 s.
+/// The first of the three nodes of a client with a restart delay of 10 s.
 fn delayed() -> Health {
     let delay = RestartDelay::new(crate::protocol::fixtures::ttl(10_000), Default::default());
-    let table = NodeTable::new(Quorum::of(1).unwrap());
+    let table = NodeTable::new(Quorum::of(3).unwrap());
     Health::new(NodeId::new(0), "node".into(), table, Some(delay), Clock::Tokio(tokio::time::Instant::now()))
 }
 
@@ -167,7 +165,9 @@ fn replicas_without_confirm_are_reported_once_and_backups_never() {
     let (warnings, _listening) = Warnings::listen();
     let mut health = delayed();
     let replica = "slave0:ip=10.0.0.2,port=1,state=online,offset=70,lag=0";
-    for (listed, count) in [("", 0), ("slave0:ip=10.0.0.2,port=0,state=wait_bgsave", 0), (replica, 1), (replica, 1)] {
+    for (listed, count) in
+        [("", 0), ("slave0:ip=10.0.0.2,port=0,state=wait_bgsave", 0), (replica, 1), (replica, 1)]
+    {
         health.handle_probe(&with_info(probe("a", "master", "x:0"), listed));
         assert_eq!(warnings.count("this node has replicas"), count, "{listed}");
     }
@@ -191,5 +191,21 @@ fn only_a_step_of_the_nodes_clock_asks_for_an_early_probe() {
         let probe = with_info(probe("a", "master", "x:0"), &format!("uptime_in_seconds:{node_second}"));
         health.handle_probe(&Probe { sent: at, received: at, time: Some(node_second * 1_000_000), ..probe });
         assert_eq!(health.awaits_clock(), expected, "at {second} s");
+    }
+}
+
+#[test]
+fn an_invalidated_marker_needs_a_probe_that_was_sent_afterwards() {
+    let mut health = delayed();
+    let now = health.clock.now();
+    let after = |doubts| Probe { sent: now, received: now, doubts, ..probe("a", "master", "x:0") };
+    health.handle_probe(&after(0));
+    assert!(!health.is_out_of_date());
+
+    health.node_table.doubt(health.node);
+
+    for (doubts, expected) in [(0, true), (1, false)] {
+        health.handle_probe(&after(doubts));
+        assert_eq!(health.is_out_of_date(), expected);
     }
 }

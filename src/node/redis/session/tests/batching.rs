@@ -53,7 +53,8 @@ async fn batches(
     for _ in 0..2 {
         for key in KEYS.map(|key| Key::new(key.as_bytes())) {
             let doubt = Doubt::known(at(0), ttl(1_000));
-            let cleanup = Cleanup::new(NodeId::new(0), key.clone(), owner(1), doubt, ttl(1_000), Drift::default());
+            let cleanup =
+                Cleanup::new(NodeId::new(0), key.clone(), owner(1), doubt, ttl(1_000), Drift::default());
             let operation = operation(key);
             let cleanup = operation.releases().then(|| Box::new(cleanup));
             node.send(Outgoing { operation, cleanup, mailbox: mailbox.clone(), call: CallId(0) }).unwrap();
