@@ -53,10 +53,9 @@ bench-docs: bench-peers ## Run that comparison, and refresh docs/benchmarks.md a
 	@scripts/bench-peers.sh report
 
 .PHONY: mutants
-mutants: ## Run cargo-mutants on src/protocol, or on FILES='src/runtime/**'; SHARD=0/20 for a part
+mutants: ## Test a sample of cargo-mutants' mutants; SEED=1 for another, scripts/mutants.py --help for more
 	@command -v cargo-mutants >/dev/null || cargo install --locked cargo-mutants
-	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo mutants --package redquorum --output target \
-		--file '$(or $(FILES),src/protocol/**)' $(if $(SHARD),--shard $(SHARD))
+	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" scripts/mutants.py --seed $(or $(SEED),0)
 
 .PHONY: mutants-lua
 mutants-lua: ## Run mutation tests of the Lua scripts

@@ -66,9 +66,11 @@ check_platforms() {
 check_scripts() {
     need shellcheck
     need ruff
+    need mypy
     need actionlint
     shellcheck --external-sources .ci/run scripts/{bench-peers,compat,image-test,lint,package,soak,test,tools}.sh
-    ruff check --no-cache --extend-select ANN --line-length 120 tests/compat
+    ruff check --no-cache --extend-select ANN --line-length 120 tests/compat scripts/mutants.py
+    mypy --strict --cache-dir /dev/null scripts/mutants.py
     actionlint
 }
 
