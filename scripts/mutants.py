@@ -28,6 +28,7 @@ TOP = Path(__file__).resolve().parent.parent
 COPY = TOP / "target/mutants"
 AREAS = {"protocol": "src/protocol/**", "node": "src/node/redis/{probe,group,pipeline}/**"}
 CARGO = ["--locked", "--all-features", "--message-format=json"]
+SIGNATURE = re.compile(r"^ *(pub\S* )?(const |async )?fn .*?\{$", re.MULTILINE | re.DOTALL)
 
 # The test programs, cheapest first, and the seconds of each one's tests that a mutant meets at most.
 BUDGETS = {"redquorum": 2, "memory": 6, "protocol": 20, "servers": 150, "cli": 100}
@@ -86,7 +87,7 @@ def list_mutants(files: str) -> Iterator[Mutant]:
             continue
         text = (TOP / entry["file"]).read_text()
         start, end = offsets(text, entry["function"]["span"])
-        signature = re.compile(r"^ *(pub\S* )?(const |async )?fn .*?\{$", re.M | re.S).search(text, start - 8, end)
+        signature = SIGNATURE.search(text, text.rfind("\n", 0, start) + 1, end)
         if not signature or signature[2] == "const " or "impl " in entry["function"]["return_type"]:
             continue
         function = Function(entry["file"], entry["function"]["function_name"], signature.end(), end - 1)
@@ -146,7 +147,7 @@ def mutant_at(span: dict[str, Any]) -> str:
     if not span["file_name"].startswith("src/"):
         return "none"
     before = (COPY / span["file_name"]).read_bytes()[: span["byte_start"]].decode()
-    return ["none", *re.findall(r"^// mutant (\w+)$", before, re.M)][-1]
+    return ["none", *re.findall(r"^// mutant (\w+)$", before, re.MULTILINE)][-1]
 
 
 class Programs:
@@ -243,7 +244,8 @@ def catcher(programs: Programs, tests: list[Test], mutant: Mutant, effort: float
             failure = programs.first_failure(program, names, seconds, MUTANT=selected)
             # On real servers, a busy machine can fail a test too. So it must fail again.
             if failure and program in ON_SERVERS:
-                failure = programs.first_failure(program, [failure] if failure in names else names, seconds, MUTANT=selected)
+                again = [failure] if failure in names else names
+                failure = programs.first_failure(program, again, seconds, MUTANT=selected)
             if failure:
                 return failure
     return None
