@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Runs the tests against a seeded sample of the mutants that cargo-mutants lists.
 
-cargo-mutants would build and test each mutant alone, which takes minutes. Here the whole sample is compiled into one copy
-of the workspace, where the variable MUTANT selects one. Each mutant then meets only tests that reach its function.
+cargo-mutants would build and test each mutant alone, which takes minutes. Here the whole sample is compiled into one
+copy of the workspace, where the variable MUTANT selects one. Each mutant then meets only tests that reach its function.
 """
 
 import argparse
@@ -147,7 +147,8 @@ def mutant_at(span: dict[str, Any]) -> str:
     if not span["file_name"].startswith("src/"):
         return "none"
     before = (COPY / span["file_name"]).read_bytes()[: span["byte_start"]].decode()
-    return ["none", *re.findall(r"^// mutant (\w+)$", before, re.MULTILINE)][-1]
+    marks: list[str] = re.findall(r"^// mutant (\w+)$", before, re.MULTILINE)
+    return marks[-1] if marks else "none"
 
 
 class Programs:
