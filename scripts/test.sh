@@ -57,8 +57,7 @@ collect() {
     done
 }
 
-# What only computes gets the time that the tests on servers leave. With a still lower priority, it would time out on a
-# busy machine.
+# What only computes gets the time that the tests on servers leave.
 simulation() {
     nice -n 5 cargo nextest run "${simulated[@]}" --profile simulation
 }

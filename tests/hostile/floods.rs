@@ -41,7 +41,7 @@ fn scripts_and_deletes(cluster: &Cluster) -> u64 {
 /// at all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forged_wake_ups_delete_no_keys() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::with_prefix(3, PREFIX);
     let redlock = client(&cluster).await;
     let mut random = StdRng::seed_from_u64(19);
     let keys = ["other:session:42", "app:work", "other", "app:redquorum:node-of-another", "{x}y"];
@@ -85,7 +85,7 @@ async fn forged_wake_ups_delete_no_keys() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_wake_ups_does_not_affect_held_locks() {
     let _alone = MEMORY.lock().await;
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::with_prefix(3, PREFIX);
     let redlock = client(&cluster).await;
     eventually(SOON, "it listens", || cluster.iter().all(|server| channels(server).len() == 1)).await;
     let mut held = Vec::new();

@@ -17,6 +17,14 @@ impl Cluster {
         Self::start_with(n, |_| Server::builder())
     }
 
+    /// Starts `n` servers that have served clients with this prefix too. Otherwise such a client waits for a restart delay
+    /// if a busy machine keeps it from probing all nodes within a second.
+    pub fn with_prefix(n: usize, prefix: &str) -> Self {
+        let cluster = Self::start(n);
+        cluster.iter().for_each(|server| server.set_old_marker(prefix));
+        cluster
+    }
+
     /// Starts `n` servers that are new, and so do not vote for one restart delay.
     pub fn just_started(n: usize) -> Self {
         Self::start_with(n, |_| Server::builder().just_started())

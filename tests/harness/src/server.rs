@@ -156,7 +156,7 @@ impl ServerBuilder {
                 Err(log) => return Err(log),
                 Ok(()) => {
                     if !self.just_started {
-                        server.set_old_marker();
+                        server.set_old_marker("");
                     }
                     return Ok(server);
                 }
@@ -500,10 +500,10 @@ impl Server {
     // Starting.
 
     /// Sets the marker that a client would have set at the server's reported start. A server that refuses writes gets none.
-    fn set_old_marker(&self) {
+    pub(crate) fn set_old_marker(&self, prefix: &str) {
         let Ok((seconds, _)) = self.query::<(u64, u64)>(&["TIME"]) else { return };
         let marker = format!("{:016x}{:016x}:{}", self.pid(), self.port(), (seconds - 86_400) * 1_000_000);
-        let _ = self.try_command(&["SET", "redquorum:node", &marker]);
+        let _ = self.try_command(&["SET", &format!("{prefix}redquorum:node"), &marker]);
     }
 
     /// Starts the process and waits until it replies. On failure, returns the log.

@@ -260,7 +260,7 @@ async fn foreign_data_in_a_counter_key_blocks_only_new_fenced_locks() {
 /// client with another prefix do not count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resume_with_a_different_prefix_is_refused() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::with_prefix(3, "app:");
     let here = builder(cluster.urls()).prefix("app:").build().await.expect("nodes");
     for prefix in ["", "app", "app:k", "b:"] {
         let there = builder(cluster.urls()).prefix(prefix).build().await.expect("nodes");
@@ -421,7 +421,7 @@ async fn a_resumed_lock_keeps_its_token() {
 /// the prefix and the hash tag of the key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_leaves_one_expiring_counter_per_key() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::with_prefix(3, "app:");
     let redlock = builder(cluster.urls()).prefix("app:").build().await.expect("nodes");
     let names: Vec<_> =
         (0..200).map(|i| if i % 2 == 0 { format!("n{i}") } else { format!("{{n{i}}}x") }).collect();

@@ -59,7 +59,7 @@ async fn application_data_on_one_node_blocks_only_that_nodes_vote() {
 /// A prefix keeps locks apart from data: the key on the servers is prefix and name, and nothing more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn different_prefixes_give_independent_locks() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::with_prefix(3, "lock:");
     let redlock = builder(cluster.urls()).prefix("lock:").build().await.expect("nodes");
     cluster.command(&["HSET", "k", "field", "data"]);
 

@@ -114,7 +114,7 @@ async fn a_reader_whose_reply_was_lost_is_removed() {
 
 #[tokio::test]
 async fn list_returns_exactly_the_held_locks_with_their_details() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::with_prefix(3, "[a]*");
     let others = "for i = 1, 3000 do redis.call('SET', '[a]*cache' .. i, i) end
         redis.call('LPUSH', '[a]*list', 1) redis.call('SET', 'a-other-prefix', string.rep('A', 32))";
     cluster.command(&["EVAL", others, "0"]);
