@@ -24,9 +24,11 @@ impl Group {
     /// The name under which the Sentinels monitor the group.
     pub const NAME: &str = "locks";
 
-    /// Starts the servers and the Sentinels, and waits until all know each other. Sentinels fail over after a second.
+    /// Starts the servers and the Sentinels, and waits until all know each other. Sentinels fail over after 1.5 s.
+    ///
+    /// A Sentinel may first ping a new primary a second after the switch. With a limit of one second, it would depose it.
     pub fn start(servers: usize, sentinels: usize) -> Self {
-        Self::start_with(servers, sentinels, "1000", |_, builder| builder)
+        Self::start_with(servers, sentinels, "1500", |_, builder| builder)
     }
 
     /// Like [`start`](Self::start), for tests without a failover. Its Sentinels do not take a busy machine for a failure.
