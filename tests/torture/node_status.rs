@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use redquorum::{Health, NodeVote, Redlock};
 
+use super::history::Pen;
 use super::time::{Nanos, Time};
 
 /// What a client knows of one node.
@@ -40,8 +41,8 @@ impl Notebook {
         Self { file: file(folder, std::process::id()), time, since: Vec::new() }
     }
 
-    /// Writes what the client knows now.
-    pub fn write(&mut self, redlock: &Redlock) {
+    /// Writes what the client knows now, and remarks each node that has just become unusable.
+    pub fn write(&mut self, redlock: &Redlock, pen: &Pen) {
         let now = self.time.now();
         let nodes = redlock.nodes();
         self.since.resize(nodes.len(), (0, 0));
@@ -50,6 +51,10 @@ impl Notebook {
             let counts = node.vote == NodeVote::Counts;
             let seen = counts || matches!(node.vote, NodeVote::TooYoung { remaining: Some(_) });
             *since = match node.health == Health::Up && seen {
+                false if *since > 0 => {
+                    pen.remark(&format!("{} {}, {}", node.address, node.health, node.vote));
+                    0
+                }
                 false => 0,
                 true if *since == 0 => now,
                 true => *since,

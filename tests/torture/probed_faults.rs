@@ -18,7 +18,7 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rustix::process::Signal;
 
-use super::history::{Fault, Kind, Target};
+use super::history::{self, Fault, Kind, Target};
 use super::node_status::{self, Known};
 use super::nodes::{NODES, Nodes};
 use super::servers::{DURABLE, Servers};
@@ -259,8 +259,11 @@ impl Storm {
                     break;
                 }
                 if Instant::now() > deadline {
-                    let failed = format!("client {place} did not notice {what} within {SOON:?}: {told:?}");
-                    self.failed.push(failed);
+                    let remarks = history::remarks(&self.folder, client.child.id(), asked, self.time.now());
+                    let last = &remarks[remarks.len().saturating_sub(20)..];
+                    self.failed.push(format!(
+                        "client {place} did not notice {what} within {SOON:?}: {told:?}, after {last:#?}"
+                    ));
                     break;
                 }
                 thread::sleep(ms(10));

@@ -71,7 +71,7 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
         )));
     }
     while !over.exists() {
-        notebook.write(&redlock);
+        notebook.write(&redlock, &pen);
         sleep(ms(50)).await;
     }
     for task in tasks {
