@@ -242,12 +242,12 @@ pub enum Outcome {
         /// The key's remaining TTL, if the server reported it.
         remaining: Option<Duration>,
     },
-    /// The node granted the lock, but the grant does not count because the node is in its restart delay.
+    /// The node replied, but does not vote because it is in its restart delay.
     TooYoung {
         /// The time from this reply until the node votes again, if known.
         remaining: Option<Duration>,
     },
-    /// The node granted the lock, but does not vote; the string gives the reason.
+    /// The node replied, but does not vote; the string gives the reason.
     NonVoting(String),
     /// An extension or release found the key missing, or with another holder's value.
     NotOurs,
@@ -482,12 +482,10 @@ impl fmt::Display for Outcome {
                 remaining.map_or(Ok(()), |left| write!(f, " ({left:.1?} left)"))
             }
             Self::TooYoung { remaining: Some(left) } => {
-                write!(f, "granted, but may have forgotten a lock (too young for {left:.1?} more)")
+                write!(f, "may have forgotten a lock (too young for {left:.1?} more)")
             }
-            Self::TooYoung { remaining: None } => {
-                f.write_str("granted, but may have forgotten a lock (too young)")
-            }
-            Self::NonVoting(why) => write!(f, "granted, but does not vote ({why})"),
+            Self::TooYoung { remaining: None } => f.write_str("may have forgotten a lock (too young)"),
+            Self::NonVoting(why) => write!(f, "does not vote ({why})"),
             Self::NotOurs => f.write_str("not ours"),
             Self::Refused(message) => write!(f, "refused: {message}"),
             Self::NotSent(reason) => f.write_str(reason),

@@ -152,6 +152,22 @@ impl Round {
         self.decide()
     }
 
+    /// Counts the reports of a holder as grants that do not count, if all come from nodes that are in their restart delay or
+    /// unconfirmed. Such a node may have lost the key's release, and the round would have failed without the key too. Returns
+    /// whether any vote changed.
+    pub fn discount_holders(&mut self, objection: impl Fn(NodeId) -> Option<Uncounted>) -> bool {
+        let is_temporary =
+            |why: &Uncounted| matches!(why, Uncounted::TooYoung { .. } | Uncounted::Unconfirmed);
+        let discounted: Option<Vec<_>> = self
+            .held()
+            .map(|node| Some((node, objection(node).filter(is_temporary)?, self.vote(node)?.elapsed)))
+            .collect();
+        for (node, why, elapsed) in discounted.iter().flatten() {
+            self.cast(*node, Reply::Uncounted(*why), *elapsed);
+        }
+        discounted.is_some_and(|nodes| !nodes.is_empty())
+    }
+
     fn decide(&mut self) -> bool {
         if self.verdict != Verdict::Pending {
             return false;

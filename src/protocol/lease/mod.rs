@@ -160,6 +160,18 @@ pub enum Failure {
     Exhausted { remaining: Duration },
 }
 
+impl Failure {
+    /// Why an acquire's round did not reach a quorum.
+    pub fn of(round: &Round) -> Self {
+        match round.delayed_until() {
+            Some(until) if round.is_young_only() => Self::TooYoung { until },
+            _ if round.is_contention() => Self::Contended,
+            Some(until) if !round.pending().is_empty() => Self::TooYoung { until },
+            _ => Self::Unavailable,
+        }
+    }
+}
+
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -685,7 +697,7 @@ impl Lease {
             (Purpose::Acquire(_), Verdict::Reached) if !self.is_agreed() => self.raise(now),
             (Purpose::Acquire(_) | Purpose::Raise(_), Verdict::Reached) => self.acquired(now),
             (Purpose::Acquire(_) | Purpose::Raise(_), Verdict::OutOfReach) => {
-                self.fail(self.acquire_failure())
+                self.fail(Failure::of(&self.round))
             }
             (Purpose::Resume { before }, Verdict::Reached) => self.resumed(before, now),
             (Purpose::Resume { .. }, Verdict::OutOfReach) => {
@@ -696,16 +708,6 @@ impl Lease {
             (Purpose::Extend { asked, sent }, Verdict::Reached) => self.extended(asked, sent, now),
             (Purpose::Extend { .. }, Verdict::OutOfReach) => self.not_extended(now),
             (Purpose::Release, verdict) => self.event = Some(Event::Released(self.released(verdict))),
-        }
-    }
-
-    fn acquire_failure(&self) -> Failure {
-        let round = &self.round;
-        match round.delayed_until() {
-            Some(until) if round.is_young_only() => Failure::TooYoung { until },
-            _ if round.is_contention() => Failure::Contended,
-            Some(until) if !round.pending().is_empty() => Failure::TooYoung { until },
-            _ => Failure::Unavailable,
         }
     }
 

@@ -162,16 +162,19 @@ impl Contender {
             }
             Event::Failed(failure) => {
                 let Some(lease) = host.lease(self.index) else { return };
-                let failed = Failed { failure, round: lease.round().clone(), at: host.now() };
+                let mut failed = Failed { failure, round: lease.round().clone(), at: host.now() };
                 self.activity = Activity::Idle;
                 if let Some(queued) = &mut self.queued {
-                    queued.handle_failed_claim(
-                        self.index,
-                        &failed.round,
-                        spec,
-                        spec.target.role(self.index),
-                        host,
-                    );
+                    let role = spec.target.role(self.index);
+                    queued.handle_failed_claim(self.index, &failed.round, spec, role, host);
+                }
+                let started = failed.round.started();
+                if failure == Failure::Contended
+                    && failed.round.discount_holders(|node| host.eligibility(node)?.objection(started))
+                {
+                    failed.failure = Failure::of(&failed.round);
+                }
+                if self.queued.is_some() {
                     self.acquisition.handle_claim_failed(failed, host.now());
                 } else {
                     self.handle_failed_attempt(failed, spec, host);

@@ -274,6 +274,20 @@ fn a_restart_delay_is_waited_out_unless_it_outlasts_the_wait() {
     assert_eq!(run.failure(), Some((0, Failure::TooYoung { until: at(2_000) }, None)));
 }
 
+/// A failover or restart may have lost the release of that key.
+#[test]
+fn a_key_on_nodes_that_may_not_vote_is_not_reported_as_a_holder() {
+    for (eligibility, failure) in [
+        (Eligibility::CountsFrom(at(2_000)), Failure::TooYoung { until: at(2_000) }),
+        (Eligibility::Unconfirmed, Failure::Unavailable),
+        (Eligibility::COUNTS, Failure::Contended),
+    ] {
+        let mut run = Client { eligibility, ..Client::new(&["a"]) }.start(lock(Wait::No));
+        run.settle();
+        assert_eq!(run.failure(), Some((0, failure, None)));
+    }
+}
+
 #[test]
 fn requests_that_differ_only_in_their_reports_are_equal_once_those_are_erased() {
     let [mut first, mut second] = [1, 2].map(|silent| {

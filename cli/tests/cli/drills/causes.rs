@@ -1,9 +1,9 @@
 //! Events that a default job cannot survive. Whoever loses a lock or is refused one learns the cause.
 
-use harness::{Group, Sharded};
+use harness::{Group, Server, Sharded};
 
 use super::Drill;
-use crate::support::{cli, code, err, spawn};
+use crate::support::{cli, cli_with, code, err, eventually, run_to_end, spawn};
 
 impl Drill {
     #[track_caller]
@@ -50,6 +50,25 @@ fn an_unfinished_failover_is_named_as_the_cause() {
     let drill = Drill::start(vec![group.url()]);
     group[0].kill9();
     drill.assert_all_learn("no failover has finished yet", &format!("primary 127.0.0.1:{}", group[0].port()));
+}
+
+/// The old primary gets the release after the promotion, so the key stays on its successor.
+#[test]
+fn a_job_that_ended_during_a_failover_is_not_named_as_the_holder() {
+    let group = Group::with_defaults(3, 3);
+    let drill = Drill::start(vec![group.url()]);
+    group.fail_over();
+    eventually("a replica is promoted", || group[1..].iter().any(Server::is_primary));
+    drill.finish();
+    eventually("the Sentinel names the successor", || group.primary() != 0);
+    let successor = &group[group.primary()];
+    // The release may have won the race with the promotion.
+    successor.command(&["SET", "job", "0123456789ABCDEF0123456789ABCDEF", "NX", "PX", "9000"]);
+
+    let nodes = [format!("{}?confirm=1", successor.url())];
+    let next = run_to_end(cli_with(&nodes, &["run", "--nonblock", "-E", "0", "job", "--", "true"]));
+
+    assert!(code(&next) == 69 && !err(&next).contains("held by"), "{}", err(&next));
 }
 
 #[test]
