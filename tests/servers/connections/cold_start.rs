@@ -1,9 +1,9 @@
 //! What a new client's first lock and first hand-over cost, in round trips and bytes.
 
 use clients::{SOON, client, ms};
-use futures::future::try_join_all;
+use futures::future::{try_join, try_join_all};
 use harness::{Cluster, Mode, Proxy, Server, eventually};
-use redquorum::{LockGuard, Redlock};
+use redquorum::{LockGuard, ReadGuard, Redlock};
 
 /// Long enough that a busy machine does not split one round trip in two.
 fn distant(server: &Server) -> Proxy {
@@ -115,6 +115,37 @@ fn a_release_at_exit_works_if_scripts_were_flushed_while_the_lock_was_held() {
 
         runtime().block_on(eventually(ms(5_000), "no key is left", || clients::keys_left(&cluster) == 0));
     }
+}
+
+/// A server drops a closed connection when it fails to write a reply, with all that it has not read yet.
+#[test]
+fn many_permits_and_read_locks_are_released_at_exit_after_a_script_flush() {
+    let cluster = Cluster::start(1);
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime().block_on(async {
+        let redlock = start(cluster[0].url()).await;
+        let permits = (0..100).map(|key| redlock.semaphore(format!("s{key}"), 2).acquire().into_future());
+        let readers = (0..100).map(|key| redlock.rw_lock(format!("r{key}")).read().into_future());
+        let _guards = try_join(try_join_all(permits), try_join_all(readers)).await.expect("free");
+        cluster.command(&["SCRIPT", "FLUSH"]);
+    });
+
+    runtime().block_on(eventually(ms(5_000), "no key is left", || clients::keys_left(&cluster) == 0));
+}
+
+/// Otherwise the texts would fill the socket, and an exit would cut them short.
+#[tokio::test]
+async fn a_lost_script_is_sent_once_for_the_calls_that_are_in_flight() {
+    let server = Server::start();
+    let redlock = start(server.url()).await;
+    let readers = (0..40).map(|key| redlock.rw_lock(format!("r{key}")).read().into_future());
+    let guards = try_join_all(readers).await.expect("free");
+    server.command(&["SCRIPT", "FLUSH"]);
+    let texts = server.commandstats("eval");
+
+    try_join_all(guards.into_iter().map(ReadGuard::release)).await.expect("released");
+
+    assert_eq!(server.commandstats("eval") - texts, 1);
 }
 
 /// A holder that never waited wakes the first waiter without waiting for any reply.

@@ -7,6 +7,7 @@ mod checks;
 pub(super) mod late_extensions;
 pub(super) mod long_values;
 mod multi_set;
+mod reloads;
 mod wire;
 
 use std::collections::VecDeque;
@@ -20,6 +21,7 @@ use tokio::time::Instant as TokioInstant;
 use self::batching::Batches;
 use self::checks::Check;
 use self::late_extensions::LateExtensions;
+use self::reloads::Reloads;
 use self::wire::Wire;
 use super::address::Address;
 use super::command::batch::Batch;
@@ -77,6 +79,7 @@ pub(super) struct Pipeline<'a> {
     wire: Wire,
     pending: VecDeque<Pending>,
     batches: Batches,
+    reloads: Reloads,
     set_batching: SetBatching,
 }
 
@@ -99,6 +102,7 @@ impl<'a> Pipeline<'a> {
             wire,
             pending,
             batches,
+            reloads: Reloads::default(),
             set_batching: SetBatching::new(
                 capabilities.multi_set,
                 settings.connection.free_sets_before_batching,
@@ -139,6 +143,12 @@ impl<'a> Pipeline<'a> {
         self.send_batches();
         self.probe_multi_set();
         self.wire.flush();
+    }
+
+    /// Asks the server to send no more replies. It drops a closed connection when it fails to write one, with all commands
+    /// that it has not read yet.
+    pub(super) fn push_reply_off(&mut self) {
+        self.wire.next.add_command(command!("CLIENT", "REPLY", "OFF"));
     }
 
     /// Repeats the unanswered releases, with each script's text on its first use, in case the server has lost its scripts.
@@ -249,6 +259,7 @@ impl<'a> Pipeline<'a> {
         self.flush();
         if self.pending.is_empty() {
             self.pending.shrink_to(4 * MAX_COMMANDS_PER_WRITE);
+            self.reloads = Reloads::default();
         }
         Ok(())
     }
@@ -273,6 +284,9 @@ impl<'a> Pipeline<'a> {
     /// malformed.
     fn interpret(&mut self, call: &Call, form: Form, value: Value, address: &Address) -> Option<Next> {
         let operation = call.operation()?;
+        if form == Form::Text {
+            self.reloads.handle_reply(operation);
+        }
         if let Some(expire) = command::expire_new_counter(operation, &value, &self.settings.prefix) {
             self.push_housekeeping(expire);
         }
@@ -309,8 +323,12 @@ impl<'a> Pipeline<'a> {
         let other = command::other_form(form, error, capabilities)
             .or_else(|| command::without_scripts(operation, form, error, capabilities))
             .or_else(|| command::release_alone(operation, form, error, capabilities));
-        if let Some(form) = other.filter(|_| may_repeat) {
-            return Next::Resend(form);
+        match other.filter(|_| may_repeat) {
+            Some(Form::Text) if error.code == "NOSCRIPT" => {
+                return Next::Resend(self.reloads.form(operation));
+            }
+            Some(form) => return Next::Resend(form),
+            None => {}
         }
         self.wants_probe |=
             matches!(error.code.as_str(), "READONLY" | "MASTERDOWN" | "MOVED" | "CLUSTERDOWN");
