@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::protocol::message::{Holder, HolderValue, NotSent, Reply, Uncounted, Unknown};
 use crate::protocol::per_node::PerNode;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum, majority};
+use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 
 /// The outcome of a round so far.
@@ -152,16 +153,15 @@ impl Round {
         self.decide()
     }
 
-    /// Counts the reports of a holder as grants that do not count, if all come from nodes that are in their restart delay or
-    /// unconfirmed. Such a node may have lost the key's release, and the round would have failed without the key too. Returns
-    /// whether any vote changed.
-    pub fn discount_holders(&mut self, objection: impl Fn(NodeId) -> Option<Uncounted>) -> bool {
-        let is_temporary =
-            |why: &Uncounted| matches!(why, Uncounted::TooYoung { .. } | Uncounted::Unconfirmed);
-        let discounted: Option<Vec<_>> = self
-            .held()
-            .map(|node| Some((node, objection(node).filter(is_temporary)?, self.vote(node)?.elapsed)))
-            .collect();
+    /// Counts the reports of a holder as grants that do not count, if all come from groups whose primary may not vote. A
+    /// failover may have lost the key's release, and the round would have failed without the key too. Returns whether any
+    /// vote changed.
+    pub fn discount_holders(&mut self, eligibility: impl Fn(NodeId) -> Option<Eligibility>) -> bool {
+        let is_group =
+            |it: &Eligibility| matches!(it, Eligibility::Confirmed { .. } | Eligibility::Unconfirmed);
+        let objection = |node| eligibility(node).filter(is_group)?.objection(self.started);
+        let discounted: Option<Vec<_>> =
+            self.held().map(|node| Some((node, objection(node)?, self.vote(node)?.elapsed))).collect();
         for (node, why, elapsed) in discounted.iter().flatten() {
             self.cast(*node, Reply::Uncounted(*why), *elapsed);
         }

@@ -168,9 +168,8 @@ impl Contender {
                     let role = spec.target.role(self.index);
                     queued.handle_failed_claim(self.index, &failed.round, spec, role, host);
                 }
-                let started = failed.round.started();
                 if failure == Failure::Contended
-                    && failed.round.discount_holders(|node| host.eligibility(node)?.objection(started))
+                    && failed.round.discount_holders(|node| host.eligibility(node))
                 {
                     failed.failure = Failure::of(&failed.round);
                 }

@@ -274,13 +274,15 @@ fn a_restart_delay_is_waited_out_unless_it_outlasts_the_wait() {
     assert_eq!(run.failure(), Some((0, Failure::TooYoung { until: at(2_000) }, None)));
 }
 
-/// A failover or restart may have lost the release of that key.
+/// A failover may have lost the release of that key.
 #[test]
-fn a_key_on_nodes_that_may_not_vote_is_not_reported_as_a_holder() {
+fn a_key_on_groups_that_may_not_vote_is_not_reported_as_a_holder() {
+    let confirmed = |from| Eligibility::Confirmed { from, extends_from: at(0) };
     for (eligibility, failure) in [
-        (Eligibility::CountsFrom(at(2_000)), Failure::TooYoung { until: at(2_000) }),
+        (confirmed(at(2_000)), Failure::TooYoung { until: at(2_000) }),
         (Eligibility::Unconfirmed, Failure::Unavailable),
-        (Eligibility::COUNTS, Failure::Contended),
+        (confirmed(at(0)), Failure::Contended),
+        (Eligibility::CountsFrom(at(2_000)), Failure::Contended),
     ] {
         let mut run = Client { eligibility, ..Client::new(&["a"]) }.start(lock(Wait::No));
         run.settle();

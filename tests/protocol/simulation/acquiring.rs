@@ -429,18 +429,19 @@ impl World {
             && quorum.is_reached_by(back | lease.round().granted())
             && !self.tenures[tenure].raises;
         let queues = self.clients[client].in_queue;
+        let may_be_stale = |node: NodeId| match self.eligibility(client, node.index()) {
+            Eligibility::Confirmed { from, .. } => lease.round().started() < from,
+            other => other == Eligibility::Unconfirmed,
+        };
+        let has_holder = quorum.is_reached_by(round.held) && !lease.round().held().all(may_be_stale);
         let acquiring = &mut self.tasks[task].acquiring;
         // With several keys, other parts of the request have rounds of their own.
         let is_single = acquiring.target.as_ref().is_some_and(|target| target.leases() == 1);
         acquiring.rounds[index].was_cut_off = is_attempt && lease.round().cut_off().is_some();
         acquiring.must_retry = is_single && is_attempt && can_succeed && acquiring.rounds[index].all == 1;
         acquiring.spent |= is_single && quorum.is_reached_by(round.spent) && round.uncounted.is_empty();
-        acquiring.must_queue = is_single
-            && is_attempt
-            && quorum.is_reached_by(round.held)
-            && queues
-            && !acquiring.refused
-            && now < acquiring.deadline;
+        acquiring.must_queue =
+            is_single && is_attempt && has_holder && queues && !acquiring.refused && now < acquiring.deadline;
     }
 
     /// Checks that a wait, successful or not, ended in time.
