@@ -64,13 +64,12 @@ impl Failed {
         let nobody_listens = error.is_connection_refusal();
         // A TLS server answers a plain-text client with a TLS alert or by disconnecting. Suggest TLS after a disconnect
         // only if no connection to this node has ever worked.
-        let is_protocol_mismatch =
-            error.kind() == ErrorKind::Parse || (error.is_connection_dropped() && !has_connected);
+        let is_protocol_mismatch = error.kind() == ErrorKind::Parse || (is_dropped(error) && !has_connected);
         let is_rejected = error.kind() == ErrorKind::AuthenticationFailed
             || matches!(error.code(), Some("WRONGPASS" | "NOAUTH"));
         let hint = match () {
             () if is_rejected => REJECTED,
-            () if !is_protocol_mismatch || nobody_listens => "",
+            () if !is_protocol_mismatch => "",
             () if address.is_plain_tcp() => {
                 " (does the port speak TLS? then the address begins with rediss://)"
             }
@@ -88,8 +87,13 @@ impl Failed {
 fn is_refusal(error: &RedisError) -> bool {
     match error.code() {
         Some(code) => !["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN"].contains(&code),
-        None => error.is_connection_dropped() && !error.is_connection_refusal(),
+        None => is_dropped(error),
     }
+}
+
+/// Whether the server accepted the connection and then closed it.
+pub(super) fn is_dropped(error: &RedisError) -> bool {
+    error.is_connection_dropped() && !error.is_connection_refusal()
 }
 
 /// Infers from the error of a `HELLO` whether the server supports that command. Some servers reply `NOAUTH` even to an

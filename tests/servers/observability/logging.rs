@@ -172,6 +172,22 @@ async fn a_previously_working_server_gets_no_tls_hint() {
     eventually(SOON, "the hint", || trouble(1).contains("does the port speak TLS?")).await;
 }
 
+#[tokio::test]
+async fn a_server_that_shuts_down_during_the_first_handshake_gets_no_tls_hint() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = listener.local_addr().expect("an address");
+    std::thread::spawn(move || {
+        let _client = listener.accept();
+        drop(listener);
+    });
+    let (logs, _listening) = LogCapture::start();
+
+    let _redlock = Redlock::builder().node(format!("redis://{address}")).lazy().build().await.expect("lazy");
+
+    eventually(SOON, "a warning", || logs.text().contains("not connected")).await;
+    assert!(logs.text().contains("refused") && !logs.text().contains("TLS"), "{}", logs.text());
+}
+
 /// Each missing documented permission is logged once with the affected feature, however many connections
 /// there are. With all permissions, nothing is logged.
 #[tokio::test]

@@ -18,7 +18,7 @@ use self::pushes::{Pushes, Subscription};
 use super::address::Address;
 use super::connect::bounds::Unread;
 use super::connect::{Connected, Dialer};
-use super::failure::{Aborted, Failed, HelloSupport, hello_support};
+use super::failure::{Aborted, Failed, HelloSupport, hello_support, is_dropped};
 use super::group::discovery::{Locator, Named, members};
 use super::group::seed::{Server, redirect};
 use super::group::watch::Discovered;
@@ -58,6 +58,8 @@ pub(super) struct Connector {
     /// The cluster node IDs reported by the server of the last attempt.
     members: Vec<Id>,
     has_connected: bool,
+    /// Whether a server has closed a connection during the handshake.
+    was_dropped: bool,
     has_found_primary: bool,
     /// A `HELLO` error that also occurred after falling back to RESP2. If it recurs, the fallback is skipped.
     not_about_hello: Option<String>,
@@ -218,10 +220,18 @@ impl Connector {
         health: &mut Health,
         unread: &Arc<Unread>,
     ) -> Result<Link, (Failed, Option<RedisError>)> {
-        let result = tokio::select! {
-            biased;
-            result = self.negotiate(settings, address, health, unread) => result,
-            limit = stalled(settings, unread) => return Err((self.timed_out(settings, limit), None)),
+        let result = loop {
+            let result = tokio::select! {
+                biased;
+                result = self.negotiate(settings, address, health, unread) => result,
+                limit = stalled(settings, unread) => return Err((self.timed_out(settings, limit), None)),
+            };
+            // A server that shuts down closes a connection just as a TLS port does, but it refuses the next one.
+            let is_ambiguous =
+                matches!(&result, Err(Aborted::Error(error)) if is_dropped(error)) && unread.why().is_none();
+            if self.has_connected || !is_ambiguous || std::mem::replace(&mut self.was_dropped, true) {
+                break result;
+            }
         };
         match (result, unread.why()) {
             (Ok(link), _) => {
