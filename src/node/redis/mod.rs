@@ -81,8 +81,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
             });
             tokio::select! {
                 biased;
-                () = shutdown.cancelled() => return,
-                () = refuse_calls(&mut inbox, &settings), if !calls_wait => return,
+                () = until_client_is_gone(&mut inbox, calls_wait, &settings, &shutdown) => return,
                 connected = connecting => connected,
             }
         };
@@ -128,10 +127,23 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
     }
 }
 
-/// Refuses calls that were admitted before the node went down. Returns when all callers are gone.
-async fn refuse_calls(inbox: &mut Inbox, settings: &Settings) {
-    while let Some(call) = inbox.call().await {
-        call.refuse(settings.clock.now());
+/// Resolves when a connection is no longer needed. If `calls_wait`, the last releases of a dropped client get
+/// [`LINGER`] to reach the node. Otherwise this refuses the calls that were admitted before the node went down.
+async fn until_client_is_gone(
+    inbox: &mut Inbox,
+    calls_wait: bool,
+    settings: &Settings,
+    shutdown: &CancellationToken,
+) {
+    if calls_wait {
+        shutdown.cancelled().await;
+        if inbox.has_calls() {
+            tokio::time::sleep(LINGER).await;
+        }
+    } else {
+        while let Some(Some(call)) = shutdown.run_until_cancelled(inbox.call()).await {
+            call.refuse(settings.clock.now());
+        }
     }
 }
 

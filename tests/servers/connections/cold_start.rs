@@ -3,7 +3,7 @@
 use clients::{SOON, client, ms};
 use futures::future::{try_join, try_join_all};
 use harness::{Cluster, Mode, Proxy, Server, eventually};
-use redquorum::{LockGuard, ReadGuard, Redlock};
+use redquorum::{Health, LockGuard, ReadGuard, Redlock};
 
 /// Long enough that a busy machine does not split one round trip in two.
 fn distant(server: &Server) -> Proxy {
@@ -146,6 +146,23 @@ async fn a_lost_script_is_sent_once_for_the_calls_that_are_in_flight() {
     try_join_all(guards.into_iter().map(ReadGuard::release)).await.expect("released");
 
     assert_eq!(server.commandstats("eval") - texts, 1);
+}
+
+#[tokio::test]
+async fn a_client_that_is_dropped_while_it_reconnects_still_releases() {
+    let server = Server::start();
+    let proxy = Proxy::start(&server);
+    let redlock = client([proxy.url()]).await;
+    let guard = redlock.try_acquire("k").await.expect("free");
+    proxy.reset();
+    // This thread runs the client's tasks, so they can reconnect only in steps between the checks.
+    while redlock.nodes()[0].health == Health::Up {
+        tokio::task::yield_now().await;
+    }
+
+    drop((guard, redlock));
+
+    eventually(ms(5_000), "the key is deleted", || !server.exists("k")).await;
 }
 
 /// A holder that never waited wakes the first waiter without waiting for any reply.

@@ -192,6 +192,8 @@ async fn hand_overs_survive_killed_connections_and_flushed_scripts() {
                 assert_eq!(witness.0.fetch_sub(1, Ordering::SeqCst), 1, "two holders at a time");
                 let _ = guard.release().await;
             }
+            // Only a running client repeats a release that a killed connection has lost.
+            assert!(redlock.close(SOON).await);
         }));
     }
     let mut turn = 0;
