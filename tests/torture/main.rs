@@ -119,7 +119,12 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
 
     let mut figures =
         figures(&aftermath, &requests, &findings, &history::meetings(folder.path()), &planned, length, long);
-    figures.extend(batches_sets.then(|| batches(&requests, folder.path())));
+    let processes: std::collections::BTreeSet<_> = requests.iter().map(|request| request.process).collect();
+    let remarks =
+        processes.into_iter().flat_map(|process| history::remarks(folder.path(), process, 0, u64::MAX));
+    let remarks: Vec<_> = remarks.map(|(_, what)| what).collect();
+    figures.push(misread_replies(&remarks));
+    figures.extend(batches_sets.then(|| batches(&remarks)));
     for figure in &figures {
         let mark = if figure.met { "" } else { "   <- missed" };
         println!("{:<60} {:>24}   {}{mark}", figure.what, figure.value, figure.bar);
@@ -311,13 +316,17 @@ fn figures(
     figures
 }
 
+/// No fault of a storm changes the bytes of a reply, so a client must understand each one.
+fn misread_replies(remarks: &[String]) -> Figure {
+    let count = remarks.iter().filter(|what| what.contains("out of sync")).count();
+    let what = "connections given up for a reply that was not understood";
+    Figure { what, value: count.to_string(), bar: "0".to_owned(), met: count == 0 }
+}
+
 /// How many batches of sets were granted, and how many found a key held.
-fn batches(requests: &[Request], folder: &std::path::Path) -> Figure {
-    let processes: std::collections::BTreeSet<_> = requests.iter().map(|request| request.process).collect();
-    let remarks: Vec<_> =
-        processes.into_iter().flat_map(|process| history::remarks(folder, process, 0, u64::MAX)).collect();
+fn batches(remarks: &[String]) -> Figure {
     let [granted, refused] = ["batch of sets: AllSet", "batch of sets: NoneSet"]
-        .map(|outcome| remarks.iter().filter(|(_, what)| what == outcome).count());
+        .map(|outcome| remarks.iter().filter(|what| *what == outcome).count());
     let value = format!("{granted}, {refused}");
     Figure {
         what: "batches of sets: granted, refused",

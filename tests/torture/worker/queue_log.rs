@@ -1,4 +1,5 @@
-//! Records which nodes queued a request, and how batches of sets ended. The API does not tell, so this reads the library's trace events.
+//! Records which nodes queued a request, how batches of sets ended, and why connections did. The API does not tell, so this
+//! reads the library's trace events.
 
 use std::fmt::Debug;
 
@@ -20,6 +21,7 @@ impl Subscriber for QueueLog {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         let fields = || metadata.fields().iter().map(|field| field.name());
         ["reply", "outcome"].into_iter().any(|last| fields().eq(["message", "node", last]))
+            || fields().any(|field| field == "trouble")
     }
 
     fn event(&self, event: &Event<'_>) {
@@ -31,6 +33,9 @@ impl Subscriber for QueueLog {
             && let Ok(task) = TASK.try_with(|task| *task)
         {
             self.0.queued(task, node);
+        }
+        if let [message, node, _, trouble] = &values[..] {
+            self.0.remark(&format!("{node} {message}: {trouble}"));
         }
         if let [message, _, outcome] = &values[..]
             && message == "batch of sets"
