@@ -149,51 +149,21 @@ impl HolderView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::answer::Answer;
-    use crate::protocol::fixtures::{at, ms, owner, ttl};
-    use crate::protocol::lease::{Asking, Options, Params};
-    use crate::protocol::message::{ConnectionId, Key, Reply};
-    use crate::protocol::quorum::Quorum;
-    use crate::protocol::restart::Eligibility;
-    use crate::protocol::timeout::Timeouts;
-    use crate::protocol::validity::Drift;
+    use crate::protocol::fixtures::{answer, at, held_lease, ms, ttl};
+    use crate::protocol::message::Reply;
 
     /// A lease that one node granted at time zero for a second, and its holder's view.
-    fn held(options: Options) -> (Lease, HolderView) {
-        let params = Params {
-            quorum: Quorum::of(1).unwrap(),
-            ttl: ttl(1_000),
-            drift: Drift::default(),
-            min_validity: ms(1),
-            timeouts: Timeouts::fixed(ms(200)),
-        };
-        let mut lease = Lease::acquire(params, Key::new(*b"k"), owner(1), Asking::Set, options, at(0));
-        grant(&mut lease, at(0));
+    fn held(max_hold: Option<std::time::Duration>) -> (Lease, HolderView) {
+        let lease = held_lease(1_000, max_hold);
         let mut view = HolderView::default();
         view.follow(&lease);
         (lease, view)
     }
 
-    fn grant(lease: &mut Lease, now: Instant) {
-        let send = lease.poll_send().unwrap();
-        let connection = ConnectionId(1);
-        lease.handle_sent(send.node, send.call, Ok(connection), now);
-        let answer = Answer {
-            node: send.node,
-            call: send.call,
-            connection,
-            creates: send.operation.creates(),
-            reply: Reply::Granted,
-            eligibility: Eligibility::COUNTS,
-            read: now,
-        };
-        lease.handle_answer(answer, now);
-    }
-
     #[test]
     fn the_view_reports_why_the_validity_ended() {
         for (max_hold, lost) in [(None, Lost::Expired), (Some(ms(500)), Lost::MaxHoldReached)] {
-            let (lease, mut view) = held(Options { max_hold, ..Options::default() });
+            let (lease, mut view) = held(max_hold);
             assert_eq!(view.validity(), lease.validity());
             let until = lease.validity().unwrap().until();
             let before = until.before(ms(1));
@@ -205,12 +175,12 @@ mod tests {
     /// Rule 8.
     #[test]
     fn a_reported_expiry_is_final_although_an_extension_succeeds() {
-        let (mut lease, mut view) = held(Options::default());
+        let (mut lease, mut view) = held(None);
         lease.extend(ttl(1_000), at(900));
         assert!(!view.is_outlived_by(&lease, at(900)));
         assert_eq!(view.expire_by(at(1_000)), Some(Lost::Expired));
 
-        grant(&mut lease, at(950));
+        answer(&mut lease, Reply::Granted, at(950));
         view.follow(&lease);
         view.end(Lost::Closed);
 
@@ -221,7 +191,7 @@ mod tests {
 
     #[test]
     fn an_extension_succeeds_only_if_the_holder_was_not_told_of_an_expiry() {
-        let (lease, valid) = held(Options::default());
+        let (lease, valid) = held(None);
         let expired = HolderView::Over(Lost::Expired);
         let mut closed = valid;
         closed.end(Lost::Closed);

@@ -250,38 +250,12 @@ pub fn pause_after_failure(began: Instant, now: Instant, remaining: Duration) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::answer::Answer;
-    use crate::protocol::fixtures::{at, ms, owner, ttl};
-    use crate::protocol::lease::{Asking, End, Options, Params};
-    use crate::protocol::message::{ConnectionId, Key, Reply};
-    use crate::protocol::quorum::Quorum;
-    use crate::protocol::restart::Eligibility;
-    use crate::protocol::timeout::Timeouts;
-    use crate::protocol::validity::Drift;
+    use crate::protocol::fixtures::{answer, at, held_lease, ms, ttl};
+    use crate::protocol::lease::End;
+    use crate::protocol::message::Reply;
 
-    /// A lease on one node, held since the start with a TTL of 9 s.
     fn held(max_hold: Option<Duration>) -> Lease {
-        let params = Params {
-            quorum: Quorum::of(1).unwrap(),
-            ttl: ttl(9_000),
-            drift: Drift::default(),
-            min_validity: ms(900),
-            timeouts: Timeouts::fixed(ms(200)),
-        };
-        let options = Options { max_hold, ..Options::default() };
-        let mut lease = Lease::acquire(params, Key::new(*b"k"), owner(1), Asking::Set, options, at(0));
-        answer(&mut lease, Reply::Granted, at(0));
-        lease
-    }
-
-    /// Answers the lease's call, and returns the resulting event.
-    fn answer(lease: &mut Lease, reply: Reply, now: Instant) -> Event {
-        let send = lease.poll_send().unwrap();
-        let (node, call, creates) = (send.node, send.call, send.operation.creates());
-        let (connection, eligibility) = (ConnectionId(1), Eligibility::COUNTS);
-        lease.handle_sent(node, call, Ok(connection), now);
-        lease.handle_answer(Answer { node, call, connection, creates, reply, eligibility, read: now }, now);
-        lease.poll_event().unwrap()
+        held_lease(9_000, max_hold)
     }
 
     /// Runs one extension, and returns whether it was the holder's.

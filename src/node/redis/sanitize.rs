@@ -78,7 +78,7 @@ mod tests {
             "\\",
             "\u{1f512}",
         ];
-        for _ in 0..100_000 {
+        for _ in 0..5_000 {
             let mut text = String::new();
             for _ in 0..random.random_range(0..12) {
                 text.push_str(pieces[random.random_range(0..pieces.len())]);

@@ -867,3 +867,12 @@ fn a_new_primary_confirms_a_resume_only_if_the_original_deadline_is_known() {
         assert_eq!(lease.validity().is_some(), is_held, "{before:?}, {eligibility:?}");
     }
 }
+
+/// Rule 2.
+#[test]
+fn writes_may_be_resent_until_the_lease_is_over() {
+    let mut lease = crate::protocol::fixtures::held_lease(1_000, None);
+    assert!(lease.may_resend_writes());
+    lease.abandon(at(1));
+    assert!(!lease.may_resend_writes());
+}

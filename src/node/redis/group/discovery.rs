@@ -331,3 +331,25 @@ pub(crate) async fn members(connection: &MultiplexedConnection, seed_ids: &[Id])
     }
     Err(Aborted::Unusable(Failed::away("this address now belongs to another cluster".into())))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_is_silent_from_a_full_timeout_until_its_next_result() {
+        let server = Server::new(Endpoint::new("a", 1).unwrap());
+        let mut state = State::default();
+        for (has_result, has_waited, expected) in [
+            (false, false, false),
+            (true, true, false),
+            (false, true, true),
+            (false, false, true),
+            (true, false, false),
+        ] {
+            let result = has_result.then(|| Err(Failed::away(String::new())));
+            state.update_silent(&[Seed { server: server.clone(), is_configured: true, result }], has_waited);
+            assert_eq!(state.is_silent(&server), expected, "{has_result} {has_waited}");
+        }
+    }
+}

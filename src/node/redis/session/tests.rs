@@ -16,7 +16,6 @@ use super::super::connect::bounds::ReplyLimiter;
 use super::super::connect::dns::Peer;
 use super::super::connect::io::Io;
 use super::super::failure::Failed;
-use super::super::group::confirm::Confirming;
 use super::super::handshake::{Connector, Negotiated};
 use super::super::probe::schedule::have_diverged;
 use super::super::tests::serve;
@@ -25,13 +24,12 @@ use super::*;
 use crate::clock::Clock;
 use crate::config::{ConnectionOptions, Credentials, CredentialsProvider};
 use crate::node::{Cork, Limits, Node, Outgoing, State, node};
-use crate::protocol::group::Confirmation;
 use crate::protocol::message::{CallId, ClientId, Key, NotSent, Owner};
 use crate::protocol::message::{Operation, Reply};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::reconnect::Failure;
 use crate::protocol::reconnect::NAME_EVERY;
-use crate::protocol::restart::{Eligibility, PROBE_INTERVAL};
+use crate::protocol::restart::PROBE_INTERVAL;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::Timeouts;
 use crate::protocol::validity::Ttl;
@@ -39,6 +37,8 @@ use crate::protocol::wait_queue::rank::NodeName;
 use crate::registry::{CleanupChannel, ListsInUse, Mailbox, NodeTable, Wakeups};
 
 mod batching;
+mod confirmations;
+mod probes;
 
 const REPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -537,29 +537,4 @@ async fn only_the_probe_counters_of_earlier_runs_are_pruned() {
 
     let command = deletions.try_recv().unwrap();
     assert_eq!(command.split(' ').skip(2).collect::<Vec<_>>(), ["old"; 33]);
-}
-
-/// G4. A confirmation that was read between a pause of the client and its correction already includes the pause.
-#[tokio::test]
-async fn a_clock_correction_does_not_shorten_the_wait_for_a_new_primary() {
-    let mut settings = Fixture::new().settings;
-    settings.clock = Clock::system(tokio::runtime::Handle::current());
-    let Settings { node, node_table, clock, .. } = &settings;
-    node_table.set_eligibility(*node, Eligibility::COUNTS);
-    let read = clock.now();
-    let after = |seconds| read.after(Duration::from_secs(seconds));
-    let confirmation = Confirmation { until: after(3), grants_from: after(1), extends_from: after(0) };
-    let (mut link, _server) = link().await;
-    let confirming = Confirming::new(&link.connected.connection, &settings, 1);
-    link.negotiated.confirmation = Some((confirming, Ok(confirmation)));
-    let mut monitor = Monitor::new(&settings, &link).unwrap();
-
-    clock.put_forward(Duration::from_secs(2));
-
-    for _ in 0..2 {
-        assert!(monitor.poll(&mut Context::from_waker(std::task::Waker::noop())).is_ok());
-        let expected = Eligibility::Confirmed { from: after(3), extends_from: after(2) };
-        assert_eq!(node_table.eligibility(*node, after(2)), expected);
-    }
-    assert_eq!(node_table.eligibility(*node, after(3)), Eligibility::Unconfirmed);
 }

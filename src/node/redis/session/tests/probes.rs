@@ -1,0 +1,96 @@
+//! When a session probes its node.
+
+use std::sync::Mutex;
+
+use super::*;
+use crate::protocol::fixtures::{ms, ttl};
+use crate::protocol::restart::{CLOCK_SETTLES, RestartDelay};
+
+/// A client with three nodes and a restart delay.
+fn delayed() -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.settings.node_table = NodeTable::new(Quorum::of(3).unwrap());
+    fixture.settings.delay = Some(RestartDelay::new(ttl(10_000), Default::default()));
+    fixture.history = History::new(&fixture.settings);
+    fixture
+}
+
+/// Runs a session until `event` ends, and returns the commands with their times. The server's clock jumps a minute
+/// ahead at `step`.
+async fn commands_during(
+    fixture: &mut Fixture,
+    tracked: bool,
+    step: Duration,
+    event: impl Future<Output = ()>,
+) -> Vec<(Duration, String)> {
+    let (mut link, server) = link().await;
+    link.negotiated.tracked = tracked;
+    let started = TokioInstant::now();
+    let commands = Arc::new(Mutex::new(Vec::new()));
+    let log = commands.clone();
+    tokio::spawn(serve(server, move |command| {
+        let elapsed = started.elapsed();
+        log.lock().unwrap().push((elapsed, command.to_owned()));
+        let time = Duration::from_secs(if elapsed < step { 1_000 } else { 1_060 }) + elapsed;
+        match command.split(' ').next().unwrap() {
+            "TIME" => format!("*2\r\n:{}\r\n:{}\r\n", time.as_secs(), time.subsec_micros()),
+            "GET" => "$3\r\nx:0\r\n".into(),
+            "PING" => "+PONG\r\n".into(),
+            _ => "*0\r\n".into(),
+        }
+    }));
+    let Fixture { inbox, history, settings, shutdown, .. } = fixture;
+    tokio::select! {
+        _ = Session::new(inbox, link, history, settings).run(shutdown) => panic!("the connection was given up"),
+        () = event => {}
+    }
+    commands.lock().unwrap().clone()
+}
+
+fn probes(commands: &[(Duration, String)]) -> Vec<Duration> {
+    commands.iter().filter(|(_, command)| command == "INFO server").map(|(at, _)| *at).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_invalidation_or_a_request_causes_a_probe_at_once() {
+    for trigger in [|table: &NodeTable| table.doubt(NodeId::new(0)), NodeTable::request_probes] {
+        let mut fixture = delayed();
+        let table = fixture.settings.node_table.clone();
+        let event = async {
+            tokio::time::sleep(ms(1_100)).await;
+            trigger(&table);
+            tokio::time::sleep(ms(2_000)).await;
+        };
+
+        let commands = commands_during(&mut fixture, true, Duration::MAX, event).await;
+
+        // An invalidation is still unchecked while the first probe is in flight, which can schedule a second.
+        let probes = probes(&commands);
+        assert!(probes.first() == Some(&ms(1_100)) && probes.len() <= 2, "{probes:?}");
+    }
+}
+
+/// By then the other nodes have shown whether the client's own clock was paused.
+#[tokio::test(start_paused = true)]
+async fn a_jump_of_the_nodes_clock_is_probed_again_once_it_has_settled() {
+    let commands = commands_during(&mut delayed(), true, ms(7_000), tokio::time::sleep(ms(14_000))).await;
+
+    let settled = 2 * PROBE_INTERVAL + CLOCK_SETTLES;
+    let probes = probes(&commands);
+    assert!(probes.last().is_some_and(|last| (settled..settled + ms(300)).contains(last)), "{probes:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_marker_is_tracked_only_for_a_restart_delay_and_on_a_server_that_allows_it() {
+    let mut queued = Fixture::new();
+    queued.settings.in_queue = true;
+    for (mut fixture, tracked, expected) in
+        [(delayed(), true, true), (delayed(), false, false), (queued, true, false)]
+    {
+        let commands =
+            commands_during(&mut fixture, tracked, Duration::MAX, tokio::time::sleep(ms(5_500))).await;
+
+        assert_eq!(probes(&commands).len(), 1);
+        assert_eq!(commands.iter().any(|(_, command)| command == "CLIENT CACHING YES"), expected);
+    }
+}
