@@ -153,13 +153,10 @@ impl Round {
         self.decide()
     }
 
-    /// Counts the reports of a holder as grants that do not count, if all come from groups whose primary may not vote. A
-    /// failover may have lost the key's release, and the round would have failed without the key too. Returns whether any
-    /// vote changed.
+    /// Counts the reports of a holder as grants that do not count, if all come from groups whose primary may not vote. The
+    /// round would have failed without the key too. Returns whether any vote changed.
     pub fn discount_holders(&mut self, eligibility: impl Fn(NodeId) -> Option<Eligibility>) -> bool {
-        let is_group =
-            |it: &Eligibility| matches!(it, Eligibility::Confirmed { .. } | Eligibility::Unconfirmed);
-        let objection = |node| eligibility(node).filter(is_group)?.objection(self.started);
+        let objection = |node| eligibility(node)?.objection_to_group(self.started);
         let discounted: Option<Vec<_>> =
             self.held().map(|node| Some((node, objection(node)?, self.vote(node)?.elapsed))).collect();
         for (node, why, elapsed) in discounted.iter().flatten() {

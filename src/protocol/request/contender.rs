@@ -141,6 +141,10 @@ impl Contender {
         {
             self.handle_failed_attempt(*failed, spec, host);
         } else {
+            let queue_node = self.waiter().and_then(|waiter| host.eligibility(waiter.node()));
+            if queue_node.is_some_and(|eligibility| eligibility.objection_to_group(now).is_some()) {
+                self.acquisition.handle_doubtful_holder(now);
+            }
             self.acquisition.handle_timeout(now);
             if let (Some(queued), Step::Queue { .. }) = (&mut self.queued, self.acquisition.step()) {
                 if queued.is_over(now) {

@@ -291,6 +291,19 @@ fn a_key_on_groups_that_may_not_vote_is_not_reported_as_a_holder() {
 }
 
 #[test]
+fn a_wait_that_ends_during_a_failover_reports_the_delay() {
+    for (from, failure) in [(at(9_000), Failure::TooYoung { until: at(9_000) }), (at(0), Failure::Contended)]
+    {
+        let mut run = waiting(lock(at_most(3_000)), &["a"]);
+        run.client.eligibility = Eligibility::Confirmed { from, extends_from: at(0) };
+        run.run_until(2_999);
+        assert_eq!(run.failure(), None);
+        run.run_until(3_000);
+        assert_eq!(run.failure(), Some((0, failure, Some(ms(3_000)))));
+    }
+}
+
+#[test]
 fn requests_that_differ_only_in_their_reports_are_equal_once_those_are_erased() {
     let [mut first, mut second] = [1, 2].map(|silent| {
         let mut run = Client::new(&["a"]).start(lock(Wait::Unlimited));

@@ -82,6 +82,12 @@ impl Eligibility {
         }
     }
 
+    /// The [objection](Self::objection) to a group's primary. Until it may vote, a key there proves no holder, because a
+    /// failover may have lost its release.
+    pub fn objection_to_group(self, started: Instant) -> Option<Uncounted> {
+        self.objection(started).filter(|_| matches!(self, Self::Confirmed { .. } | Self::Unconfirmed))
+    }
+
     /// Returns the reply as it counts in an acquire round that began at `started`: a grant from an ineligible node
     /// becomes [`Reply::Uncounted`].
     pub fn weigh(self, reply: Reply, started: Instant) -> Reply {

@@ -348,6 +348,14 @@ impl Acquisition {
         self.state = State::TooYoung { until, queued };
     }
 
+    /// Call this before [`Acquisition::handle_timeout`] if the key on the queue node proves no holder. The wait then ends
+    /// with an attempt, which finds the real cause.
+    pub fn handle_doubtful_holder(&mut self, now: Instant) {
+        if self.state == State::Queueing && now >= self.deadline {
+            self.state = State::Attempting;
+        }
+    }
+
     /// Call this at the time of [`Step::Sleep`] or [`Step::Queue`].
     pub fn handle_timeout(&mut self, now: Instant) {
         match self.state {
