@@ -18,6 +18,7 @@ use crate::protocol::renewal;
 use crate::protocol::request::{Retries, Retry};
 use crate::protocol::round::Round;
 use crate::protocol::validity::Ttl;
+use crate::runtime::cause;
 use crate::runtime::driver::Driver;
 use crate::runtime::gate::Gate;
 use crate::runtime::loss::{Lost, Watched};
@@ -338,6 +339,7 @@ impl LockGuard {
             Some(FollowUp::Repeat(_)) | None => released,
         };
         let report = Report::new(&driver.round(), &shared.nodes).of_a_release();
+        let report = report.with_hint(cause::lost_in_failover(&driver.round(), &shared));
         Err(match released {
             Released::TakenOver => ReleaseError::TakenOver { key, report },
             Released::Gone => ReleaseError::Expired { key, report },

@@ -266,7 +266,7 @@ impl Report {
         Self { hint: hint.map(Into::into), ..self }
     }
 
-    /// The likely cause of a failed acquire or extension and the setting that fixes it, if the client can tell. The error message
+    /// The likely cause of a failed request and the setting that fixes it, if the client can tell. The error message
     /// includes it.
     pub fn hint(&self) -> Option<&str> {
         self.hint.as_deref()

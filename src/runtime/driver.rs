@@ -125,6 +125,9 @@ impl Driver {
     /// Why the last extension failed, or the present one is overdue.
     pub(crate) fn extension_failure(&self) -> Option<String> {
         let round = self.lease.round();
+        if let Some(failover) = super::cause::lost_in_failover(round, &self.shared) {
+            return Some(failover);
+        }
         let waited = self.shared.clock.now().since(round.started());
         let is_overdue = round.verdict() == Verdict::Pending && waited > self.shared.timeouts().reply;
         let obstacle = self.obstacle.or_else(|| Obstacle::of(round).filter(|_| is_overdue))?;

@@ -81,6 +81,9 @@ impl fmt::Display for ReleaseError {
                 write!(f, "release of lock \"{key}\" not confirmed yet, it goes on in the background")?;
             }
         }
+        if let Some(hint) = self.report().hint() {
+            write!(f, "; {hint}")?;
+        }
         with_answers(f, Some(self.report()))
     }
 }

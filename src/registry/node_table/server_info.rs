@@ -25,6 +25,8 @@ pub(crate) struct ServerInfo {
     /// Its current and previous replication IDs.
     pub(crate) replication: Option<Arc<str>>,
     pub(crate) former: Option<Arc<str>>,
+    /// When the client found this server continuing the replication history of the node's previous one.
+    pub(crate) took_over: Option<Instant>,
     pub(crate) scripts: Option<ScriptUse>,
     /// The reason for its most recent restart delay.
     pub(crate) delayed_by: Option<Evidence>,

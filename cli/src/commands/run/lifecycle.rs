@@ -299,8 +299,11 @@ impl Job<'_> {
                     "the command ended with {ended}, but the lock was lost before that: {}",
                     failure.what
                 );
-                Err(Failure { what, ..failure }
-                    .next("check what the command did; find out who deletes keys on the nodes"))
+                let next = match what.contains(supervisor::FAILOVER_CAUSE) {
+                    true => supervisor::FAILOVER_ADVICE,
+                    false => "check what the command did; find out who deletes keys on the nodes",
+                };
+                Err(Failure { what, ..failure }.next(next))
             }
             _ => {
                 let text = format!("{error}; the TTL frees it within {}", time(self.ttl));

@@ -34,8 +34,13 @@ const SUSPEND_WINDOW: Duration = Duration::from_secs(1);
 /// restart delay may acquire the lock 10 s after such a loss, however long this client's TTL is.
 const GRACE_AFTER_DATA_LOSS: Duration = Duration::from_secs(8);
 
+/// The part of the library's message that shows a key to have been lost in a failover.
+pub const FAILOVER_CAUSE: &str = "its new primary lacks";
+
 /// Advice shown after a lost lock, one for each cause.
 const OUTAGE_ADVICE: &str = "check the nodes with `redquorum doctor`; a longer --ttl survives longer outages";
+pub const FAILOVER_ADVICE: &str = "check what the command did; a failover loses the locks that the old primary grants \
+                                   last, unless its writes are paused first";
 const TAKEOVER_ADVICE: &str =
     "find out who revoked, deleted or overwrote the key; all clients need the same nodes and prefix";
 const KEY_MISSING_ADVICE: &str = "find out who deleted the key, or why nodes lost their memory; `redquorum doctor` \
@@ -262,13 +267,15 @@ impl<'a> Supervisor<'a> {
             }
             _ => {
                 if self.stopping.as_ref().is_none_or(|stopping| stopping.cause == StopReason::MaxHold) {
+                    let cause = self.lock.with_cause(&reason.to_string());
                     let next = match reason {
+                        _ if cause.contains(FAILOVER_CAUSE) => FAILOVER_ADVICE,
                         Lost::TakenOver => TAKEOVER_ADVICE,
                         Lost::Forgotten => KEY_MISSING_ADVICE,
                         _ => OUTAGE_ADVICE,
                     };
                     let is_urgent = reason == Lost::Forgotten && self.job.args.grace.is_none();
-                    let why = StopReason::Lock { reason: self.lock.with_cause(&reason.to_string()), next };
+                    let why = StopReason::Lock { reason: cause, next };
                     self.request_stop_within(
                         why,
                         if is_urgent { GRACE_AFTER_DATA_LOSS } else { Duration::MAX },

@@ -3,7 +3,7 @@
 use harness::{Group, Server, Sharded};
 
 use super::Drill;
-use crate::support::{cli, cli_with, code, err, eventually, run_to_end, spawn};
+use crate::support::{Running, cli, cli_with, code, err, eventually, run_to_end, spawn};
 
 impl Drill {
     #[track_caller]
@@ -69,6 +69,33 @@ fn a_job_that_ended_during_a_failover_is_not_named_as_the_holder() {
     let next = run_to_end(cli_with(&nodes, &["run", "--nonblock", "-E", "0", "job", "--", "true"]));
 
     assert!(code(&next) == 69 && !err(&next).contains("held by"), "{}", err(&next));
+}
+
+/// The successor lacks the key of one job, and has an earlier holder's key in place of the other's.
+#[test]
+fn jobs_whose_locks_a_failover_has_lost_learn_of_the_failover() {
+    let group = Group::with_defaults(3, 3);
+    let nodes = [group.url()];
+    let mut jobs = ["missing", "stale"].map(|key| {
+        spawn(cli_with(&nodes, &["run", key, "--", "sh", "-c", "echo started >&2; exec sleep 60"]))
+    });
+    for job in &mut jobs {
+        job.wait_for_stderr("started");
+    }
+    for replica in &group[1..] {
+        eventually("the keys are replicated", || replica.exists("missing") && replica.exists("stale"));
+        replica.command(&["CONFIG", "SET", "replica-read-only", "no"]);
+        replica.command(&["DEL", "missing"]);
+        replica.command(&["SET", "stale", "0123456789ABCDEF0123456789ABCDEF"]);
+    }
+
+    group.fail_over();
+
+    for job in jobs.map(Running::end) {
+        let told = ["n1 has failed over, and its new primary lacks", "writes are paused"]
+            .map(|it| err(&job).contains(it));
+        assert!(code(&job) == 76 && told == [true; 2], "{}", err(&job));
+    }
 }
 
 #[test]

@@ -33,8 +33,8 @@ fn a_rolling_upgrade_does_not_pause_locks() {
             let listed = run_to_end(cli(&nodes, &["nodes", "--json"]));
             code(&listed) == 0 && out(&listed).matches("\"counts\"").count() == nodes.len()
         });
-        // Other clients may have noticed the restart later, by up to their pause between two connection attempts.
-        std::thread::sleep(std::time::Duration::from_secs(1));
+        // Other clients may have noticed the restart later, after an attempt at the former address has timed out.
+        std::thread::sleep(std::time::Duration::from_secs(3));
     }
 
     drill.finish();

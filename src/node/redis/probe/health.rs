@@ -268,6 +268,9 @@ impl Health {
 
     fn update_server_info(&mut self, probe: &Probe) {
         let info = &probe.info;
+        if info.former.is_some() && info.former == self.server_info.replication {
+            self.server_info.took_over = Some(probe.received);
+        }
         if !probe.whole && self.is_another_run(info) {
             self.server_info.run_id = info.run_id.clone();
         }
@@ -284,6 +287,7 @@ impl Health {
                 eviction: info.eviction.clone(),
                 scripts: self.server_info.scripts,
                 delayed_by: self.server_info.delayed_by,
+                took_over: self.server_info.took_over,
                 ..ServerInfo::default()
             };
         }
