@@ -133,6 +133,22 @@ fn many_permits_and_read_locks_are_released_at_exit_after_a_script_flush() {
     runtime().block_on(eventually(ms(5_000), "no key is left", || clients::keys_left(&cluster) == 0));
 }
 
+#[test]
+fn a_frozen_server_delays_the_exit_only_briefly() {
+    let server = Server::start();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async {
+        let redlock = client([server.url()]).await;
+        let _guards = try_join(redlock.try_acquire("a"), redlock.try_acquire("b")).await.expect("free");
+        server.freeze();
+    });
+    let started = std::time::Instant::now();
+
+    drop(runtime);
+
+    assert!((ms(400)..SOON).contains(&started.elapsed()), "{:?}", started.elapsed());
+}
+
 /// Otherwise the texts would fill the socket, and an exit would cut them short.
 #[tokio::test]
 async fn a_lost_script_is_sent_once_for_the_calls_that_are_in_flight() {

@@ -1,10 +1,13 @@
-//! A stream wrapper that enforces the reply size limits of a [`ReplyLimiter`].
+//! A stream wrapper that enforces the reply size limits of a [`ReplyLimiter`], and can linger when it is dropped.
 
-use std::io;
+use std::io::{self, Read};
+use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 
+use redis::io::tcp::socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::bounds::{ReplyLimiter, Unread};
@@ -16,9 +19,14 @@ const READ_BUFFER_SIZE: usize = 8 << 10;
 /// monopolize a thread.
 const MAX_BYTES_PER_POLL: usize = 16 << 10;
 
+/// Returns the socket below a stream.
+type Socket<S> = fn(&S) -> SockRef<'_>;
+
 /// A stream whose incoming data passes through a [`ReplyLimiter`].
 pub(super) struct Bounded<S> {
     stream: S,
+    socket: Socket<S>,
+    unread: Arc<Unread>,
     limiter: ReplyLimiter,
     received: Box<[u8]>,
     /// Bytes that have passed the limiter. The first `read` of them have been given to the caller.
@@ -29,11 +37,13 @@ pub(super) struct Bounded<S> {
 }
 
 impl<S> Bounded<S> {
-    pub(super) fn new(stream: S, unread: Arc<Unread>) -> Self {
+    pub(super) fn new(stream: S, socket: Socket<S>, unread: &Arc<Unread>) -> Self {
         let received = vec![0; READ_BUFFER_SIZE].into_boxed_slice();
         Self {
             stream,
-            limiter: ReplyLimiter::new(unread),
+            socket,
+            limiter: ReplyLimiter::new(unread.clone()),
+            unread: unread.clone(),
             received,
             out: Vec::with_capacity(READ_BUFFER_SIZE),
             read: 0,
@@ -42,9 +52,33 @@ impl<S> Bounded<S> {
     }
 }
 
+impl<S> Drop for Bounded<S> {
+    fn drop(&mut self) {
+        if let Some(limit) = self.unread.linger.get() {
+            let _ = linger(&(self.socket)(&self.stream), &mut self.received, *limit);
+        }
+    }
+}
+
+/// Half-closes the socket, and discards replies until the server closes it too. A server that cannot write a reply drops the
+/// connection, with all commands that it has not read yet. This blocks, because the runtime is shutting down.
+fn linger(socket: &SockRef<'_>, buffer: &mut [u8], limit: Duration) -> io::Result<()> {
+    let started = Instant::now();
+    socket.shutdown(Shutdown::Write)?;
+    socket.set_nonblocking(false)?;
+    // A timeout that rounds to zero would mean none.
+    while let Some(left) = limit.checked_sub(started.elapsed()).filter(|left| left.as_millis() > 0) {
+        socket.set_read_timeout(Some(left))?;
+        if (&**socket).read(buffer)? == 0 {
+            break;
+        }
+    }
+    Ok(())
+}
+
 impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, limiter, received, out, read, since_yield } = self.get_mut();
+        let Self { stream, limiter, received, out, read, since_yield, .. } = self.get_mut();
         // A chunk in the discarded part of a truncated string produces no output. Keep reading until there is some,
         // because an empty read would signal end of file.
         while *read == out.len() {

@@ -317,6 +317,8 @@ pub(crate) struct Unread {
     progress: AtomicUsize,
     /// The error, if a size limit closed the connection.
     why: OnceLock<ServerMessage>,
+    /// If set, dropping the socket waits this long at most for the server to read what was written.
+    pub(crate) linger: OnceLock<std::time::Duration>,
 }
 
 impl Unread {

@@ -71,20 +71,20 @@ impl Dialer {
         match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
                 let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).await?;
-                hello(&info, config, stream, peer, unread).await
+                hello(&info, config, Bounded::new(stream, |it| it.into(), unread), peer).await
             }
             #[cfg(unix)]
             ConnectionAddr::Unix(path) => {
                 let stream = tokio::net::UnixStream::connect(path).await?;
                 self.is_accepted = true;
-                hello(&info, config, stream, None, unread).await
+                hello(&info, config, Bounded::new(stream, |it| it.into(), unread), None).await
             }
             #[cfg(feature = "tls-no-provider")]
             ConnectionAddr::TcpTls { host, port, insecure, tls_params: None } => {
                 let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).await?;
                 let stream = self.tls.connect(host, stream, &options.tls, *insecure).await?;
                 unread.note_progress();
-                hello(&info, config, stream, peer, unread).await
+                hello(&info, config, Bounded::new(stream, |it| it.get_ref().0.into(), unread), peer).await
             }
             address => {
                 #[cfg(feature = "tls-no-provider")]
@@ -154,11 +154,9 @@ pub(crate) async fn diagnostic_connection(
 async fn hello(
     info: &ConnectionInfo,
     config: AsyncConnectionConfig,
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    stream: Bounded<impl AsyncRead + AsyncWrite + Unpin + Send + 'static>,
     peer: Option<Peer>,
-    unread: &Arc<Unread>,
 ) -> RedisResult<Connected> {
-    let stream = Bounded::new(stream, unread.clone());
     let (connection, driver) =
         MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
     Ok(Connected { connection, io: Io::new(Some(Box::pin(driver))), peer })

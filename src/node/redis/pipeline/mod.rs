@@ -145,10 +145,13 @@ impl<'a> Pipeline<'a> {
         self.wire.flush();
     }
 
-    /// Asks the server to send no more replies. It drops a closed connection when it fails to write one, with all commands
-    /// that it has not read yet.
-    pub(super) fn push_reply_off(&mut self) {
-        self.wire.next.add_command(command!("CLIENT", "REPLY", "OFF"));
+    /// How many releases have no reply yet.
+    pub(super) fn unanswered_releases(&self) -> usize {
+        let releases = |call: &Call| call.operation().is_some_and(Operation::releases);
+        self.pending
+            .iter()
+            .filter(|pending| matches!(pending, Pending::Call(call, _) if releases(call)))
+            .count()
     }
 
     /// Repeats the unanswered releases, with each script's text on its first use, in case the server has lost its scripts.

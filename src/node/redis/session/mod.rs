@@ -413,10 +413,6 @@ impl Drop for Session<'_> {
         }
         let cx = &mut Context::from_waker(Waker::noop());
         self.inbox.shut();
-        // A single release fits into the server's first read. With RESP2, the peer may be a proxy that shares its connection.
-        if self.inbox.open_calls() > 1 && self.link.pushes.is_some() {
-            self.pipeline.push_reply_off();
-        }
         while let Poll::Ready(Some(call)) = self.inbox.poll_call(cx) {
             if Some(call.connection) == self.id && call.operation().is_some_and(Operation::releases) {
                 self.pipeline.push(call);
@@ -425,5 +421,9 @@ impl Drop for Session<'_> {
         self.pipeline.flush();
         self.pipeline.repeat_releases_as_text();
         self.link.connected.io.poll(cx);
+        // A single release fits into the server's first read.
+        if self.pipeline.unanswered_releases() > 1 {
+            let _ = self.link.unread.linger.set(LINGER);
+        }
     }
 }
