@@ -59,11 +59,11 @@ collect() {
 
 # What only computes gets the time that the tests on servers leave.
 simulation() {
-    nice -n 5 cargo nextest run "${simulated[@]}" --profile simulation
+    nice -n 15 cargo nextest run "${simulated[@]}" --profile simulation
 }
 
 documentation() {
-    nice -n 5 cargo test --quiet "${workspace[@]}" --doc -- --test-threads 1
+    nice -n 15 cargo test --quiet "${workspace[@]}" --doc -- --test-threads 1
 }
 
 containers() {
