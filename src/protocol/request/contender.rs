@@ -141,8 +141,9 @@ impl Contender {
         {
             self.handle_failed_attempt(*failed, spec, host);
         } else {
-            let queue_node = self.waiter().and_then(|waiter| host.eligibility(waiter.node()));
-            if queue_node.is_some_and(|eligibility| eligibility.objection_to_group(now).is_some()) {
+            let is_doubtful =
+                |node| host.eligibility(node).is_none_or(|it| it.objection_to_group(now).is_some());
+            if self.waiter().is_some_and(|waiter| is_doubtful(waiter.node())) {
                 self.acquisition.handle_doubtful_holder(now);
             }
             self.acquisition.handle_timeout(now);

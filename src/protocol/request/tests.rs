@@ -304,6 +304,15 @@ fn a_wait_that_ends_during_a_failover_reports_the_delay() {
 }
 
 #[test]
+fn a_wait_that_ends_while_the_queue_node_reconnects_makes_a_last_attempt() {
+    let mut run = waiting(lock(at_most(3_000)), &["a"]);
+    run.run_until(2_999);
+    run.client.disconnected.insert(NodeId::new(0));
+    run.tick(at(3_000));
+    assert_eq!(run.asked(), ["set a"]);
+}
+
+#[test]
 fn requests_that_differ_only_in_their_reports_are_equal_once_those_are_erased() {
     let [mut first, mut second] = [1, 2].map(|silent| {
         let mut run = Client::new(&["a"]).start(lock(Wait::Unlimited));

@@ -348,8 +348,8 @@ impl Acquisition {
         self.state = State::TooYoung { until, queued };
     }
 
-    /// Call this before [`Acquisition::handle_timeout`] if the key on the queue node proves no holder. The wait then ends
-    /// with an attempt, which finds the real cause.
+    /// Call this before [`Acquisition::handle_timeout`] if the queue node is disconnected, or its key proves no holder.
+    /// The wait then ends with an attempt, which finds the real cause.
     pub fn handle_doubtful_holder(&mut self, now: Instant) {
         if self.state == State::Queueing && now >= self.deadline {
             self.state = State::Attempting;

@@ -34,6 +34,7 @@ pub struct Client {
     pub attempts_in_flight: u32,
     pub owners_left: u8,
     pub suspect: NodeSet,
+    pub disconnected: NodeSet,
     pub eligibility: Eligibility,
     pub slowest: RoundTrip,
     pub cohorts: Cohorts,
@@ -58,6 +59,7 @@ impl Client {
             attempts_in_flight: 0,
             owners_left: 100,
             suspect: NodeSet::EMPTY,
+            disconnected: NodeSet::EMPTY,
             eligibility: Eligibility::COUNTS,
             slowest: RoundTrip::default(),
             cohorts: Cohorts::new(ClientId::default()),
@@ -128,8 +130,8 @@ impl Host for Client {
         self.hears_wake_ups
     }
 
-    fn eligibility(&self, _: NodeId) -> Option<Eligibility> {
-        Some(self.eligibility)
+    fn eligibility(&self, node: NodeId) -> Option<Eligibility> {
+        (!self.disconnected.contains(node)).then_some(self.eligibility)
     }
 
     fn slowest(&self) -> RoundTrip {
