@@ -2,7 +2,6 @@
 
 use crate::protocol::group::CONFIRMATION_VALIDITY;
 use crate::protocol::obstacle::{Kind, Obstacle};
-use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::Evidence;
 use crate::protocol::round::Round;
 use crate::runtime::shared::Shared;
@@ -13,7 +12,15 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> St
     // An unconfirmed primary may be silent, or refuse the confirmation's own commands.
     let unconfirmed = group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));
     let quoted = unconfirmed.as_deref().and_then(Kind::of_message);
-    let evidence = evidence(node, shared);
+    let is_delayed = shared.node_table.last_eligibility(node).objection(shared.clock.now()).is_some();
+    let server = shared.node_table.server_info(node);
+    let evidence = server.delayed_by.filter(|_| is_delayed);
+    let uptime = server.uptime.map(|(uptime, read)| uptime.saturating_add(shared.clock.now().since(read)));
+    let has_restarted = uptime.zip(shared.delay).is_some_and(|(uptime, delay)| uptime < delay.min_age());
+    let has_failed_over = server
+        .took_over
+        .zip(shared.delay)
+        .is_some_and(|(at, delay)| shared.clock.now().since(at) < delay.min_age());
     let cause = match (quoted.unwrap_or(kind), unconfirmed, evidence) {
         (Kind::Full, ..) => "is full: free memory on it, or raise maxmemory",
         (Kind::SlotMigrating, ..) => {
@@ -24,7 +31,7 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> St
         }
         (Kind::WritesNeedReplicas, ..) => "has fewer replicas than its min-replicas-to-write",
         (Kind::Demoted, ..) => "has become a replica, as after a failover",
-        (Kind::KeyMissing, ..) if has_restarted(node, shared) => "has lost the key in a restart",
+        (Kind::KeyMissing, ..) if has_restarted => "has lost the key in a restart",
         (
             Kind::KeyMissing,
             _,
@@ -33,11 +40,8 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> St
         (Kind::KeyMissing, _, Some(evidence)) => return format!("{node} has lost the key, since {evidence}"),
         (Kind::KeyMissing, _, None) => "no longer has the key",
         (Kind::TooYoung, ..) if group.is_group => {
-            let event = if has_failed_over(node, shared) {
-                "has failed over"
-            } else {
-                "has failed over or regained its replicas"
-            };
+            let event =
+                if has_failed_over { "has failed over" } else { "has failed over or regained its replicas" };
             let seconds = CONFIRMATION_VALIDITY.as_secs();
             return format!("{node} {event}, and extends no lock for at least {seconds} s afterwards");
         }
@@ -54,30 +58,14 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> St
     format!("{node} {cause}")
 }
 
-/// Explains an extension or release that too few nodes still had the owner for, if one of them has just failed over.
+/// Explains a round in which too few nodes still had the owner, if one of them had just failed over. The client checks its
+/// locks at once after a failover, so a later loss has another cause.
 pub(crate) fn lost_in_failover(round: &Round, shared: &Shared) -> Option<String> {
+    let table = &shared.node_table;
+    let is_recent = |at| round.started().since(at) < CONFIRMATION_VALIDITY;
+    let has_failed_over =
+        |node| table.group(node).is_group && table.server_info(node).took_over.is_some_and(is_recent);
     let is_lost = !round.quorum().is_reached_without(round.denied());
-    let node = round.denied().find(|node| is_lost && has_failed_over(*node, shared))?;
+    let node = round.denied().find(|node| is_lost && has_failed_over(*node))?;
     Some(format!("{node} has failed over, and its new primary lacks this holder's key"))
-}
-
-/// Why the node is in its restart delay, if it is.
-fn evidence(node: NodeId, shared: &Shared) -> Option<Evidence> {
-    shared.node_table.last_eligibility(node).objection(shared.clock.now())?;
-    shared.node_table.server_info(node).delayed_by
-}
-
-fn has_restarted(node: NodeId, shared: &Shared) -> bool {
-    let uptime = shared.node_table.server_info(node).uptime;
-    let uptime = uptime.map(|(uptime, read)| uptime.saturating_add(shared.clock.now().since(read)));
-    uptime.zip(shared.delay).is_some_and(|(uptime, delay)| uptime < delay.min_age())
-}
-
-/// The latest evidence may not show a failover, because clients replace the marker after one.
-fn has_failed_over(node: NodeId, shared: &Shared) -> bool {
-    let took_over = shared.node_table.server_info(node).took_over.zip(shared.delay);
-    let is_successor = took_over.is_some_and(|(at, delay)| shared.clock.now().since(at) < delay.min_age());
-    shared.node_table.group(node).is_group
-        && (is_successor && !has_restarted(node, shared)
-            || matches!(evidence(node, shared), Some(Evidence::Replaced | Evidence::RoleChanged)))
 }

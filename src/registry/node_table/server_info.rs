@@ -25,7 +25,7 @@ pub(crate) struct ServerInfo {
     /// Its current and previous replication IDs.
     pub(crate) replication: Option<Arc<str>>,
     pub(crate) former: Option<Arc<str>>,
-    /// When the client found this server continuing the replication history of the node's previous one.
+    /// When the client last found that a replica had been promoted. Only messages depend on it.
     pub(crate) took_over: Option<Instant>,
     pub(crate) scripts: Option<ScriptUse>,
     /// The reason for its most recent restart delay.

@@ -20,6 +20,7 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::reconnect::Demotion;
 use crate::protocol::restart::{
     Eligibility, Evidence, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Role, Run,
+    UPTIME_ROUNDING,
 };
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::rank::NodeName;
@@ -124,6 +125,9 @@ impl Health {
         }
         self.node_table.set_eligibility(self.node, self.memory.eligibility());
         self.sync_clock();
+        if self.is_successor(probe) || matches!(cause, Some(Evidence::Replaced | Evidence::RoleChanged)) {
+            self.server_info.took_over = Some(probe.received);
+        }
         self.update_server_info(probe);
         self.update_replicas(probe);
         self.is_demoted = self.demotion.handle_role(self.is_replica(), probe.whole, probe.received);
@@ -268,9 +272,6 @@ impl Health {
 
     fn update_server_info(&mut self, probe: &Probe) {
         let info = &probe.info;
-        if info.former.is_some() && info.former == self.server_info.replication {
-            self.server_info.took_over = Some(probe.received);
-        }
         if !probe.whole && self.is_another_run(info) {
             self.server_info.run_id = info.run_id.clone();
         }
@@ -298,6 +299,16 @@ impl Health {
             MarkerValue::Found(marker) => Some(marker.clone()),
             MarkerValue::Unread | MarkerValue::Absent => None,
         };
+    }
+
+    /// Whether the server continues the previous one's replication history, and ran beside it. A primary that has
+    /// restarted from a snapshot does only the former.
+    fn is_successor(&self, probe: &Probe) -> bool {
+        let uptimes = probe.info.uptime.zip(self.server_info.uptime);
+        probe.info.former.is_some()
+            && probe.info.former == self.server_info.replication
+            && uptimes
+                .is_some_and(|(uptime, (_, read))| uptime > probe.received.since(read) + UPTIME_ROUNDING)
     }
 
     /// Whether the run ID has changed, which can happen without a reconnection behind a proxy.

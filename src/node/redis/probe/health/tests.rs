@@ -209,3 +209,23 @@ fn an_invalidated_marker_needs_a_probe_that_was_sent_afterwards() {
         assert_eq!(health.is_out_of_date(), expected);
     }
 }
+
+/// Another client has already replaced the marker, which is then the evidence that the probe reports.
+#[test]
+fn a_promoted_replica_is_told_from_a_restarted_primary() {
+    let at = crate::protocol::fixtures::at;
+    let probed = |run, millis, info: &str| Probe {
+        sent: at(millis),
+        received: at(millis),
+        ..with_info(probe(run, "master", run), info)
+    };
+    for (former, uptime, expected) in [("old", 500, true), ("old", 5, false), ("other", 500, false)] {
+        let mut health = delayed();
+        health.handle_probe(&probed("a", 900_000, "master_replid:old\r\nuptime_in_seconds:800"));
+        let info = format!("master_replid:new\r\nmaster_replid2:{former}\r\nuptime_in_seconds:{uptime}");
+
+        health.handle_probe(&probed("b", 905_000, &info));
+
+        assert_eq!(health.server_info.took_over, expected.then_some(at(905_000)), "{former} {uptime}");
+    }
+}
