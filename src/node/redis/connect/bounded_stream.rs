@@ -1,7 +1,6 @@
 //! A stream wrapper that enforces the reply size limits of a [`ReplyLimiter`], and can linger when it is dropped.
 
 use std::io::{self, Read};
-use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -60,11 +59,10 @@ impl<S> Drop for Bounded<S> {
     }
 }
 
-/// Half-closes the socket, and discards replies until the server closes it too. A server that cannot write a reply drops the
+/// Discards replies until the server closes the connection. A server that cannot write a reply drops the
 /// connection, with all commands that it has not read yet. This blocks, because the runtime is shutting down.
 fn linger(socket: &SockRef<'_>, buffer: &mut [u8], limit: Duration) -> io::Result<()> {
     let started = Instant::now();
-    socket.shutdown(Shutdown::Write)?;
     socket.set_nonblocking(false)?;
     // A timeout that rounds to zero would mean none.
     while let Some(left) = limit.checked_sub(started.elapsed()).filter(|left| left.as_millis() > 0) {

@@ -317,7 +317,7 @@ pub(crate) struct Unread {
     progress: AtomicUsize,
     /// The error, if a size limit closed the connection.
     why: OnceLock<ServerMessage>,
-    /// If set, dropping the socket waits this long at most for the server to read what was written.
+    /// If set, dropping the socket waits this long at most for the server to close it.
     pub(crate) linger: OnceLock<std::time::Duration>,
 }
 

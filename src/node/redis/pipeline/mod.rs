@@ -154,6 +154,12 @@ impl<'a> Pipeline<'a> {
             .count()
     }
 
+    /// Asks the server to close the connection after all earlier commands. Any user may.
+    pub(super) fn quit(&mut self) {
+        self.wire.next.add_command(command!("QUIT"));
+        self.wire.flush();
+    }
+
     /// Repeats the unanswered releases, with each script's text on its first use, in case the server has lost its scripts.
     /// This is for a connection whose replies will never be read. The text comes last, because an exit may cut a long
     /// write short.

@@ -420,10 +420,11 @@ impl Drop for Session<'_> {
         }
         self.pipeline.flush();
         self.pipeline.repeat_releases_as_text();
-        self.link.connected.io.poll(cx);
-        // A single release fits into the server's first read.
+        // A single release fits into the server's first read. Half-closing would not do, since some proxies then close both ways.
         if self.pipeline.unanswered_releases() > 1 {
+            self.pipeline.quit();
             let _ = self.link.unread.linger.set(LINGER);
         }
+        self.link.connected.io.poll(cx);
     }
 }
