@@ -14,13 +14,14 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> St
     let quoted = unconfirmed.as_deref().and_then(Kind::of_message);
     let is_delayed = shared.node_table.last_eligibility(node).objection(shared.clock.now()).is_some();
     let server = shared.node_table.server_info(node);
-    let evidence = server.delayed_by.filter(|_| is_delayed);
     let uptime = server.uptime.map(|(uptime, read)| uptime.saturating_add(shared.clock.now().since(read)));
     let has_restarted = uptime.zip(shared.delay).is_some_and(|(uptime, delay)| uptime < delay.min_age());
     let has_failed_over = server
         .took_over
         .zip(shared.delay)
         .is_some_and(|(at, delay)| shared.clock.now().since(at) < delay.min_age());
+    // Clients replace the marker after a failover, so it is then no evidence of a flush.
+    let evidence = server.delayed_by.filter(|_| is_delayed && !(group.is_group && has_failed_over));
     let cause = match (quoted.unwrap_or(kind), unconfirmed, evidence) {
         (Kind::Full, ..) => "is full: free memory on it, or raise maxmemory",
         (Kind::SlotMigrating, ..) => {

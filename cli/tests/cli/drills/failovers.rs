@@ -5,7 +5,7 @@ use std::time::Duration;
 use harness::{Group, Network, Server};
 
 use super::Drill;
-use crate::support::eventually;
+use crate::support::{code, err, eventually};
 
 fn start_with_long_ttl(group: &Group) -> Drill {
     Drill::start_with(vec![group.url()], &["--ttl", "30s"], |builder| builder.ttl(Duration::from_secs(30)))
@@ -90,6 +90,21 @@ fn locks_resume_after_a_failover_with_a_full_synchronisation() {
     drill.assert_locks_resume();
     assert_ne!(group[successor].info("stats", "sync_full").as_deref(), Some("0"));
     drill.finish();
+}
+
+#[test]
+#[ignore = "takes a restart delay of 30 s"]
+fn a_deletion_after_a_failover_is_blamed_on_neither_it_nor_a_flush() {
+    let group = Group::with_defaults(3, 3);
+    let drill = start_with_long_ttl(&group);
+    group.fail_over();
+    let successor = &group[until_replaced(&group, 0)];
+    std::thread::sleep(Duration::from_secs(15));
+
+    successor.command(&["DEL", "job"]);
+
+    let job = drill.job.end();
+    assert!(code(&job) == 76 && err(&job).contains("n1 no longer has the key"), "{}", err(&job));
 }
 
 #[test]
