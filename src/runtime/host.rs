@@ -257,7 +257,8 @@ impl Host for RequestHost<'_> {
 
     fn eligibility(&self, node: NodeId) -> Option<Eligibility> {
         let is_connected = matches!(*self.node(node)?.state().borrow(), State::Up | State::Suspect);
-        is_connected.then(|| self.shared.node_table.last_eligibility(node))
+        let eligibility = self.shared.node_table.last_eligibility(node);
+        (is_connected || eligibility == Eligibility::Unconfirmed).then_some(eligibility)
     }
 
     fn slowest(&self) -> RoundTrip {

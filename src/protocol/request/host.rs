@@ -43,7 +43,7 @@ pub trait Host: NodeStates {
     /// Whether the node's wake-ups reach the client.
     fn hears_wake_ups(&self, node: NodeId) -> bool;
 
-    /// The node's vote eligibility; `None` if it is not connected.
+    /// The node's vote eligibility; `None` if it is not connected, except that a group is then unconfirmed.
     fn eligibility(&self, node: NodeId) -> Option<Eligibility>;
 
     /// The round-trip estimate of the slowest usable node.
