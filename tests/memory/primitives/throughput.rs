@@ -37,11 +37,14 @@ async fn turns_each<G: Guard>(
         }
     };
     join_all(clients.iter().enumerate().map(task)).await;
-    // The middle half, in which all tasks contend.
+    // The middle half, in which all tasks contend. Turns come in bursts, so each task's cycles are timed, not the whole half.
     let order = order.into_inner();
     let steady = &order[order.len() / 4..order.len() * 3 / 4];
-    let took = steady[steady.len() - 1].1 - steady[0].1;
-    (took.div_duration_f64(RTT) / (steady.len() - 1) as f64, steady.iter().map(|(task, _)| *task).collect())
+    let mut last = vec![None; clients.len()];
+    let cycles: Vec<_> =
+        steady.iter().filter_map(|(task, at)| Some(*at - last[*task].replace(*at)?)).collect();
+    let turn = cycles.iter().sum::<Duration>().div_duration_f64(RTT) / (cycles.len() * clients.len()) as f64;
+    (turn, steady.iter().map(|(task, _)| *task).collect())
 }
 
 /// Whether no task has a second turn before `others` other turns.
