@@ -28,6 +28,9 @@ pub const CLIENTS: usize = 4;
 /// difference, tokens need not rise after nodes forgot.
 const STEP: i64 = 800;
 
+/// A pause between two faults, in milliseconds, that outlasts all effects of the first.
+const LONG_CALM: u64 = 8_000;
+
 /// The results of a storm.
 pub struct Aftermath {
     pub faults: Vec<Fault>,
@@ -116,17 +119,21 @@ pub fn blow(
     }
     thread::sleep(ms(6_500));
     let mut first = first.iter().copied();
+    let mut is_calm = first.len() == 0;
     while Instant::now() < until || first.len() > 0 {
         let hit = match first.next() {
             Some(kind) => storm.hit(kind).unwrap_or_else(|| panic!("{} was not possible", kind.name())),
+            // Chance alone hardly ever brings an outage whose end no other fault overlaps.
+            None if is_calm && !changing => storm.outage(),
             None => storm.squall(),
         };
         let calm = match storm.random.random_range(0..30) {
-            0 if first.len() == 0 => 8_000,
+            0 if first.len() == 0 => LONG_CALM,
             // The time until a client has a lock again can be measured only if no other fault comes in between.
             _ if hit > NODES / 2 => 2_500,
             _ => storm.random.random_range(50..600),
         };
+        is_calm = calm == LONG_CALM;
         thread::sleep(ms(calm).min(until.saturating_duration_since(Instant::now())));
     }
     let steps = changes.map(Changes::end);
@@ -241,6 +248,16 @@ impl Storm {
             _ => {}
         }
         let places = self.some_nodes();
+        Some(self.hit_places(kind, places))
+    }
+
+    /// Freezes a majority of the nodes for a while. Returns how many.
+    fn outage(&mut self) -> usize {
+        let first = self.random.random_range(0..NODES);
+        self.hit_places(Kind::Frozen, (0..=NODES / 2).map(|step| (first + step) % NODES).collect())
+    }
+
+    fn hit_places(&mut self, kind: Kind, places: Vec<usize>) -> usize {
         let length = ms(self.random.random_range(50..1_500));
         let hit = match kind {
             Kind::Paused => vec![Target::Client(self.random.random_range(0..CLIENTS))],
@@ -270,7 +287,7 @@ impl Storm {
             let to = self.time.now();
             self.faults.push(Fault { kind, target, from, to });
         }
-        Some(many)
+        many
     }
 
     /// Both proxies of a node, or only one of them: then half of the clients see the fault.
