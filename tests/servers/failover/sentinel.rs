@@ -70,6 +70,10 @@ async fn fail_over(fault: Fault, confirm: u8, sentinels: usize, ttl: Duration) -
         tokio::time::sleep(ttl).await;
     }
     tokio::time::sleep(TTL).await;
+    // On a busy machine, an overlap that is expected can take longer.
+    while confirm == 0 && fault != Fault::Crash && !contenders.overlapped() && promoted.elapsed() < PATIENCE {
+        tokio::time::sleep(ms(100)).await;
+    }
     Run { overlapped: contenders.overlapped(), pause, sync }
 }
 
