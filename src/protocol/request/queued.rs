@@ -168,7 +168,7 @@ impl Queued {
     ) -> Option<Lease> {
         let owner = self.waiter.owner();
         let now = host.now();
-        host.cohorts(|cohorts| cohorts.leave(owner, now));
+        host.cohorts(|cohorts| cohorts.handle_claim(&self.waiter, now));
         let params = spec.params(role, host);
         let mut options = spec.options(role, host);
         if !self.waiter.waits_for_turns() {

@@ -6,7 +6,7 @@
 //! future.
 //!
 //! If the leader fails over to a lower-ranked node, the other members follow. When a higher-ranked node recovers, the
-//! leader moves first, and the others follow once it has an entry there. The
+//! leader moves first, and the others follow once it has an entry or a reservation there. The
 //! [`pacer`](crate::protocol::wait_queue::pacer) limits the rate at which they move.
 //!
 //! Nothing here affects safety, and a lost signal is repaired by the next poll.
@@ -415,7 +415,9 @@ impl Cohorts {
             }
             return;
         }
-        self.gather_cohorts(&name, now);
+        // Members that were about to leave this node stay.
+        self.cohorts.entry(name.clone()).and_modify(|cohort| cohort.follows = None);
+        self.gather_cohorts(name.0, &name.1, now);
         if leads && waiter.wants_back(now) {
             for node in better.filter(|node| result.usable.contains(*node)) {
                 self.signals.push_back((owner, Signal::Usable(node)));
@@ -453,18 +455,14 @@ impl Cohorts {
         clock.is_stopped
     }
 
-    /// Collects this client's waiters for `key` on `node`, after one of them has got a queue entry there. Waiters that
-    /// were leaving that node stay, and those on lower-ranked nodes are told to move to it.
-    fn gather_cohorts(&mut self, (node, key): &CohortName, now: Instant) {
-        if let Some(cohort) = self.cohorts.get_mut(&(*node, key.clone())) {
-            cohort.follows = None;
-        }
-        self.pacer(*node);
-        let others: Vec<_> = self.pacers.keys().filter(|other| *other != node).copied().collect();
+    /// Tells this client's waiters for `key` on lower-ranked nodes to move to `node`, which has accepted one of them.
+    fn gather_cohorts(&mut self, node: NodeId, key: &Key, now: Instant) {
+        self.pacer(node);
+        let others: NodeSet = self.pacers.keys().copied().filter(|other| *other != node).collect();
         for other in others {
             let name = (other, key.clone());
-            if self.cohorts.get(&name).is_some_and(|cohort| cohort.better.contains(*node)) {
-                self.follow(&name, None, *node, now);
+            if self.cohorts.get(&name).is_some_and(|cohort| cohort.better.contains(node)) {
+                self.follow(&name, None, node, now);
             }
         }
     }
@@ -597,6 +595,13 @@ impl Cohorts {
             self.follow(&name, Some(owner), to, now);
         }
         self.leave(owner, now);
+    }
+
+    /// Records that `waiter` starts to claim the key, and so leaves its cohort. Its node evidently keeps a queue, so
+    /// cohorts on lower-ranked nodes move there.
+    pub fn handle_claim(&mut self, waiter: &Waiter, now: Instant) {
+        self.leave(waiter.owner(), now);
+        self.gather_cohorts(waiter.node(), waiter.key(), now);
     }
 
     /// Removes `owner` from its cohort, because it claims the key or gives up. If it was the leader, the next member

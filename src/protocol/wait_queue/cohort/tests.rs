@@ -744,3 +744,19 @@ fn a_waiter_for_a_permit_is_offered_only_slots_of_its_semaphore() {
     assert_eq!(wake_up_signal(ours.queue(), &ours.slot(2)), Some(Signal::Offered(2)));
     assert_eq!(wake_up_signal(ours.queue(), &other.slot(2)), None);
 }
+
+/// The waiter that moves first may get the key at once, and so never report a position.
+#[test]
+fn waiters_follow_one_that_claims_the_key_on_a_higher_ranked_node() {
+    let mut cohorts = cohorts();
+    for number in 2..=3 {
+        cohorts.handle_poll(&mut at_the_second(number, number.into(), at(0)), result(number.into()), at(0));
+    }
+
+    cohorts.handle_claim(&at_the_second(4, 4, at(0)), at(10));
+    assert_eq!(signals(&mut cohorts), []);
+
+    let first = queued(1, 1, at(20));
+    cohorts.handle_claim(&first, at(20));
+    assert_eq!(signals(&mut cohorts), [2, 3].map(|number| (owner(number), Signal::Enter(first.node()))));
+}

@@ -28,8 +28,8 @@ impl Waiter {
         if signals.nudged {
             self.handle_nudge(now);
         }
-        for node in signals.usable {
-            self.handle_usable(node, now);
+        if let Some(best) = self.ranks.as_slice().iter().find(|node| signals.usable.contains(**node)) {
+            self.handle_usable(*best, now);
         }
         if let Some(node) = signals.leaves {
             self.handle_useless(node);
