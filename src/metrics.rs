@@ -131,7 +131,7 @@ mod on {
             | Reply::Uncounted(_)
             | Reply::Awaited
             | Reply::HandedOver
-            | Reply::Offered(_)
+            | Reply::Offered { .. }
             | Reply::Reserved => "granted",
             Reply::CounterExhausted => "tokens_exhausted",
             Reply::Held(_) => "held",

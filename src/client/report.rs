@@ -425,7 +425,7 @@ impl Outcome {
             Reply::Absent | Reply::NotOurs => Self::NotOurs,
             // No round asks for these.
             Reply::Queued(_)
-            | Reply::Offered(_)
+            | Reply::Offered { .. }
             | Reply::SlotQueuesInUse
             | Reply::QueueFull
             | Reply::Found(_)

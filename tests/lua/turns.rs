@@ -136,7 +136,7 @@ fn semaphore_and_writer_queues_match_the_in_memory_store() {
             assert_eq!(published, woken, "seed {seed}, step {step}: {operation:?}");
 
             seen.extend(match reply {
-                Reply::Offered(_) => Some("offered"),
+                Reply::Offered { .. } => Some("offered"),
                 Reply::SlotQueuesInUse => Some("slot queues"),
                 Reply::HandedOver if scene == Scene::Semaphore => Some("slot handed over"),
                 _ => (scene == Scene::Gate && woken.len() > 1).then_some("readers together"),

@@ -102,7 +102,7 @@ impl Doubt {
                 | Reply::CounterExhausted
                 | Reply::Uncounted(_)
                 | Reply::Reserved
-                | Reply::Offered(_)
+                | Reply::Offered { .. }
                 | Reply::Queued(_)
         ) {
             self.granted = true;

@@ -37,7 +37,11 @@ pub enum Reply {
     /// The queue node reserved the key for this waiter. This is not a grant: the waiter must still claim it (rule 1).
     Reserved,
     /// It is this waiter's turn to try the semaphore slot with this number. The node has not reserved the slot's key.
-    Offered(u8),
+    Offered {
+        slot: u8,
+        /// The score of the entry that this poll removed from the queue. `None` if the offer was made before the poll.
+        score: Option<u64>,
+    },
     /// The semaphore's shared queue is not accepting waiters, because other clients are waiting in the queues of
     /// individual slots. The waiter must join one of those instead.
     SlotQueuesInUse,
@@ -93,7 +97,7 @@ impl fmt::Display for Reply {
             Self::HandedOver => f.write_str("handed over"),
             Self::Reserved => f.write_str("voted for the waiter"),
             Self::Queued(place) => write!(f, "in the queue, behind {}", place.before),
-            Self::Offered(slot) => write!(f, "offered slot {slot}"),
+            Self::Offered { slot, .. } => write!(f, "offered slot {slot}"),
             Self::SlotQueuesInUse => f.write_str("other clients wait for single slots"),
             Self::QueueFull => f.write_str("the queue is full"),
             Self::Data(Data::Revoked(_)) => f.write_str("revoked"),

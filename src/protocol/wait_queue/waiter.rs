@@ -476,10 +476,10 @@ impl Waiter {
             return None;
         }
         let State::Polling { renaming, since, .. } = self.state.clone() else { return None };
-        let took =
-            matches!(reply, Reply::Reserved | Reply::Offered(_) | Reply::Queued(_)).then(|| now.since(since));
+        let took = matches!(reply, Reply::Reserved | Reply::Offered { .. } | Reply::Queued(_))
+            .then(|| now.since(since));
         match reply {
-            Reply::Reserved | Reply::Offered(_) | Reply::Queued(_) => {
+            Reply::Reserved | Reply::Offered { .. } | Reply::Queued(_) => {
                 if let Some(earlier) = &renaming
                     && !earlier.doubt.is_all_on(connection)
                 {
@@ -487,8 +487,9 @@ impl Waiter {
                     self.release(*earlier);
                 }
                 self.misses = 0;
-                if let Reply::Offered(slot) = reply {
+                if let Reply::Offered { slot, score } = reply {
                     self.accept_offer(slot);
+                    self.score = score.or(self.score);
                 }
                 match reply {
                     Reply::Queued(place) => self.handle_place(place, now),

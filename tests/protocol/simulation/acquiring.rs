@@ -247,7 +247,7 @@ impl World {
         };
         let (node, connection) =
             (self.connections[self.calls[call].connection].node, self.calls[call].connection);
-        let taken_over = matches!(reply, Reply::Reserved | Reply::Offered(_) | Reply::Queued(_));
+        let taken_over = matches!(reply, Reply::Reserved | Reply::Offered { .. } | Reply::Queued(_));
         let refused = reply.is_an_answer() || matches!(reply, Reply::Unknown(Unknown::Error(_)));
         let waiter = &self.waiters[number];
         if waiter.over || waiter.generation != generation {

@@ -75,7 +75,7 @@ impl World {
         match operation {
             Operation::Queue { rename_from, .. } => {
                 let earlier = rename_from.and_then(|earlier| self.owner_number(earlier));
-                let is_accepted = matches!(reply, Reply::Queued(_) | Reply::Offered(_) | Reply::Reserved);
+                let is_accepted = matches!(reply, Reply::Queued(_) | Reply::Offered { .. } | Reply::Reserved);
                 if let Some(earlier) = earlier.filter(|_| is_accepted) {
                     self.owners[earlier].nodes[node].in_queue = false;
                 }
@@ -87,7 +87,7 @@ impl World {
                             self.counters.add(Seen::HandedOverByPoll);
                         }
                     }
-                    Reply::Offered(_) => {
+                    Reply::Offered { .. } => {
                         std::mem::take(&mut turns)
                             .into_iter()
                             .for_each(|owner| self.see_turn(node, owner, true));

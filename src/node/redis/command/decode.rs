@@ -71,17 +71,20 @@ fn decode_poll(semaphore: Option<&Semaphore>, value: &Value) -> Option<Reply> {
         (Value::Array(parts), _) => parts.as_slice(),
         _ => return None,
     };
+    let parse_score = |text: &[u8]| std::str::from_utf8(text).ok()?.parse().ok();
+    let offered = |slot: i64, score: Option<u64>| {
+        let slot = u8::try_from(slot).ok()?;
+        semaphore?.slots().contains(&slot).then_some(Reply::Offered { slot, score })
+    };
     match parts {
-        [Int(slot)] => {
-            let slots = semaphore?.slots();
-            u8::try_from(*slot).ok().filter(|slot| slots.contains(slot)).map(Reply::Offered)
-        }
+        [Int(slot)] => offered(*slot, None),
+        [Int(slot), BulkString(score)] => offered(*slot, Some(parse_score(score)?)),
         [Int(before), BulkString(score), Int(entered), Int(time), BulkString(ahead), rest @ ..] => {
             let unfinished = matches!(rest, [Int(1)]);
             Some(Reply::Queued(Place {
                 before: u32::try_from(*before).ok()?,
                 ahead: Owner::from_hex(ahead),
-                score: std::str::from_utf8(score).ok()?.parse().ok()?,
+                score: parse_score(score)?,
                 entered: *entered == 1,
                 time: u64::try_from(*time).ok()?,
                 holder: if unfinished { None } else { holder(rest)? },

@@ -2,8 +2,9 @@
 -- the first waiters, without changing the slots' keys.
 -- KEYS: queue, its hash, the slots, then the slots' own queues.
 -- ARGV: as for queue.lua.
--- Returns the same as queue.lua, or { slot number } if a slot is offered to this owner, or 3 if the
--- slots' own queues are in use. The reported holder is that of the slot that expires first.
+-- Returns the same as queue.lua, or 3 if the slots' own queues are in use. The reported holder is
+-- that of the slot that expires first. If a slot is offered to this owner, returns { slot number },
+-- followed by the entry's score if this poll made the offer.
 local queue, polls, permits = KEYS[1], KEYS[2], #KEYS / 2 - 1
 local owner, client, earlier = ARGV[1], ARGV[2], ARGV[4]
 local member, unpack_keys = owner .. client, table.unpack or unpack

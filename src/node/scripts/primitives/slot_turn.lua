@@ -1,13 +1,13 @@
 -- The last part of the semaphore queue script, which follows slot_queue.lua and enter.lua.
+score = string.format('%.0f', tonumber(score))
 local budget = tonumber(ARGV[9])
 for _, number in ipairs(free) do
     local waiter
     waiter, budget = offer(queue, polls, KEYS[3 + number], number, now, now + ARGV[6], ARGV[8], budget, member)
-    if waiter == member then return { number } end
+    if waiter == member then return { number, score } end
     if waiter and not soonest then holder, soonest = string.sub(waiter, 1, 32), tonumber(ARGV[6]) end
 end
 local before = redis.call('ZRANK', queue, member)
-score = string.format('%.0f', tonumber(score))
 if budget == 0 then return { before, score, entered, now, '', 1 } end
 -- Only the first waiter needs the slots' TTLs. Read at most 32 of them; a later poll finds any
 -- expiry that is missed.

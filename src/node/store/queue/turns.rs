@@ -106,7 +106,7 @@ impl Store {
                         .last_polls
                         .entry(request.client)
                         .and_modify(|poll| (poll.at, poll.polls) = (Some(at), request.polls));
-                    return Reply::Offered(slot);
+                    return Reply::Offered { slot, score: None };
                 }
                 Some(offer) => holders.push(offer.as_holder(at)),
                 None => free.extend(self.holder(&semaphore.slot(slot), now).is_none().then_some(slot)),
@@ -114,6 +114,7 @@ impl Store {
         }
 
         let Some(entered) = queue.enter(request, self.max_queued, now) else { return Reply::QueueFull };
+        let score = queue.scores.get(&member).copied();
         let mut budget = self.max_skipped;
         for slot in free {
             match self.offer(
@@ -124,7 +125,7 @@ impl Store {
                 Some(member),
                 now,
             ) {
-                Some(waiter) if waiter == member => return Reply::Offered(slot),
+                Some(waiter) if waiter == member => return Reply::Offered { slot, score },
                 Some(_) if holders.is_empty() => {
                     holders.extend(queue.offered(slot, at).map(|offer| offer.as_holder(at)))
                 }

@@ -882,3 +882,35 @@ fn a_wake_up_after_a_failed_claim_starts_no_claim() {
     waiter.handle_wake();
     assert_eq!((claimed(&mut waiter), waiter.wants_owner()), (None, true));
 }
+
+/// An offer removes the waiter's entry, so only its score keeps it ahead of those that arrive during the claim.
+#[test]
+fn a_waiter_that_is_offered_a_slot_on_arrival_keeps_its_position_after_a_failed_claim() {
+    let mut waiter = asking();
+    let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
+    waiter.handle_reply(call, C1, Reply::Offered { slot: 0, score: Some(77) }, at(1));
+
+    for (next, reply) in [(2, Reply::Offered { slot: 0, score: None }), (3, Reply::QueueFull)] {
+        waiter.claim_failed(waiter.doubt(), held_by_one(), at(2));
+        waiter.supply(owner(next), false, true, at(2));
+        let (call, operation) = drain(&mut waiter, C1, at(2)).remove(0);
+        assert!(matches!(operation, Operation::Queue { score: Some(77), .. }), "{operation:?}");
+        waiter.handle_reply(call, C1, reply, at(2));
+    }
+}
+
+/// A release looks for waiters only on the best node, so a waiter must not stop at the second.
+#[test]
+fn a_waiter_moves_to_the_best_of_several_usable_nodes() {
+    for number in 0..20 {
+        let names: Vec<_> = (0..5).map(|node| Some(NodeName::of(&[number, node]))).collect();
+        let ranks = rank(b"k", &names, Quorum::of(5).unwrap());
+        let mut waiter = Waiter { ranks, rank: 2, state: State::Queued { poll: at(1_000) }, ..asking() };
+        let mut signals = Signals::default();
+        ranks.set().for_each(|node| signals.add(Signal::Usable(node)));
+
+        waiter.handle_signals(&signals, at(10));
+
+        assert_eq!(waiter.node(), ranks.as_slice()[0], "{ranks:?}");
+    }
+}
