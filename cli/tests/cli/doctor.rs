@@ -344,27 +344,31 @@ fn total_outages_are_reported_as_a_danger() {
 /// Nodes that load their data refuse locks. That is a danger if they are too many, and over when they have loaded it.
 #[test]
 fn nodes_that_are_loading_data_are_reported() {
-    let builder = || good().args(["--enable-debug-command", "yes"]);
-    if !Server::start().version().at_least((7, 0), (7, 2)) {
-        return harness::skip_version("needs enable-debug-command (Redis 7.0)");
-    }
-    let servers = [builder().start(), builder().start(), good().start()];
+    // Loading takes 25 ms for each key, and the server replies between keys.
+    let slow = ["--key-load-delay", "25000", "--loading-process-events-interval-bytes", "1024"];
+    let builder = || good().args(slow).args(["--rdbcompression", "no"]);
+    let Ok(first) = builder().try_start() else {
+        return harness::skip_version("needs loading-process-events-interval-bytes");
+    };
+    let servers = [first, builder().start(), good().start()];
     let urls: Vec<_> = servers.iter().map(Server::url).collect();
     assert_found(&urls, &[], 0, &[]);
-    // The harness's own connection would time out during the reload.
+    // The harness has no connection to a server until it has loaded its data.
     let ask = |url: &str, command: &str| {
-        let mut connection = redis::Client::open(url).expect("an address").get_connection().expect("up");
+        let mut connection = redis::Client::open(url)?.get_connection()?;
         redis::Cmd::new().arg(Vec::from_iter(command.split(' '))).query::<redis::Value>(&mut connection)
     };
     for server in &servers[..2] {
-        server.command(&["DEBUG", "POPULATE", "2000", "filler", "2048"]);
-        server.command(&["CONFIG", "SET", "rdbcompression", "no"]);
-        server.command(&["CONFIG", "SET", "loading-process-events-interval-bytes", "1024"]);
-        server.command(&["CONFIG", "SET", "key-load-delay", "25000"]);
+        server.command(&["EVAL", "for i = 1, 2000 do redis.call('SETRANGE', i, 2048, 'x') end", "0"]);
+        server.command(&["BGREWRITEAOF"]);
+        let is_zero = |field| server.info("persistence", field).as_deref() == Some("0");
+        eventually("it has a snapshot", || {
+            is_zero("aof_rewrite_scheduled") && is_zero("aof_rewrite_in_progress")
+        });
     }
     let (code, found, value) = thread::scope(|scope| {
-        for url in &urls[..2] {
-            scope.spawn(|| ask(url, "DEBUG RELOAD").expect("reloaded"));
+        for (server, url) in servers[..2].iter().zip(&urls) {
+            scope.spawn(|| server.restart());
             eventually("it loads", || {
                 ask(url, "GET any").is_err_and(|error| error.code() == Some("LOADING"))
             });
