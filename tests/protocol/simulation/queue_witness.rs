@@ -87,7 +87,7 @@ impl World {
                             self.counters.add(Seen::HandedOverByPoll);
                         }
                     }
-                    Reply::Offered { .. } => {
+                    Reply::Offered { score, .. } => {
                         std::mem::take(&mut turns)
                             .into_iter()
                             .for_each(|owner| self.see_turn(node, owner, true));
@@ -99,6 +99,9 @@ impl World {
                                     .is_some_and(|waiter| waiter.arrival.is_none() && !waiter.had_turn))
                         {
                             self.see_turn(node, subject, false);
+                        }
+                        if let (Some(_), Some(waiter)) = (score, self.owners[subject].waiter) {
+                            self.waiters[waiter].arrival.get_or_insert(self.now);
                         }
                         // An owner that missed an offer may have re-entered. Repeating that offer leaves the new entry.
                         let place = &mut self.servers[node];
