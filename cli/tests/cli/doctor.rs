@@ -341,7 +341,7 @@ fn total_outages_are_reported_as_a_danger() {
     }
 }
 
-/// Nodes that load their data refuse locks. That is a danger if they are too many, and over when they have loaded it.
+/// Nodes that load their data refuse locks. That is a danger if they are too many. Afterwards only their restart delay remains.
 #[test]
 fn nodes_that_are_loading_data_are_reported() {
     // Loading takes 25 ms for each key, and the server replies between keys.
@@ -379,7 +379,7 @@ fn nodes_that_are_loading_data_are_reported() {
     });
     let both = ["no-majority", "refuses-locks"].iter().all(|fault| found.contains(*fault));
     assert!(code == 2 && both, "{value:#}");
-    assert_found(&urls, &[], 0, &[]);
+    assert_found(&urls, &[], 2, &["no-majority", "too-young"]);
 }
 
 /// `doctor` gives the same cause for a down node as `nodes`, including hints about TLS.
