@@ -76,8 +76,8 @@ case ${1:-} in
 '')
     cargo nextest run "${simulated[@]}" --no-run
     beside "simulation and model checker" simulation
-    beside "documentation examples" documentation
     step "workspace" nextest -E 'not binary(protocol)'
+    beside "documentation examples" documentation
     beside "containers" containers
     step "native commands on Valkey" native_commands
     collect
