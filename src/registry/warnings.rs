@@ -8,7 +8,7 @@ use tracing::subscriber::{DefaultGuard, set_default};
 use tracing::{Dispatch, Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-/// The warnings logged on this thread, one per line.
+/// The warnings logged on this thread, one per line, with their fields.
 #[derive(Clone, Default)]
 pub(crate) struct Warnings(Arc<Mutex<String>>);
 
@@ -30,9 +30,7 @@ impl Warnings {
 
 impl Visit for Warnings {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        if field.name() == "message" {
-            *self.0.lock().unwrap() += &format!("{value:?}\n");
-        }
+        *self.0.lock().unwrap() += &format!("{field}={value:?} ");
     }
 }
 
@@ -40,6 +38,7 @@ impl<S: Subscriber> Layer<S> for Warnings {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         if *event.metadata().level() == Level::WARN {
             event.record(&mut self.clone());
+            self.0.lock().unwrap().push('\n');
         }
     }
 }

@@ -1,16 +1,67 @@
-//! Tests of the probe and permission commands against a scripted server.
+//! A scripted server for the tests of this layer, and tests of the probe and permission commands against it.
 
+use std::fmt::Display;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, RedisConnectionInfo};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
+use super::address::Address;
 use super::command::{Capabilities, NativeDelete};
 use super::permissions::Permissions;
 use super::probe::marker;
 use super::probe::reading::{self, MarkerValue, Plan, Probe};
+use super::settings::Settings;
 use crate::clock::Clock;
+use crate::config::ConnectionOptions;
+use crate::protocol::message::ClientId;
+use crate::protocol::quorum::{NodeId, Quorum};
+use crate::protocol::timeout::Timeouts;
+use crate::registry::{CleanupChannel, ListsInUse, NodeTable, Wakeups};
+
+/// The commands that a scripted server has received.
+pub(super) type Received = Arc<Mutex<Vec<String>>>;
+
+/// The settings of a client's only node, without queues or a restart delay.
+pub(super) fn settings(address: &str) -> Settings {
+    let clock = Clock::Tokio(tokio::time::Instant::now());
+    let quorum = Quorum::of(1).unwrap();
+    Settings {
+        address: Address::parse(address).unwrap(),
+        node: NodeId::new(0),
+        clock: clock.clone(),
+        connection: ConnectionOptions::default(),
+        connect_timeout: Some(Duration::from_secs(30)),
+        timeouts: Timeouts::fixed(Duration::from_millis(100)),
+        backlog: 256,
+        client_name: "test".into(),
+        prefix: Arc::default(),
+        wakeups: Wakeups::new(ClientId::from_bytes([1; 16]), clock, CleanupChannel::channel().0),
+        in_queue: false,
+        delay: None,
+        node_table: NodeTable::new(quorum),
+        lists_in_use: ListsInUse::new(quorum, Vec::new(), false),
+    }
+}
+
+/// A bulk string reply, without its last line break.
+pub(super) fn bulk(text: &str) -> String {
+    format!("${}\r\n{text}", text.len())
+}
+
+/// How many of the received commands start with `start`.
+pub(super) fn count(received: &Received, start: &str) -> usize {
+    received.lock().unwrap().iter().filter(|command| command.starts_with(start)).count()
+}
+
+/// Lets a scripted server and its connection finish a round trip, while the paused clock stands still.
+pub(super) async fn round_trip() {
+    for _ in 0..10 {
+        tokio::task::yield_now().await;
+    }
+}
 
 /// Parses the first command in `input`. Returns its arguments joined by spaces, and its length in
 /// bytes. Arguments must not contain line breaks.
@@ -24,29 +75,35 @@ fn command(input: &str) -> Option<(String, usize)> {
 }
 
 /// Answers each command on this connection, until it ends.
-pub(super) async fn serve(mut stream: DuplexStream, mut reply: impl FnMut(&str) -> String) {
+pub(super) async fn serve(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    mut reply: impl FnMut(&str) -> String,
+) {
     let mut input = Vec::new();
     while stream.read_buf(&mut input).await.is_ok_and(|count| count > 0) {
         while let Some((command, length)) = command(&String::from_utf8_lossy(&input)) {
             input.drain(..length);
-            stream.write_all(reply(&command).as_bytes()).await.unwrap();
+            if stream.write_all(reply(&command).as_bytes()).await.is_err() {
+                return;
+            }
         }
     }
 }
 
 /// Connects to a scripted server. Also returns a log of the commands that it receives.
-async fn connected(
-    reply: impl Fn(&str) -> &'static str + Send + 'static,
-) -> (MultiplexedConnection, Arc<Mutex<Vec<String>>>) {
+pub(super) async fn connected<T: Display>(
+    mut reply: impl FnMut(&str) -> T + Send + 'static,
+) -> (MultiplexedConnection, Received) {
     let (here, there) = tokio::io::duplex(64 * 1024);
-    let received = Arc::<Mutex<Vec<String>>>::default();
+    let received = Received::default();
     let log = received.clone();
     tokio::spawn(serve(there, move |command| {
         log.lock().unwrap().push(command.to_owned());
         format!("{}\r\n", reply(command))
     }));
     let info = RedisConnectionInfo::default().set_skip_set_lib_name();
-    let connected = MultiplexedConnection::new_with_config(&info, here, AsyncConnectionConfig::new()).await;
+    let config = AsyncConnectionConfig::new().set_response_timeout(None);
+    let connected = MultiplexedConnection::new_with_config(&info, here, config).await;
     let (connection, driver) = connected.unwrap();
     tokio::spawn(driver);
     (connection, received)
@@ -60,7 +117,7 @@ async fn mark(reply: fn(&str) -> &'static str, replaces: Option<&str>) -> (Probe
         replaces: replaces.map(|marker| marker.as_bytes().into()),
         ..Plan::default()
     };
-    let probe = marker::set(&connection, &clock, &plan, std::time::Duration::from_secs(2)).await.unwrap();
+    let probe = marker::set(&connection, &clock, &plan, Duration::from_secs(2)).await.unwrap();
     let received = received.lock().unwrap().clone();
     (probe, received)
 }
@@ -78,6 +135,12 @@ async fn a_new_marker_is_dated_to_the_nodes_last_data_loss() {
         let (probe, received) = mark(reply, replaces).await;
         assert!(received[1].ends_with(date), "{received:?}");
         assert_eq!(probe.marker, MarkerValue::Found(b"a:1"[..].into()));
+        assert_eq!((probe.time, probe.follows_write), (Some(10_000_005), true));
+    }
+    // A value of this length may have been truncated, so it cannot be compared.
+    for (length, command) in [(63, "EVAL"), (64, "SET")] {
+        let (_, received) = mark(reply, Some(&"x".repeat(length))).await;
+        assert!(received[1].starts_with(command), "{received:?}");
     }
 }
 
@@ -149,4 +212,16 @@ async fn optional_probe_commands_may_fail_with_any_error() {
 
     let (starting, _) = connected(|_| "-LOADING the dataset").await;
     assert!(reading::read(&starting, &clock, &plan).await.is_err());
+    assert!(reading::read(&starting, &clock, &Plan::default()).await.is_err());
+}
+
+#[tokio::test]
+async fn a_probe_records_its_kind_and_the_corrections_of_the_clock() {
+    let (connection, _) = connected(|_| "$-1").await;
+    let clock = Clock::system(tokio::runtime::Handle::current());
+    clock.put_forward(Duration::from_secs(1));
+
+    let probe = reading::read(&connection, &clock, &Plan { whole: true, ..Plan::default() }).await.unwrap();
+
+    assert_eq!((probe.whole, probe.put_forward), (true, 1));
 }

@@ -9,4 +9,6 @@ pub(super) mod poll;
 mod replicas;
 pub(super) mod replicate;
 pub(super) mod seed;
+#[cfg(test)]
+mod tests;
 pub(super) mod watch;

@@ -283,6 +283,24 @@ mod tests {
     }
 
     #[test]
+    fn servers_are_equal_by_address_or_by_name_unless_their_ids_differ() {
+        let server = |host, address: &str, id: Option<&[u8]>| Server {
+            addresses: vec![address.parse().unwrap()],
+            id: id.map(Id::of),
+            ..Server::new(Endpoint::new(host, 1).unwrap())
+        };
+        for (other, expected) in [
+            (server("b", "10.0.0.1:1", Some(b"y")), true),
+            (server("b", "10.0.0.2:1", None), false),
+            (server("a", "10.0.0.2:1", None), true),
+            (server("a", "10.0.0.2:1", Some(b"x")), true),
+            (server("a", "10.0.0.2:1", Some(b"y")), false),
+        ] {
+            assert_eq!(server("a", "10.0.0.1:1", Some(b"x")) == other, expected, "{other:?}");
+        }
+    }
+
+    #[test]
     fn a_sentinels_credentials_are_mentioned_only_if_it_rejected_them() {
         let login = Address::parse("redis://192.0.2.1").unwrap();
         let sentinel = Sentinel { group: "locks".into(), user: None, password: None };

@@ -309,6 +309,15 @@ mod tests {
         assert_eq!((found.groups.join(","), found.syncs()), ("locks".to_owned(), Some(5)));
     }
 
+    #[test]
+    fn lists_are_bounded_and_take_only_numbered_fields() {
+        let lines = (0..40).map(|n| format!("slave{n}:lag=2\nmaster{n}:name=a\n"));
+        let found = info(&format!("redis_mode:sentinel\nother:name=b\n{}", String::from_iter(lines)));
+        assert_eq!(found.groups, vec![Arc::from("a"); MAX_LISTED]);
+        assert_eq!(found.replicas.iter().filter(|replica| !replica.is_silent).count(), MAX_LISTED);
+        assert!(found.is_sentinel && !info("redis_mode:standalone").is_sentinel);
+    }
+
     /// Otherwise a node that one client finds old enough could be too young for a client that starts later.
     #[test]
     fn uptime_has_subsecond_precision_if_the_server_reports_its_time() {

@@ -332,3 +332,6 @@ pub(crate) fn have_diverged((before, wall_before): (Instant, u64), (now, wall): 
     let wall_elapsed = Duration::from_micros(wall.saturating_sub(wall_before));
     now.since(before).abs_diff(wall_elapsed) > MAX_CLOCK_DIVERGENCE || wall < wall_before
 }
+
+#[cfg(test)]
+mod tests;

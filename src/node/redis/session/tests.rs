@@ -18,13 +18,14 @@ use super::super::connect::io::Io;
 use super::super::failure::Failed;
 use super::super::handshake::{Connector, Negotiated};
 use super::super::probe::schedule::have_diverged;
-use super::super::tests::serve;
+use super::super::tests::{bulk, connected, count, round_trip, serve, settings};
 use super::liveness::BUSY_PING_INTERVAL;
 use super::*;
 use crate::clock::Clock;
-use crate::config::{ConnectionOptions, Credentials, CredentialsProvider};
-use crate::node::{Cork, Limits, Node, Outgoing, State, node};
-use crate::protocol::message::{CallId, ClientId, Key, NotSent, Owner};
+use crate::config::{Credentials, CredentialsProvider};
+use crate::node::{Call, Cork, Limits, Node, Outgoing, State, node};
+use crate::protocol::in_doubt::{Cleanup, Doubt};
+use crate::protocol::message::{CallId, Key, NotSent, Owner};
 use crate::protocol::message::{Operation, Reply};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::reconnect::Failure;
@@ -34,13 +35,13 @@ use crate::protocol::time::Instant;
 use crate::protocol::timeout::Timeouts;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::NodeName;
-use crate::registry::{CleanupChannel, ListsInUse, Mailbox, NodeTable, Wakeups};
+use crate::registry::{CleanupChannel, Mailbox, NodeTable};
 
 mod batching;
 mod confirmations;
+mod pipeline;
 mod probes;
-
-const REPLY_TIMEOUT: Duration = Duration::from_millis(100);
+mod replication;
 
 /// One node of a client, before its first connection.
 struct Fixture {
@@ -54,30 +55,12 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let clock = Clock::Tokio(TokioInstant::now());
+        let settings = settings("redis://192.0.2.1");
         let (cleanups, _) = CleanupChannel::channel();
-        let node_table = NodeTable::new(Quorum::of(1).unwrap());
-        let address = Address::parse("redis://192.0.2.1").unwrap();
-        let id = NodeId::new(0);
-        let limits = Limits { backlog: 16 };
-        let name = address.name().clone();
-        let (node, inbox) = node(id, name, limits, cleanups.clone(), Arc::default(), node_table.clone());
-        let settings = Settings {
-            address,
-            node: id,
-            clock: clock.clone(),
-            connection: ConnectionOptions::default(),
-            connect_timeout: Some(Duration::from_secs(30)),
-            timeouts: Timeouts::fixed(REPLY_TIMEOUT),
-            backlog: limits.backlog,
-            client_name: "test".into(),
-            prefix: Arc::default(),
-            wakeups: Wakeups::new(ClientId::from_bytes([1; 16]), clock.clone(), cleanups),
-            in_queue: false,
-            delay: None,
-            node_table,
-            lists_in_use: ListsInUse::new(Quorum::of(1).unwrap(), Vec::new(), false),
-        };
+        let limits = Limits { backlog: settings.backlog };
+        let name = settings.address.name().clone();
+        let (node, inbox) =
+            node(settings.node, name, limits, cleanups, Arc::default(), settings.node_table.clone());
         let shutdown = CancellationToken::new();
         let mailbox = Mailbox::new();
         Self { node, inbox, history: History::new(&settings), settings, shutdown, mailbox }
@@ -88,6 +71,17 @@ fn set(node: &Node, mailbox: &Arc<Mailbox>) -> Result<ConnectionId, NotSent> {
     let ttl = Ttl::unchecked(Duration::from_secs(10));
     let operation = Operation::Set { key: Key::new(*b"k"), owner: Owner::from_bytes([7; 16]), ttl };
     node.send(Outgoing { operation, cleanup: None, mailbox: mailbox.clone(), call: CallId(0) })
+}
+
+/// Admits a call, and takes it from the inbox as a session would.
+async fn admit(node: &Node, inbox: &mut Inbox, mailbox: &Arc<Mailbox>, operation: Operation) -> Call {
+    let cleanup = operation.owner().filter(|_| operation.releases()).map(|owner| {
+        let ttl = Ttl::unchecked(Duration::from_secs(1));
+        let doubt = Doubt::known(Instant::default(), ttl);
+        Box::new(Cleanup::new(NodeId::new(0), operation.key().clone(), owner, doubt, ttl, Default::default()))
+    });
+    node.send(Outgoing { operation, cleanup, mailbox: mailbox.clone(), call: CallId(0) }).unwrap();
+    inbox.call().await.unwrap()
 }
 
 /// A connection, and the server's end of it.

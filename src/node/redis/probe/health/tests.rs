@@ -1,6 +1,8 @@
 //! What a sequence of probes makes of one node.
 
 use super::*;
+use crate::node::redis::address::Address;
+use crate::protocol::fixtures::{at, ms};
 use crate::protocol::quorum::Quorum;
 use crate::registry::warnings::Warnings;
 
@@ -187,7 +189,7 @@ fn a_server_that_hides_its_replication_is_reported_once() {
 fn only_a_step_of_the_nodes_clock_asks_for_an_early_probe() {
     let mut health = delayed();
     for (second, node_second, expected) in [(0, 1_000, false), (5, 1_005, false), (10, 1_070, true)] {
-        let at = crate::protocol::fixtures::at(1_000_000 + 1_000 * second);
+        let at = at(1_000_000 + 1_000 * second);
         let probe = with_info(probe("a", "master", "x:0"), &format!("uptime_in_seconds:{node_second}"));
         health.handle_probe(&Probe { sent: at, received: at, time: Some(node_second * 1_000_000), ..probe });
         assert_eq!(health.awaits_clock(), expected, "at {second} s");
@@ -213,13 +215,12 @@ fn an_invalidated_marker_needs_a_probe_that_was_sent_afterwards() {
 /// Another client has already replaced the marker, which is then the evidence that the probe reports.
 #[test]
 fn a_promoted_replica_is_told_from_a_restarted_primary() {
-    let at = crate::protocol::fixtures::at;
     let probed = |run, millis, info: &str| Probe {
         sent: at(millis),
         received: at(millis),
         ..with_info(probe(run, "master", run), info)
     };
-    for (former, uptime, expected) in [("old", 500, true), ("old", 5, false), ("other", 500, false)] {
+    for (former, uptime, expected) in [("old", 7, true), ("old", 6, false), ("other", 500, false)] {
         let mut health = delayed();
         health.handle_probe(&probed("a", 900_000, "master_replid:old\r\nuptime_in_seconds:800"));
         let info = format!("master_replid:new\r\nmaster_replid2:{former}\r\nuptime_in_seconds:{uptime}");
@@ -227,5 +228,164 @@ fn a_promoted_replica_is_told_from_a_restarted_primary() {
         health.handle_probe(&probed("b", 905_000, &info));
 
         assert_eq!(health.server_info.took_over, expected.then_some(at(905_000)), "{former} {uptime}");
+    }
+}
+
+#[test]
+fn a_full_probe_replaces_the_servers_settings_and_keeps_what_the_client_has_learnt() {
+    let mut health = delayed();
+    assert!(!health.has_marker());
+    health.handle_probe(&probe("a", "master", "x:0"));
+    health.handle_capabilities(Capabilities { no_scripts: Some("EVAL"), ..Capabilities::default() });
+    for count in [5, 3] {
+        health.handle_count(&Count { count: Some(count), received: at(1), forbidden: Vec::new() });
+    }
+    assert_eq!(health.server_info.delayed_by, Some(Evidence::WentBack));
+    let mut full = with_info(
+        probe("a", "master", "x:0"),
+        "redis_version:7.0.1\naof_enabled:1\nmaxmemory_policy:noeviction",
+    );
+    full.info.fsync = Some("always".into());
+
+    health.handle_probe(&full);
+
+    let info = health.node_table.server_info(health.node);
+    let texts = [&info.version, &info.fsync, &info.eviction].map(Option::as_deref);
+    assert_eq!(texts, ["Redis 7.0.1", "always", "noeviction"].map(Some));
+    assert_eq!((info.append_only, info.scripts), (Some(true), Some(ScriptUse::Missing)));
+    assert!(info.delayed_by == Some(Evidence::WentBack) && health.has_marker());
+}
+
+#[test]
+fn a_periodic_probe_describes_the_server_process_only_if_it_may_have_changed() {
+    for (known, found, whole, expected) in [
+        ("a", "a", true, true),
+        ("a", "a", false, false),
+        ("a", "b", false, true),
+        ("a", "", false, true),
+        ("", "a", false, false),
+    ] {
+        let mut health = delayed();
+        health.handle_probe(&probe(known, "master", "x:0"));
+        let probe = Probe { whole, ..with_info(probe(found, "master", "x:0"), "uptime_in_seconds:9") };
+        assert_eq!(health.reading(&probe).run.is_some(), expected, "{known} {found} {whole}");
+    }
+}
+
+#[test]
+fn the_counted_run_is_the_last_that_a_primary_reported() {
+    let mut health = delayed();
+    for (run, role, whole, expected) in
+        [("a", "master", true, Some("a")), ("", "master", false, Some("a")), ("a", "slave", false, None)]
+    {
+        health.handle_probe(&Probe { whole, ..probe(run, role, "x:0") });
+        assert_eq!(health.run_to_count().as_deref(), expected);
+    }
+}
+
+#[test]
+fn a_reading_has_all_evidence_of_a_rollback_or_promotion() {
+    let probe = with_info(probe("a", "master", "x:0"), "master_replid:new\nmaster_replid2:old");
+
+    let reading = delayed().reading(&Probe { probe_count: Some(4), has_served: Some(false), ..probe });
+
+    assert_eq!([reading.replication, reading.former], [b"new", b"old"].map(|id| Some(Id::of(id))));
+    assert_eq!((reading.probe_count, reading.has_served), (Some(4), Some(false)));
+}
+
+#[test]
+fn a_canary_without_a_marker_shows_that_a_server_is_not_new() {
+    for (has_canary, age) in [(false, ms(500)), (true, Duration::ZERO)] {
+        let mut health = Health { node_table: NodeTable::new(Quorum::of(1).unwrap()), ..delayed() };
+        let probe = probe("a", "master", "");
+        health.handle_probe(&Probe { marker: MarkerValue::Absent, has_canary: Some(has_canary), ..probe });
+        assert_eq!(health.node_table.adopt(health.node, false, at(0)).age(ms(500)), Some(age));
+    }
+}
+
+#[test]
+fn an_address_with_confirm_needs_confirmation_and_no_warning_about_replicas() {
+    let (warnings, _listening) = Warnings::listen();
+    let mut health = delayed();
+    health.set_topology(Address::parse("redis://192.0.2.1?confirm=1").unwrap().topology());
+
+    health.handle_probe(&probe("a", "", "x:0"));
+    health.handle_probe(&with_info(probe("a", "master", "x:0"), "slave0:ip=b,port=1,state=online,offset=7"));
+
+    assert!(health.node_table.needs_confirmation(health.node));
+    assert_eq!(warnings.count("replicas"), 0);
+}
+
+/// A probe of an old server, whose clock shows `node_second` at the client's `second`. It takes 100 ms.
+fn timed(run: &str, second: u64, node_second: u64) -> Probe {
+    let sent = at(1_000_000 + 1_000 * second);
+    let probe = with_info(probe(run, "master", &format!("{run}:0")), "uptime_in_seconds:900");
+    Probe { sent, received: sent.after(ms(100)), time: Some(node_second * 1_000_000), ..probe }
+}
+
+/// A step forward may turn out to be a pause of the client.
+#[test]
+fn a_step_of_the_nodes_clock_is_logged_at_once_only_if_it_is_backward() {
+    for (node_second, at_once) in [(900, 1), (1_100, 0)] {
+        let (warnings, _listening) = Warnings::listen();
+        let mut health = delayed();
+        health.handle_probe(&timed("a", 0, 1_000));
+        health.handle_probe(&timed("a", 5, node_second));
+        assert_eq!(warnings.count("may have forgotten a lock"), at_once);
+        health.handle_probe(&timed("a", 6, node_second + 1));
+        assert_eq!(warnings.count("may have forgotten a lock"), 1);
+    }
+}
+
+#[test]
+fn a_pause_of_the_client_costs_no_node_its_vote_whenever_it_reports_the_jump() {
+    let first = delayed();
+    let other = |node| Health { node: NodeId::new(node), node_table: first.node_table.clone(), ..delayed() };
+    let mut nodes = [(other(0), "a"), (other(1), "b"), (other(2), "c")];
+    nodes.iter_mut().for_each(|(health, run)| health.handle_probe(&timed(run, 0, 1_000)));
+    let votes = |health: &Health| health.memory.eligibility().objection(at(1_066_000)).is_none();
+
+    for (health, run) in &mut nodes {
+        health.handle_probe(&timed(run, 5, 1_065));
+    }
+
+    assert_eq!(nodes.each_ref().map(|(health, _)| health.awaits_clock()), [true, false, false]);
+    nodes[0].0.sync_clock();
+    assert!(nodes.iter().all(|(health, _)| !health.awaits_clock() && votes(health)));
+}
+
+#[test]
+fn a_missing_permission_is_logged_once_and_not_for_each_use() {
+    let (warnings, _listening) = Warnings::listen();
+    let mut log = delayed().log;
+    for _ in 0..2 {
+        log.note_missing(&["SET", "SET of the marker", "HGET of the probe counter"]);
+        log.connected(None, Some(&"no channel".into()));
+    }
+    let counts = ["forbids commands", "HGET of the", "SET of the", "cannot wake waiters"];
+    assert_eq!(counts.map(|text| warnings.count(text)), [1, 1, 0, 1]);
+}
+
+#[test]
+fn each_eviction_policy_is_logged_once() {
+    let (warnings, _listening) = Warnings::listen();
+    let mut health = delayed();
+    for (policy, count) in [("noeviction", 0), ("allkeys-lru", 1), ("allkeys-lru", 1), ("volatile-ttl", 2)] {
+        health.handle_probe(&with_info(probe("a", "master", "x:0"), &format!("maxmemory_policy:{policy}")));
+        assert_eq!(warnings.count("may evict"), count, "{policy}");
+    }
+}
+
+#[test]
+fn confirm_is_advised_only_where_it_can_work() {
+    for (id, lacks_confirm, expected) in
+        [("master_replid:a", false, 1), ("master_replid:a", true, 0), ("", false, 0)]
+    {
+        let (warnings, _listening) = Warnings::listen();
+        let mut health = delayed();
+        health.log.lacks_confirm = lacks_confirm;
+        let info = format!("slave0:ip=b,port=1,state=online,offset=7\n{id}");
+        health.handle_probe(&with_info(probe("a", "master", "x:0"), &info));
+        assert_eq!(warnings.count("add confirm=1"), expected);
     }
 }

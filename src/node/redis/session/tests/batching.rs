@@ -5,7 +5,6 @@ use std::sync::Mutex;
 use super::*;
 use crate::protocol::fencing::Retention;
 use crate::protocol::fixtures::{at, ms, owner, ttl};
-use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::validity::Drift;
 
 const KEYS: [&str; 3] = ["key-a", "key-b", "key-c"];

@@ -1,9 +1,10 @@
-//! What a session publishes and logs about the confirmations of a group's primary.
+//! The confirmations of a group's primary, and what a session publishes and logs about them.
 
 use super::*;
-use crate::node::redis::group::confirm::Confirming;
+use crate::node::redis::group::confirm::{Confirming, Kind};
+use crate::node::redis::tests::Received;
 use crate::protocol::fixtures::ms;
-use crate::protocol::group::{CONFIRMATION_VALIDITY, Confirmation};
+use crate::protocol::group::{ACK_TIMEOUT, CONFIRMATION_VALIDITY, Confirmation};
 use crate::protocol::restart::Eligibility;
 use crate::registry::warnings::Warnings;
 
@@ -23,7 +24,7 @@ async fn eligibility_after(replicas: usize, pauses: &[Duration]) -> Vec<Eligibil
         String::from_iter(listed)
     );
     let mut record = "$-1\r\n".to_owned();
-    let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
+    let bulk = |text: &str| bulk(text) + "\r\n";
     tokio::spawn(serve(server, move |command| match command.split(' ').collect::<Vec<_>>()[..] {
         ["WAIT", ..] => format!(":{}\r\n", if started.elapsed() < ms(1_000) { replicas } else { 0 }),
         ["INFO", "replication"] => bulk(&info),
@@ -93,4 +94,103 @@ async fn a_clock_correction_does_not_shorten_the_wait_for_a_new_primary() {
         assert_eq!(node_table.eligibility(*node, after(2)), expected);
     }
     assert_eq!(node_table.eligibility(*node, after(3)), Eligibility::Unconfirmed);
+}
+
+/// A primary with one replica. It answers the first command that starts like an entry of `errors` with that error.
+async fn primary(errors: &[(&'static str, &'static str)]) -> (MultiplexedConnection, Received) {
+    let mut errors = errors.to_vec();
+    let mut record = "$-1".to_owned();
+    connected(move |command| {
+        if let Some(index) = errors.iter().position(|(start, _)| command.starts_with(start)) {
+            return format!("-{}", errors.remove(index).1);
+        }
+        match command.split(' ').collect::<Vec<_>>()[..] {
+            ["WAIT", ..] => ":1".into(),
+            ["INFO", _] => bulk("role:master\nmaster_replid:a\nsync_full:1\nsync_partial_ok:0"),
+            ["TIME"] => "*2\r\n:1000\r\n:0".into(),
+            ["GET", _] => record.clone(),
+            ["SET", _, term] | ["EVAL", .., "SET", term] => {
+                record = bulk(term);
+                "+OK".into()
+            }
+            _ => "+OK".into(),
+        }
+    })
+    .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_decides_whether_a_confirmation_is_repeated_and_how_it_fails() {
+    const FULL: (&str, &str) = ("HINCRBY", "OOM full");
+    let mut settings = settings("redis://192.0.2.1?confirm=1");
+    settings.connect_timeout = Some(ms(200));
+    for (errors, expected) in [
+        (&[FULL][..], None),
+        (&[FULL, ("EVAL", "OOM full")], Some(Kind::Full)),
+        (&[FULL, ("EVAL", "NOPERM no")], Some(Kind::Full)),
+        (&[("WAIT", "NOPERM no")], Some(Kind::Unsupported)),
+        (&[("HINCRBY", "BUSY a script")], Some(Kind::Temporary)),
+        (&[("HINCRBY", "READONLY a replica")], Some(Kind::NotPrimary)),
+        (&[("GET", "WRONGTYPE a list")], None),
+        (&[("GET", "BUSY a script")], Some(Kind::Temporary)),
+    ] {
+        let (connection, received) = primary(errors).await;
+        let verdict = Confirming::new(&connection, &settings, 1).run(&settings, &settings.address).await;
+        assert_eq!(verdict.unwrap().err().map(|refusal| refusal.kind), expected, "{errors:?}");
+        assert_ne!(count(&received, "WAIT 1 100"), 0, "half the connect timeout");
+    }
+}
+
+/// A link to a [`primary`] that was confirmed just now.
+async fn confirmed(settings: &Settings, errors: &[(&'static str, &'static str)]) -> Link {
+    settings.node_table.set_eligibility(settings.node, Eligibility::COUNTS);
+    let (mut link, _) = link().await;
+    let until = settings.clock.now().after(CONFIRMATION_VALIDITY);
+    let confirming = Confirming::new(&primary(errors).await.0, settings, 1);
+    link.negotiated.confirmation = Some((confirming, Ok(Confirmation { until, ..Confirmation::default() })));
+    link
+}
+
+/// Sends the monitor's next round trip, and handles its replies.
+async fn step(monitor: &mut Monitor<'_>) -> Result<(), Leave> {
+    let cx = &mut Context::from_waker(Waker::noop());
+    monitor.poll(cx)?;
+    round_trip().await;
+    monitor.poll(cx)
+}
+
+#[tokio::test(start_paused = true)]
+async fn replies_are_held_back_only_while_an_expired_confirmation_needs_more_round_trips() {
+    for (idle, expected) in [(ms(1_000), false), (CONFIRMATION_VALIDITY, true)] {
+        let settings = settings("redis://192.0.2.1?confirm=1");
+        let link = confirmed(&settings, &[("HINCRBY", "OOM full")]).await;
+        let mut monitor = Monitor::new(&settings, &link).unwrap();
+        tokio::time::sleep(idle).await;
+
+        monitor.before_requests(&link);
+
+        assert_eq!(monitor.blocked_until(), TokioInstant::now() + ACK_TIMEOUT);
+        assert!(!monitor.holds_replies());
+        assert!(step(&mut monitor).await.is_ok());
+        assert_eq!(monitor.holds_replies(), expected);
+    }
+}
+
+/// G2 and G6.
+#[tokio::test(start_paused = true)]
+async fn a_slow_confirmation_starts_a_search_and_a_demoted_primary_is_left_unconfirmed() {
+    let settings = settings("redis://192.0.2.1?confirm=1");
+    let link = confirmed(&settings, &[("HINCRBY", "READONLY a replica")]).await;
+    let mut monitor = Monitor::new(&settings, &link).unwrap();
+    tokio::time::sleep(ms(1_000)).await;
+    monitor.before_requests(&link);
+    assert!(!monitor.should_search());
+    tokio::time::sleep(ms(200)).await;
+    assert!(monitor.should_search());
+
+    assert!(matches!(step(&mut monitor).await, Err(Leave::Replaced)));
+    drop(monitor);
+
+    let eligibility = settings.node_table.eligibility(settings.node, settings.clock.now());
+    assert_eq!(eligibility, Eligibility::Unconfirmed);
 }

@@ -77,7 +77,11 @@ async fn a_jump_of_the_nodes_clock_is_probed_again_once_it_has_settled() {
 
     let settled = 2 * PROBE_INTERVAL + CLOCK_SETTLES;
     let probes = probes(&commands);
-    assert!(probes.last().is_some_and(|last| (settled..settled + ms(300)).contains(last)), "{probes:?}");
+    // Two regular probes, and one that the jump has requested from all nodes.
+    assert!(
+        matches!(probes[..], [_, _, _, last] if (settled..settled + ms(300)).contains(&last)),
+        "{probes:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
