@@ -11,8 +11,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use super::address::Address;
 use super::command::{Capabilities, NativeDelete};
 use super::permissions::Permissions;
-use super::probe::marker;
 use super::probe::reading::{self, MarkerValue, Plan, Probe};
+use super::probe::{counter, marker};
 use super::settings::Settings;
 use crate::clock::Clock;
 use crate::config::ConnectionOptions;
@@ -224,4 +224,16 @@ async fn a_probe_records_its_kind_and_the_corrections_of_the_clock() {
     let probe = reading::read(&connection, &clock, &Plan { whole: true, ..Plan::default() }).await.unwrap();
 
     assert_eq!((probe.whole, probe.put_forward), (true, 1));
+}
+
+#[tokio::test]
+async fn probe_counters_are_pruned_only_above_32_runs() {
+    for (runs, expected) in [(32, 0), (33, 1)] {
+        let fields = format!("*{runs}{}", "\r\n$3\r\nold".repeat(runs));
+        let (connection, received) =
+            connected(move |command| if command.starts_with("HKEYS") { fields.clone() } else { ":1".into() })
+                .await;
+        counter::increment(&connection, &settings("redis://192.0.2.1"), "now".into(), true).await.unwrap();
+        assert_eq!(count(&received, "HDEL"), expected);
+    }
 }

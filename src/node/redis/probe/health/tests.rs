@@ -354,6 +354,24 @@ fn a_pause_of_the_client_costs_no_node_its_vote_whenever_it_reports_the_jump() {
     assert!(nodes.iter().all(|(health, _)| !health.awaits_clock() && votes(health)));
 }
 
+/// The length of a pause is known only to within the probes' round trips.
+#[test]
+fn a_pause_postpones_the_vote_of_a_node_that_has_not_reported_it_by_its_uncertainty() {
+    let mut silent = delayed();
+    silent.handle_probe(&timed("a", 0, 1_000));
+    for (node, run) in [(1, "b"), (2, "c")] {
+        let mut health =
+            Health { node: NodeId::new(node), node_table: silent.node_table.clone(), ..delayed() };
+        health.handle_probe(&timed(run, 0, 1_000));
+        health.handle_probe(&timed(run, 5, 1_065));
+    }
+    let Eligibility::CountsFrom(before) = silent.memory.eligibility() else { panic!("no vote") };
+
+    silent.sync_clock();
+
+    assert_eq!(silent.memory.eligibility(), Eligibility::CountsFrom(before.after(ms(200))));
+}
+
 #[test]
 fn a_missing_permission_is_logged_once_and_not_for_each_use() {
     let (warnings, _listening) = Warnings::listen();
