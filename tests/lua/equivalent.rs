@@ -11,7 +11,7 @@ pub struct Equivalent {
     pub why: &'static str,
 }
 
-pub const EQUIVALENT: [Equivalent; 11] = [
+pub const EQUIVALENT: [Equivalent; 13] = [
     Equivalent {
         from: "left >= tonumber(ttl)",
         to: &["left > tonumber(ttl)"],
@@ -48,6 +48,16 @@ pub const EQUIVALENT: [Equivalent; 11] = [
         from: "queue, 0, 0, 'WITHSCORES'",
         to: &["queue, 0, 1, 'WITHSCORES'", "queue, 0, -1, 'WITHSCORES'"],
         why: "only the first of the list is read",
+    },
+    Equivalent {
+        from: "before - 1)[1]",
+        to: &["before + 1)[1]", "before - 0)[1]"],
+        why: "only the first entry of the range is read",
+    },
+    Equivalent {
+        from: "[1], 1, 32) or ''",
+        to: &["[1], 1, 32) or 'x'"],
+        why: "any text that is not an owner means that nobody is ahead",
     },
     Equivalent {
         from: " and not refused",

@@ -214,6 +214,9 @@ fn check_replies(expected: &[(Operation, Answer)], result: Value) -> Result<(), 
             Value::BulkString(text) if expected.len() > 1 => {
                 Reply::Refused(String::from_utf8_lossy(&text).into())
             }
+            Value::ServerError(error) if expected.len() > 1 => {
+                return Err(format!("a nested error: {error}"));
+            }
             real => script_reply(operation, real),
         };
         if !is_answer(answer, &reply) {
