@@ -196,7 +196,7 @@ struct Limits {
 
 impl Limits {
     /// Just below what two idle cores reach in a debug build.
-    const SOAK: Self = Self { rate: 200.0, availability: 99.99, recovery: ms(1_000), pairs: 300 };
+    const SOAK: Self = Self { rate: 450.0, availability: 99.99, recovery: ms(300), pairs: 300 };
 
     /// These only show that clients make progress, so that a short run passes beside other work.
     const SHARED_MACHINE: Self = Self { rate: 10.0, availability: 98.0, recovery: ms(3_000), pairs: 40 };
