@@ -142,7 +142,7 @@ async fn release_works_without_access_to_the_queue() {
     let others = client(cluster.urls()).await;
     clients::all_vote(&redlock).await;
 
-    let guard = redlock.try_acquire("k").await.expect("free");
+    let guard = clients::held_on_all(&redlock, "k").await;
     let waits = tokio::spawn(others.lock("k").wait(SOON).into_future());
     let line = "{k}:redquorum:line";
     eventually(SOON, "a client waits in the queue", || cluster.iter().any(|server| server.exists(line)))
