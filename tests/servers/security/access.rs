@@ -281,7 +281,7 @@ async fn the_documented_permissions_are_enough() {
     eventually(SOON, "all nodes", || one.nodes().iter().all(|node| node.health == redquorum::Health::Up))
         .await;
 
-    let mut guard = one.acquire("k").await.expect("the guard ends");
+    let mut guard = clients::held_on_all(&one, "k").await;
     let (waiter, second) =
         (tokio::spawn(other.lock("k").into_future()), tokio::spawn(other.lock("k").into_future()));
     let waiting = async || one.inspect("k").await.expect("a name").waiting();
