@@ -73,14 +73,19 @@ fn set(node: &Node, mailbox: &Arc<Mailbox>) -> Result<ConnectionId, NotSent> {
     node.send(Outgoing { operation, cleanup: None, mailbox: mailbox.clone(), call: CallId(0) })
 }
 
-/// Admits a call, and takes it from the inbox as a session would.
-async fn admit(node: &Node, inbox: &mut Inbox, mailbox: &Arc<Mailbox>, operation: Operation) -> Call {
+/// Sends an operation, with a cleanup if it is a release.
+fn send(node: &Node, mailbox: &Arc<Mailbox>, operation: Operation) {
     let cleanup = operation.owner().filter(|_| operation.releases()).map(|owner| {
         let ttl = Ttl::unchecked(Duration::from_secs(1));
         let doubt = Doubt::known(Instant::default(), ttl);
         Box::new(Cleanup::new(NodeId::new(0), operation.key().clone(), owner, doubt, ttl, Default::default()))
     });
     node.send(Outgoing { operation, cleanup, mailbox: mailbox.clone(), call: CallId(0) }).unwrap();
+}
+
+/// Sends an operation, and takes its call from the inbox as a session would.
+async fn admit(node: &Node, inbox: &mut Inbox, mailbox: &Arc<Mailbox>, operation: Operation) -> Call {
+    send(node, mailbox, operation);
     inbox.call().await.unwrap()
 }
 
@@ -265,7 +270,7 @@ fn extend(node: &Node, mailbox: &Arc<Mailbox>, seconds: u64) {
     let owner = Owner::from_bytes([7; 16]);
     let ttl = Ttl::unchecked(Duration::from_secs(seconds));
     let operation = Operation::Extend { key: Key::new(*b"k"), owner, ttl, carry: None };
-    node.send(Outgoing { operation, cleanup: None, mailbox: mailbox.clone(), call: CallId(0) }).unwrap();
+    send(node, mailbox, operation);
 }
 
 /// Without scripts, an extension that was never answered may still shorten a later one. So on the next connection a longer

@@ -4,8 +4,7 @@ use std::sync::Mutex;
 
 use super::*;
 use crate::protocol::fencing::Retention;
-use crate::protocol::fixtures::{at, ms, owner, ttl};
-use crate::protocol::validity::Drift;
+use crate::protocol::fixtures::{ms, owner, ttl};
 
 const KEYS: [&str; 3] = ["key-a", "key-b", "key-c"];
 
@@ -51,12 +50,7 @@ async fn batches(
     let mut running = pin!(Session::new(inbox, link, history, settings).run(shutdown));
     for _ in 0..2 {
         for key in KEYS.map(|key| Key::new(key.as_bytes())) {
-            let doubt = Doubt::known(at(0), ttl(1_000));
-            let cleanup =
-                Cleanup::new(NodeId::new(0), key.clone(), owner(1), doubt, ttl(1_000), Drift::default());
-            let operation = operation(key);
-            let cleanup = operation.releases().then(|| Box::new(cleanup));
-            node.send(Outgoing { operation, cleanup, mailbox: mailbox.clone(), call: CallId(0) }).unwrap();
+            send(node, mailbox, operation(key));
         }
         tokio::select! {
             _ = &mut running => panic!("the connection was given up"),
