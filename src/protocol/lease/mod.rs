@@ -550,6 +550,7 @@ impl Lease {
                 self.retry_budget.as_mut().and_then(|retry_budget| retry_budget.poll_final(now))
             {
                 self.count(node, refusal, now);
+                self.give_up_doubted(now);
             }
         }
         if self.reply_deadline().is_some_and(|deadline| was_due || deadline <= now) {

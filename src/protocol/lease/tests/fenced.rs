@@ -304,6 +304,26 @@ fn an_implausibly_high_counter_is_accepted_if_two_nodes_report_it() {
     }
 }
 
+/// A node whose refusal has become final can no longer corroborate a counter, so the claim ends before its timeout.
+#[test]
+fn a_claim_with_an_implausibly_high_counter_fails_once_its_retries_are_over() {
+    let mut lease = careful(3);
+    lease.retry_refusals();
+    let sends = drain(&mut lease, at(0));
+    for (send, reply) in sends.iter().zip([number(FAR), number(100), held()]) {
+        answer(&mut lease, send, reply, at(10));
+    }
+
+    let mut now = at(10);
+    while let Some(due) = lease.poll_timeout() {
+        now = due;
+        lease.handle_timeout(now);
+        round_trip(&mut lease, now, &held(), now);
+    }
+    assert!(matches!(lease.poll_event(), Some(Event::Failed(_))));
+    assert_eq!(now, at(30), "three round trips");
+}
+
 /// The attempt fails on timeout, or once no node is left that could corroborate an implausible counter. The report
 /// names the cause.
 #[test]
