@@ -5,7 +5,8 @@ use redquorum::protocol::time::Instant;
 /// Nanoseconds of true time since the history began.
 pub type TrueTime = u64;
 
-/// One millisecond of it.
+/// One microsecond and one millisecond of it.
+pub const MICRO: u64 = 1_000;
 pub const MILLI: u64 = 1_000_000;
 
 const MILLION: u64 = 1_000_000;

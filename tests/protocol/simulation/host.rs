@@ -62,6 +62,8 @@ pub struct Queued {
     /// Its number in the order of arrival, and how many later waiters have got a lock before it.
     pub arrival: Option<u64>,
     pub overtaken: usize,
+    /// Its last claim during which it was overtaken.
+    pub overtaken_in: Option<usize>,
     pub had_turn: bool,
     pub unpolled: Unpolled,
     /// The node on which it queues, or is about to.

@@ -6,7 +6,7 @@ use redquorum::node::store::WakeUp;
 use redquorum::protocol::message::{ConnectionId, HolderValue, Operation, Owner, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
 
-use super::clock::TrueTime;
+use super::clock::{MICRO, TrueTime};
 use super::counters::Seen;
 use super::host::Queued;
 use super::invariants::{self, Invariant};
@@ -242,11 +242,9 @@ impl World {
         let arrival = *self.waiters[waiter].arrival.get_or_insert(self.now);
         let waiting = &mut self.queue_records[key * self.plan.nodes + node].waiting;
         if !waiting.contains(&waiter) {
-            // After a failed claim, a reader or a waiter for a permit re-enters at its old position. Waiters that
-            // arrived in the same instant came over one connection, in the order in which they began to wait.
+            // After a failed claim, a reader or a waiter for a permit re-enters at its old position.
             let is_later = |other: &usize| {
-                self.waiters[waiter].takes_turns
-                    && (self.waiters[*other].arrival, *other) > (Some(arrival), waiter)
+                self.waiters[waiter].takes_turns && self.waiters[*other].arrival > Some(arrival)
             };
             waiting.insert(waiting.iter().position(is_later).unwrap_or(waiting.len()), waiter);
         }
@@ -274,7 +272,8 @@ impl World {
         if handed && self.clients[self.waiters[waiter].client].deaf {
             self.counters.add(Seen::PollerHandedTo);
         }
-        let waiting = self.queue_record(key, node).waiting.clone();
+        let mut waiting = self.queue_record(key, node).waiting.clone();
+        waiting.retain(|other| *other == waiter || !self.are_tied(waiter, *other));
         for skipped in waiting.iter().take_while(|other| **other != waiter && waiting.contains(&waiter)) {
             self.see_skipped(key, node, *skipped);
         }
@@ -292,6 +291,14 @@ impl World {
         if !left && !line.voted.contains(&waiter) {
             line.voted.push(waiter);
         }
+    }
+
+    /// Whether two waiters may have the same position after one has re-entered. Positions count microseconds, and a
+    /// simulated server, unlike a real one, can execute two commands in the same microsecond.
+    fn are_tied(&self, waiter: usize, other: usize) -> bool {
+        let (waiter, other) = (&self.waiters[waiter], &self.waiters[other]);
+        let gap = waiter.arrival.zip(other.arrival).map(|(one, other)| one.abs_diff(other));
+        waiter.takes_turns && (waiter.had_turn || other.had_turn) && gap.is_some_and(|gap| gap < MICRO)
     }
 
     /// An earlier waiter was passed over.
@@ -328,7 +335,9 @@ impl World {
                 && earlier.key == key
                 && earlier.arrival.is_some_and(|first| arrival.is_none_or(|own| first < own))
                 && other != waiter
+                && (earlier.claim.is_none() || earlier.claim != earlier.overtaken_in)
             {
+                earlier.overtaken_in = earlier.claim;
                 earlier.overtaken += 1;
                 let finding = request_invariants::overtaken_rarely(other, earlier.overtaken, holders);
                 self.demand(Invariant::OvertakenRarely, finding);

@@ -62,10 +62,10 @@ pub fn holds_only_earlier_keys(world: &World, task: usize, waiter: usize) -> Fin
 }
 
 /// A waiter is overtaken a bounded number of times by those who entered the queue after it. Waiters that are woken
-/// together claim in any order, so the bound grows with the number of holders that may coexist. If a newcomer spoils
-/// the waiter's claim, the other permits keep changing hands until it is back in its place. Calm histories.
+/// together claim in any order, so the bound grows with the number of holders that may coexist. While the waiter claims
+/// one permit, the others keep changing hands as fast as they are released, which counts as once. Calm histories.
 pub fn overtaken_rarely(waiter: usize, times: usize, holders: usize) -> Finding {
-    require(times <= 2 * holders + 2 * (holders - 1), || format!("w{waiter} was overtaken {times} times"))
+    require(times <= 2 * holders, || format!("w{waiter} was overtaken {times} times"))
 }
 
 /// While someone waits, a free permit is taken within a few round trips: an attempt, a claim that newcomers spoil, and
