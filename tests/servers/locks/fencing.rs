@@ -235,13 +235,10 @@ async fn parts_with_a_forged_token_are_refused() {
 async fn foreign_data_in_a_counter_key_blocks_only_new_fenced_locks() {
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
-    for foreign in [&["SET", COUNTER, "no counter"][..], &["RPUSH", COUNTER, "no counter"]] {
-        let replace = || {
-            for server in cluster.iter() {
-                server.command(&["DEL", COUNTER]);
-                server.command(foreign);
-            }
-        };
+    for foreign in ["SET", "RPUSH"] {
+        // In one step, because the slowest node may not have executed the last claim yet.
+        let script = "redis.call('DEL', KEYS[1]) redis.call(ARGV[1], KEYS[1], 'no counter')";
+        let replace = || cluster.command(&["EVAL", script, "1", COUNTER, foreign]);
         replace();
         let refused = redlock.lock("k").fenced().wait(SOON).await;
         assert!(matches!(refused, Err(AcquireError::TokensExhausted { .. })), "{foreign:?}: {refused:?}");
