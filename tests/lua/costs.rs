@@ -83,7 +83,16 @@ fn company(key: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 fn queue() -> Deed {
     let (polls, rename_from, score) = (true, None, None);
     let (owner, client) = (owner(2), client(2));
-    script(move |key| Operation::Queue { key, owner, client, polls, rename_from, score, hand_over: ttl() })
+    script(move |key| Operation::Queue {
+        key,
+        owner,
+        client,
+        polls,
+        rename_from,
+        yields: false,
+        score,
+        hand_over: ttl(),
+    })
 }
 
 fn hand_over() -> Deed {

@@ -39,7 +39,16 @@ fn ask(connection: &mut Connection, operation: &Operation) -> Reply {
 
 fn look(key: &Key, owner: Owner, client: ClientId) -> Operation {
     let (polls, rename_from, score) = (false, None, None);
-    Operation::Queue { key: key.clone(), owner, client, polls, rename_from, score, hand_over: life() }
+    Operation::Queue {
+        key: key.clone(),
+        owner,
+        client,
+        polls,
+        rename_from,
+        yields: false,
+        score,
+        hand_over: life(),
+    }
 }
 
 fn leave(key: &Key, owner: Owner, client: ClientId) -> Operation {

@@ -212,6 +212,9 @@ pub fn draw(seed: u64, compares: bool) -> History {
         (Theme::Line, _) => drawn.wakes_nobody(by_release),
         (Theme::Fencing, _) => drawn.lengthens_a_counter(),
     }
+    if theme == Theme::Line {
+        drawn.yields();
+    }
     match theme {
         Theme::Line if seed % 2 == 1 => drawn.skips_a_dead_legacy_waiter(by_release, seed % 16 > 7),
         Theme::Line => drawn.serves_a_legacy_waiter(by_release),
@@ -402,7 +405,16 @@ impl Drawing {
         let queue = |who: Owner, polls| {
             let client = client_of(who);
             let (rename_from, score) = (None, None);
-            Operation::Queue { key: key.clone(), owner: who, client, polls, rename_from, score, hand_over }
+            Operation::Queue {
+                key: key.clone(),
+                owner: who,
+                client,
+                polls,
+                rename_from,
+                yields: false,
+                score,
+                hand_over,
+            }
         };
         self.delete(&key);
         let ttl = Ttl::unchecked(Duration::from_millis(TTLS[0]));
@@ -482,6 +494,28 @@ impl Drawing {
         self.look(later, Some(earlier));
     }
 
+    /// A waiter gives up its reservation, and another client polls just before or after the key stops being kept free.
+    fn yields(&mut self) {
+        let [key, _] = keys();
+        self.pass_one_of(&[130_000_000]);
+        self.delete(&key);
+        self.look(owner(0), None);
+        let life = self.pick(&HAND_OVERS);
+        let yielding = Operation::Queue {
+            key,
+            owner: owner(3),
+            client: client_of(owner(3)),
+            polls: false,
+            rename_from: Some(owner(0)),
+            yields: true,
+            score: Some(0),
+            hand_over: Ttl::unchecked(Duration::from_millis(life)),
+        };
+        self.ask_if(vec![], yielding);
+        self.pass_one_of(&[7, 1_000 * (life - 1), 1_000 * life]);
+        self.look(owner(4), None);
+    }
+
     /// Before a waiter there are more dead entries than one look or release passes over. They are of a client that is
     /// silent, or of one that does not listen.
     fn meets_the_dead(&mut self, by_release: bool) {
@@ -528,6 +562,7 @@ impl Drawing {
                 client,
                 polls: false,
                 rename_from,
+                yields: false,
                 score,
                 hand_over,
             };
@@ -547,7 +582,10 @@ impl Drawing {
         let [key, _] = keys();
         let hand_over = Ttl::unchecked(Duration::from_millis(HAND_OVERS[0]));
         let (client, polls, score) = (client_of(owner), false, None);
-        self.ask_if(vec![], Operation::Queue { key, owner, client, polls, rename_from, score, hand_over });
+        self.ask_if(
+            vec![],
+            Operation::Queue { key, owner, client, polls, rename_from, yields: false, score, hand_over },
+        );
     }
 
     fn delete(&mut self, key: &Key) {
@@ -587,7 +625,9 @@ impl Drawing {
             *most = MOST.to_string().into_bytes();
         }
         if let Operation::HandOver { .. } | Operation::Queue { .. } = operation {
-            *words.last_mut().expect("an argument") = MAX_SKIPPED_ENTRIES.to_string().into_bytes();
+            let last =
+                words.len() - 1 - usize::from(matches!(operation, Operation::Queue { yields: true, .. }));
+            words[last] = MAX_SKIPPED_ENTRIES.to_string().into_bytes();
         }
         self.history.scripts.insert(words[1].clone());
         let staging = unusual.map_or_else(Staging::default, |unusual| unusual.staging(&operation));
@@ -664,8 +704,8 @@ impl Drawing {
                     holder.filter(|_| self.happens(40)).unwrap_or(Owner::from_bytes([other; 16]))
                 });
                 let score = self.happens(15).then(|| self.now - self.pick(&[0, 1, 5_000_000]));
-                let polls = self.happens(25);
-                Operation::Queue { key, owner, client, polls, rename_from, score, hand_over }
+                let (polls, yields) = (self.happens(25), rename_from.is_some() && self.happens(25));
+                Operation::Queue { key, owner, client, polls, rename_from, yields, score, hand_over }
             }
             (Theme::Line, 14) => Operation::Release { key, owner, asks: true },
             (Theme::Line, _) | (_, 7) => Operation::HandOver { key, owner, client, hand_over },

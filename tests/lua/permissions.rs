@@ -118,7 +118,7 @@ impl Drawing {
                 entries.retain(|entry| entry.0 != *owner);
                 let lives = |client: ClientId| {
                     let look = polls.iter().find(|(other, ..)| *other == client);
-                    look.is_some_and(|(_, at, ..)| self.now / 1_000 - at <= SILENT_AFTER.as_millis() as u64)
+                    look.is_some_and(|(_, at, ..)| self.now / 1_000 <= at + SILENT_AFTER.as_millis() as u64)
                 };
                 let first = entries.iter().position(|(_, client, _)| lives(*client))?;
                 if first + 1 != entries.len() {

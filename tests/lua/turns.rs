@@ -69,6 +69,7 @@ fn draw(scene: Scene, random: &mut StdRng) -> Operation {
                 client,
                 polls: member == 4,
                 rename_from,
+                yields: false,
                 score: None,
                 hand_over,
             }

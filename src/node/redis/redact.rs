@@ -74,7 +74,8 @@ mod tests {
         let polls = false;
         let rename_from = None;
         let score = None;
-        let queue = Operation::Queue { key, owner, client, polls, rename_from, score, hand_over };
+        let queue =
+            Operation::Queue { key, owner, client, polls, rename_from, yields: false, score, hand_over };
         let place = |holder: &str| {
             let [before, entered, time, left] = [0, 1, 17, 17].map(Value::Int);
             Value::Array(vec![before, bulk("1717"), entered, time, bulk(holder), left])

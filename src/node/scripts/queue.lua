@@ -10,6 +10,7 @@
 -- - 7: maximum queue length
 -- - 8: wake-up channel prefix
 -- - 9: maximum dead entries to skip
+-- - 10: present if the waiter yields: it queues instead of taking over the reservation
 -- Returns 1 if the key is reserved for the owner, or 2 if the queue is full. Otherwise returns:
 -- - 1: the number of entries ahead
 -- - 2: the entry's score
@@ -20,7 +21,7 @@
 --   say that more dead entries may be ahead and the client must poll again.
 local key, queue, polls = KEYS[1], KEYS[2], KEYS[3]
 local owner, client, earlier, hand_over = ARGV[1], ARGV[2], ARGV[4], ARGV[6]
-local member = owner .. client
+local member, yields = owner .. client, ARGV[10]
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 
@@ -31,7 +32,8 @@ if held == false then forget_last(polls) end
 -- Each poll renews QUEUE_TTL (60 s). Run EXPIRE before creating anything, so that a user without
 -- this permission leaves no key without a TTL.
 local polls_existed = redis.call('EXPIRE', polls, 60)
-local poll_prefix = (ARGV[3] == '1' and 'p' or 'w') .. string.format('%.0f', now)
+-- A waiter that yields dates its poll ahead, and turn.lua leaves the key free until then.
+local poll_prefix = (ARGV[3] == '1' and 'p' or 'w') .. string.format('%.0f', yields and now + hand_over or now)
 
 -- Records the reservation and dequeues the owner. Also dequeues the previous owner, which may have
 -- claimed the key while still queued.
@@ -44,8 +46,14 @@ local function record_reservation()
     return 1
 end
 if earlier ~= '' and held == earlier then
-    redis.call('SET', key, owner, 'PX', hand_over)
-    return record_reservation()
+    if not yields then
+        redis.call('SET', key, owner, 'PX', hand_over)
+        return record_reservation()
+    end
+    redis.call('DEL', key)
+    -- This may delete the hash, so enter.lua must set its TTL again.
+    redis.call('HDEL', polls, '@')
+    held, polls_existed = false, 0
 end
 if held == owner then
     -- A failed extension is harmless, because no client relies on a reservation before claiming the

@@ -6,15 +6,22 @@ while held == false and not refused and skipped < tonumber(ARGV[9]) do
     skipped = skipped + 1
     local first = redis.call('ZRANGE', queue, 0, 0, 'WITHSCORES')
     local other = first[1]
-    if other == member then
+    if other == member and not yields then
         redis.call('SET', key, owner, 'PX', hand_over)
         return record_reservation()
     end
-    redis.call('ZREM', queue, other)
     local other_client = string.sub(other, 33)
     local poll = redis.call('HGET', polls, other_client)
+    local age = poll and now - tonumber(string.sub(poll, 2, 14))
+    -- The first waiter yields the key to its holder. A poll that is dated further ahead means that
+    -- this node's clock was set back.
+    if age and age < 0 and age >= -hand_over then
+        refused = true
+        break
+    end
+    redis.call('ZREM', queue, other)
     -- A client is live if it has polled within SILENT_AFTER (3000 ms).
-    if poll and now - tonumber(string.sub(poll, 2, 14)) <= 3000 then
+    if age and age <= 3000 then
         local next = string.sub(other, 1, 32)
         redis.call('SET', key, next, 'PX', hand_over)
         redis.call('HSET', polls, '@', other)

@@ -99,7 +99,7 @@ impl Store {
             Operation::HandOver { key, owner, client, hand_over } => {
                 self.hand_over(key, (*owner, *client), *hand_over, now)
             }
-            Operation::Queue { key, owner, client, polls, rename_from, score, hand_over } => {
+            Operation::Queue { key, owner, client, polls, rename_from, yields, score, hand_over } => {
                 let owner = *owner;
                 let client = *client;
                 let hand_over = *hand_over;
@@ -108,6 +108,7 @@ impl Store {
                     client,
                     polls: *polls,
                     earlier: *rename_from,
+                    yields: *yields,
                     score: *score,
                     hand_over,
                 };

@@ -61,7 +61,7 @@ pub(super) struct WaitQueue {
 /// The last poll of a client that has entries in the queue.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Poll {
-    /// The time of the poll; `None` while the client counts as unresponsive.
+    /// The time of the poll, dated ahead while its waiter yields; `None` while the client counts as unresponsive.
     at: Option<u64>,
     polls: bool,
     entries: u64,
@@ -71,7 +71,7 @@ struct Poll {
 enum Turn {
     /// The waiter that sent this poll is first in the queue, and gets the key.
     Asking,
-    /// The key went to the first live waiter, or no waiter can be woken.
+    /// The key went to the first live waiter, or that waiter yields, or no waiter can be woken.
     Settled,
     /// Undecided, because the queue has more dead entries than one call may skip.
     Unfinished,
@@ -83,8 +83,16 @@ pub(super) struct PollRequest {
     pub(super) client: ClientId,
     pub(super) polls: bool,
     pub(super) earlier: Option<Owner>,
+    pub(super) yields: bool,
     pub(super) score: Option<u64>,
     pub(super) hand_over: Ttl,
+}
+
+impl PollRequest {
+    /// The time to record for this poll. A waiter that yields dates it ahead.
+    fn dated(&self, now: Instant) -> u64 {
+        millis(now) + if self.yields { self.hand_over.as_millis() } else { 0 }
+    }
 }
 
 impl WaitQueue {
@@ -160,6 +168,12 @@ impl WaitQueue {
             .filter(|poll| poll.at.is_some_and(|at| now.saturating_sub(at) <= silent))
     }
 
+    /// Whether a client's last poll is dated ahead, by no more than a waiter that yields would date it.
+    fn yields(&self, client: ClientId, now: u64, hand_over: Ttl) -> bool {
+        let dated = self.last_polls.get(&client).and_then(|poll| poll.at);
+        dated.is_some_and(|dated| now < dated && dated <= now + hand_over.as_millis())
+    }
+
     /// Clears the record of the last hand-over. If its recipient is not the owner that has just `released` the key, it
     /// let its reservation expire, so its client is marked as unresponsive.
     fn forget_last(&mut self, released: Option<Owner>) {
@@ -192,7 +206,7 @@ impl WaitQueue {
             self.last_polls.get(&request.client).map_or(0, |poll| poll.entries) + u64::from(entered);
         self.last_polls.insert(
             request.client,
-            Poll { at: Some(millis(now)), polls: request.polls, entries: entries.max(1) },
+            Poll { at: Some(request.dated(now)), polls: request.polls, entries: entries.max(1) },
         );
         Some(entered)
     }
@@ -215,17 +229,20 @@ impl Store {
     pub(super) fn queue(&mut self, key: &Key, request: &PollRequest, now: Instant) -> Reply {
         let at = millis(now);
         let member = (request.owner, request.client);
-        let held = self.live(key, now).map(|entry| entry.value.clone());
-        let held_by = |owner: Owner| held == Some(StoredValue::Owner(owner));
+        let mut held = self.live(key, now).map(|entry| entry.value.clone());
         let mut queue = self.queues.remove(key).unwrap_or_default();
         queue.expire(at);
         if held.is_none() {
             queue.forget_last(None);
         }
         queue.polls_expire = millis(now.after(QUEUE_TTL));
-        let renamed = request.earlier.is_some_and(held_by);
-        if renamed || held_by(request.owner) {
-            queue.record_reservation(member, request.earlier, at, request.polls);
+        let renamed = request.earlier.is_some_and(|earlier| held == Some(StoredValue::Owner(earlier)));
+        if renamed && request.yields {
+            self.entries.remove(key);
+            queue.last = None;
+            held = None;
+        } else if renamed || held == Some(StoredValue::Owner(request.owner)) {
+            queue.record_reservation(member, request.earlier, request.dated(now), request.polls);
             self.store_queue(key, queue);
             match self.live(key, now).filter(|_| !renamed) {
                 Some(entry) => entry.extend_ttl(request.hand_over, now),
@@ -242,7 +259,7 @@ impl Store {
         if held.is_none() {
             match self.reserve_for_first(key, &mut queue, request.hand_over, Some(member), now) {
                 Turn::Asking => {
-                    queue.record_reservation(member, request.earlier, at, request.polls);
+                    queue.record_reservation(member, request.earlier, request.dated(now), request.polls);
                     self.store_queue(key, queue);
                     self.reserve(key, request.owner, request.hand_over, now);
                     return Reply::Reserved;
@@ -268,6 +285,10 @@ impl Store {
     ) -> Turn {
         for _ in 0..self.max_skipped {
             let Some((next, score)) = queue.pop() else { return Turn::Settled };
+            if asking.is_some() && queue.yields(next.1, millis(now), hand_over) {
+                queue.insert(next, score);
+                return Turn::Settled;
+            }
             if Some(next) == asking {
                 queue.insert(next, score);
                 return Turn::Asking;
@@ -484,6 +505,7 @@ mod tests {
             client: client(whose),
             polls: false,
             earlier: None,
+            yields: false,
             score: None,
             hand_over,
         }

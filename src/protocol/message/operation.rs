@@ -89,6 +89,10 @@ pub enum Operation {
         /// The waiter's previous owner value, if it has changed after a failed claim (rule 2). That owner's queue entry
         /// and reservation move to `owner`.
         rename_from: Option<Owner>,
+        /// Gives up the reservation of `rename_from` and queues instead. No poll then reserves the key for this client
+        /// until its next poll, or for `hand_over`, so that the holder can restore its key. A release still hands over.
+        /// Not for a semaphore, whose queue withholds a slot after every failed claim.
+        yields: bool,
         /// The waiter's earlier position in the queue (its arrival time), to restore if the node has no entry for it.
         score: Option<u64>,
         /// The TTL of the reservation.

@@ -74,6 +74,7 @@ fn operations_report_their_name_key_owner_and_effect() {
                 client,
                 polls: false,
                 rename_from: None,
+                yields: false,
                 score: None,
                 hand_over,
             },

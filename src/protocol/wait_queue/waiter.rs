@@ -189,6 +189,8 @@ pub struct Waiter {
     no_ttl_since: Option<Instant>,
     /// Whether the last claim failed because of keys without a TTL.
     blocked_by_no_ttl: bool,
+    /// Whether the poll after the last failed claim gives up the reservation: see [`Waiter::claim_failed`].
+    yields: bool,
     /// Whether the latest claim started with plain sets, whose replies never show a TTL.
     claimed_with_sets: bool,
     /// Whether the client gets no wake-ups from this node, so that the waiter relies on polling.
@@ -239,6 +241,7 @@ impl Waiter {
             missed: None,
             no_ttl_since: None,
             blocked_by_no_ttl: false,
+            yields: false,
             claimed_with_sets: false,
             polls: false,
             leads: true,
@@ -569,12 +572,14 @@ impl Waiter {
 
     fn send_poll(&mut self, renaming: Option<Entry>, now: Instant) {
         let WaiterSettings { client, hand_over, .. } = self.settings;
+        self.yields &= renaming.is_some();
         let operation = Operation::Queue {
             key: self.key.clone(),
             owner: self.own.owner,
             client,
             polls: self.polls,
             rename_from: renaming.map(|earlier| earlier.owner),
+            yields: self.yields,
             score: self.score,
             hand_over,
         };
@@ -595,7 +600,7 @@ impl Waiter {
     }
 
     fn handle_place(&mut self, place: Place, now: Instant) {
-        let dropped = place.entered && self.had_entry;
+        let dropped = place.entered && self.had_entry && !self.yields;
         self.score = Some(place.score);
         self.had_entry = true;
         if self.semaphore().is_some() {
@@ -635,6 +640,9 @@ impl Waiter {
                 return;
             }
             pause = pause.min(since.after(NO_TTL_CLAIM_INTERVAL).since(now));
+        }
+        if self.yields && place.holder.is_none() {
+            pause = self.settings.hand_over.duration();
         }
         if place.unfinished {
             pause = UNFINISHED_POLL_PAUSE + Duration::from_micros(self.draw(1_000));

@@ -427,3 +427,31 @@ async fn idle_waiters_share_one_poll_a_second() {
     assert!(other.inspect(KEY).await.unwrap().waiting() == 500);
     drop(waiters);
 }
+
+/// A node lacks the holder's key, as after a restart or a contended acquire, and may be the one with the queue. The holder
+/// must get it back although others wait, or the next failure of a node would end its lock.
+#[tokio::test(start_paused = true)]
+async fn waiters_let_the_holder_restore_its_key_and_keep_their_order() {
+    for (lacking, round_trip) in (0..3).flat_map(|node| [1, 20, 100].map(|delay| (node, ms(delay)))) {
+        let cluster = MemoryCluster::new(3);
+        cluster.nodes().iter().for_each(|node| node.delay(round_trip));
+        let clients: [Redlock; 5] = build_clients(|| cluster.builder()).await;
+        let mut guard = clients[0].lock(KEY).keep_alive().await.unwrap();
+        tokio::time::sleep(round_trip).await;
+        assert!(cluster.node(lacking).forget(KEY));
+        let mut waiters = Vec::new();
+        for client in &clients[1..] {
+            waiters.push(waiter(client, ms(120_000)));
+            tokio::time::sleep(ms(500)).await;
+        }
+        tokio::time::sleep(ms(30_000)).await;
+
+        let holders: Vec<_> = cluster.nodes().iter().map(|node| node.holder(KEY)).collect();
+        assert!(holders.iter().all(|holder| *holder == holders[0]), "{round_trip:?}: {holders:?}");
+        for next in waiters {
+            guard.release().await.unwrap();
+            let turn = tokio::time::timeout(4 * round_trip, next).await.expect("the next in order");
+            guard = turn.unwrap().unwrap().0;
+        }
+    }
+}

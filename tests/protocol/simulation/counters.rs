@@ -188,6 +188,8 @@ counters! {
     DeadOwnerInQueue,
     /// The first waiter kept its reservation after a failed claim.
     VoteKept,
+    /// The first waiter left the key free, so that the holder could restore it.
+    Yielded,
     /// A new owner took over the entry and the reservation, and no trace of the earlier one was left.
     TakenOver,
     /// A new owner took over on another connection, so that the earlier one was released as well.

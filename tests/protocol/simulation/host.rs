@@ -342,6 +342,7 @@ impl Host for Actor<'_> {
         let owner = send.operation.owner().and_then(|owner| world.owner_number(owner)).expect("an owner");
         let (node, releases, pending_cleanup) = (send.node, send.operation.releases(), send.cleanup.clone());
         match send.operation {
+            Operation::Queue { yields: true, .. } => world.counters.add(Seen::Yielded),
             Operation::Queue { rename_from: Some(_), .. } => world.counters.add(Seen::VoteKept),
             Operation::Release { .. } => world.counters.add(Seen::VoteGivenBack),
             _ => {}

@@ -182,8 +182,8 @@ pub fn others_are_untouched(subject: Owner, operation: &Operation, change: &Chan
             (own(before) || before.is_none()) && matches!(after, Some(HolderValue::Owner(_)))
         }
         Operation::Queue { .. } if before.is_none() => matches!(after, Some(HolderValue::Owner(_))),
-        Operation::Queue { rename_from: Some(earlier), .. } => {
-            own(after) && *before == Some(HolderValue::Owner(*earlier))
+        Operation::Queue { rename_from: Some(earlier), yields, .. } => {
+            (*yields || own(after)) && *before == Some(HolderValue::Owner(*earlier))
         }
         _ => false,
     };

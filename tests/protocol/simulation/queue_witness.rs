@@ -73,7 +73,7 @@ impl World {
         let mut turns: Vec<_> = woken.filter(|owner| Some(*owner) != holder).collect();
         self.see_lapsed_vote(key, node, subject, operation, change);
         match operation {
-            Operation::Queue { rename_from, .. } => {
+            Operation::Queue { rename_from, yields, .. } => {
                 let earlier = rename_from.and_then(|earlier| self.owner_number(earlier));
                 let is_accepted = matches!(reply, Reply::Queued(_) | Reply::Offered { .. } | Reply::Reserved);
                 if let Some(earlier) = earlier.filter(|_| is_accepted) {
@@ -81,7 +81,7 @@ impl World {
                 }
                 match reply {
                     Reply::Queued(place) => {
-                        self.see_place(key, node, subject, place.entered);
+                        self.see_place(key, node, subject, place.entered, *yields);
                         if let Some(next) = holder.filter(|_| change.before != change.after) {
                             self.see_handed(key, node, next);
                             self.counters.add(Seen::HandedOverByPoll);
@@ -231,7 +231,7 @@ impl World {
         }
     }
 
-    fn see_place(&mut self, key: usize, node: usize, subject: usize, entered: bool) {
+    fn see_place(&mut self, key: usize, node: usize, subject: usize, entered: bool, yields: bool) {
         self.owners[subject].nodes[node].in_queue = true;
         let finding = invariants::settled_stays_clear(&self.owners[subject], node);
         self.demand(Invariant::SettledStaysClear, finding);
@@ -239,12 +239,16 @@ impl World {
             self.counters.add(Seen::DeadOwnerInQueue);
         }
         let Some(waiter) = self.owners[subject].waiter else { return };
-        let arrival = *self.waiters[waiter].arrival.get_or_insert(self.now);
-        let waiting = &mut self.queue_records[key * self.plan.nodes + node].waiting;
+        // A waiter that yields has had the reservation, so nobody on this node came before it.
+        let arrival = *self.waiters[waiter].arrival.get_or_insert(if yields { 0 } else { self.now });
+        let QueueWitness { waiting, voted, .. } = &mut self.queue_records[key * self.plan.nodes + node];
+        voted.retain(|other| !yields || *other != waiter);
         if !waiting.contains(&waiter) {
-            // After a failed claim, a reader or a waiter for a permit re-enters at its old position.
+            // After a failed claim, a reader, a waiter for a permit or one that yields re-enters at its old position.
+            // Waiters that arrived in the same instant came over one connection, in the order in which they began to wait.
             let is_later = |other: &usize| {
-                self.waiters[waiter].takes_turns && self.waiters[*other].arrival > Some(arrival)
+                (yields || self.waiters[waiter].takes_turns)
+                    && (self.waiters[*other].arrival, *other) > (Some(arrival), waiter)
             };
             waiting.insert(waiting.iter().position(is_later).unwrap_or(waiting.len()), waiter);
         }

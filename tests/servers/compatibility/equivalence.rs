@@ -105,7 +105,16 @@ fn operation() -> impl Strategy<Value = Step> {
                 10 => Operation::Claim { key, owner, ttl, fence: Some(Fence::Carry(carry)) },
                 11 => Operation::Extend { key, owner, ttl, carry: Some(carry) },
                 12 => Operation::Raise { key, owner, carry },
-                _ => Operation::Queue { key, owner, client, polls, rename_from, score: None, hand_over: ttl },
+                _ => Operation::Queue {
+                    key,
+                    owner,
+                    client,
+                    polls,
+                    rename_from,
+                    yields: false,
+                    score: None,
+                    hand_over: ttl,
+                },
             })
         })
 }

@@ -105,6 +105,32 @@ async fn contenders_never_overlap() {
     eventually(SOON, "nothing left", || keys_left(&cluster) == 0).await;
 }
 
+/// Each server in turn lacks the holder's key, and one of them has the queue. An extension restores the key although a
+/// client waits, and the release still hands over.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_waiter_lets_the_holder_restore_its_key() {
+    let cluster = Cluster::start(3);
+    let (redlock, other) = (client(cluster.urls()).await, client(cluster.urls()).await);
+    for (index, server) in cluster.iter().enumerate() {
+        let mut guard = held_on_all(&redlock, KEY).await;
+        let owner = server.get(KEY);
+        server.command(&["DEL", KEY]);
+        let waiter = tokio::spawn(other.lock(KEY).wait_forever().into_future());
+        until_waiting(&redlock, KEY, 1).await;
+
+        let started = Instant::now();
+        while server.get(KEY) != owner {
+            assert!(started.elapsed() < SOON, "server {index} has {:?}", server.get(KEY));
+            guard.extend(ms(10_000)).await.expect("held on two servers");
+            tokio::time::sleep(ms(50)).await;
+        }
+
+        guard.release().await.expect("released");
+        waiter.await.expect("no panic").expect("its turn").release().await.expect("released");
+        eventually(SOON, "nothing left", || keys_left(&cluster) == 0).await;
+    }
+}
+
 /// A key's very first waiter is handed the lock without waiting for its next poll. The releasing client may
 /// be dropped at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -55,7 +55,16 @@ fn lengthening(ttl: Duration) -> Vec<Vec<Operation>> {
         claim(None),
         claim(Some(Fence::Advance { candidate: 4_712, retention })),
         claim(Some(Fence::Carry(carry))),
-        vec![Operation::Queue { key: key.clone(), owner, client, polls, rename_from, score, hand_over: ttl }],
+        vec![Operation::Queue {
+            key: key.clone(),
+            owner,
+            client,
+            polls,
+            rename_from,
+            yields: false,
+            score,
+            hand_over: ttl,
+        }],
     ]
 }
 

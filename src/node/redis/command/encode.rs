@@ -165,7 +165,7 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
             cmd.arg(&owner[..]).arg(&client.to_hex()[..]).arg(hand_over.as_millis());
             cmd.arg(&names::channels(prefix)[..]).arg(MAX_SKIPPED_ENTRIES).arg(slot.map(u32::from));
         }
-        Operation::Queue { key, owner: waiter, client, polls, rename_from, score, hand_over } => {
+        Operation::Queue { key, owner: waiter, client, polls, rename_from, yields, score, hand_over } => {
             match Semaphore::of_waiter(key, *waiter) {
                 Some(semaphore) => primitives::semaphore_keys(cmd, &semaphore, prefix),
                 None => names::with_queue(key.as_bytes(), prefix, |queue, hash| {
@@ -184,7 +184,8 @@ fn script_arguments(cmd: &mut Cmd, operation: &Operation, owner: &OwnerHex, pref
             cmd.arg(hand_over.as_millis())
                 .arg(MAX_QUEUED_WAITERS)
                 .arg(&names::channels(prefix)[..])
-                .arg(MAX_SKIPPED_ENTRIES);
+                .arg(MAX_SKIPPED_ENTRIES)
+                .arg(yields.then_some(1));
         }
         Operation::Reader { key, action, .. } => primitives::encode_reader(cmd, key, owner, action, prefix),
         Operation::Auxiliary { key, request } => primitives::encode(cmd, key, request, prefix),

@@ -105,7 +105,16 @@ fn poll() -> Operation {
     let client = crate::protocol::message::ClientId::from_bytes([1; 16]);
     let hand_over = Ttl::unchecked(std::time::Duration::from_millis(500));
     let key = Key::new(*b"k");
-    Operation::Queue { key, owner: OWNER, client, polls: false, rename_from: None, score: None, hand_over }
+    Operation::Queue {
+        key,
+        owner: OWNER,
+        client,
+        polls: false,
+        rename_from: None,
+        yields: false,
+        score: None,
+        hand_over,
+    }
 }
 
 /// A poll returns a reservation or a queue position. The position is marked unfinished if there

@@ -187,6 +187,7 @@ fn operations() -> Vec<Operation> {
         client,
         polls: false,
         rename_from,
+        yields: false,
         score,
         hand_over: ttl,
     };

@@ -56,6 +56,9 @@ impl Waiter {
     /// `surrender`.
     ///
     /// - On the best reachable node, the waiter keeps its reservation and retries.
+    /// - If a holder outlasts the short retries, the waiter *yields*: it stays first in the queue, but leaves the key free
+    ///   between its claims. A reservation would keep the holder from restoring its key on this node for as long as
+    ///   anyone waits, and the lock would survive one failure fewer.
     /// - On any other node, it gives the reservation up without a hand-over, backs off, and re-enters on the best node.
     /// - After many claims that show no holder, it gives the reservation up with probability ½, even on the best node.
     ///   Two clients that disagree on the best node would otherwise block each other with their reservations forever.
@@ -81,6 +84,11 @@ impl Waiter {
             self.state = State::Wanting(Want::Rename);
             self.event = None;
             self.limit_retry(claim_failure.remaining);
+            self.yields = self.should_yield(claim_failure);
+            if self.yields {
+                // Without a score, the waiter got its reservation on arrival, so all others came later.
+                self.score.get_or_insert(0);
+            }
             return;
         }
         if claim_failure.best && !claim_failure.refused {
@@ -95,6 +103,11 @@ impl Waiter {
         }
         let pause = self.retry_pause() + Duration::from_millis(self.draw(40));
         self.state = State::BackingOff { until: now.after(pause) };
+    }
+
+    fn should_yield(&self, ClaimFailure { holder, endless, remaining, .. }: ClaimFailure) -> bool {
+        let stays = holder && remaining.is_none_or(|left| left > self.settings.hand_over.duration());
+        stays && !endless && retry(self.failed_claims) == LONGEST_RETRY && self.semaphore().is_none()
     }
 
     fn limit_retry(&mut self, remaining: Option<Duration>) {

@@ -78,6 +78,50 @@ fn a_waiter_uses_a_new_owner_after_a_failed_claim() {
     assert_eq!(claimed(&mut waiter), Some(false));
 }
 
+/// Fails the waiter's claims until it yields, and returns their number and the call that yields.
+fn claims_until_it_yields(waiter: &mut Waiter, failure: ClaimFailure) -> Option<(u8, CallId)> {
+    (1..=20).find_map(|claims| {
+        claimed(waiter)?;
+        waiter.claim_failed(waiter.doubt(), failure, at(3));
+        waiter.supply(owner(claims + 1), false, true, at(3));
+        let (call, operation) = drain(waiter, C1, at(3)).pop()?;
+        if let Operation::Queue { yields: true, rename_from, score, .. } = operation {
+            assert_eq!((rename_from, score), (Some(owner(claims)), Some(0)), "it stays first");
+            return Some((claims, call));
+        }
+        waiter.handle_reply(call, C1, Reply::Reserved, at(4));
+        waiter.handle_timeout(waiter.poll_timeout()?);
+        None
+    })
+}
+
+/// A reservation keeps the holder from restoring its key on the queue node. So once the short retries are over, the
+/// waiter leaves the key free for the length of a reservation.
+#[test]
+fn a_waiter_yields_to_a_holder_that_stays() {
+    let mut waiter = voted();
+    let (claims, call) = claims_until_it_yields(&mut waiter, held_by_one()).expect("it yields");
+    assert_eq!(claims, 9);
+
+    let place =
+        Place { before: 0, ahead: None, score: 0, entered: true, time: 0, holder: None, unfinished: false };
+    waiter.had_entry = true;
+    waiter.handle_reply(call, C1, Reply::Queued(place.clone()), at(300));
+    assert_eq!(waiter.poll_event(), Some(Event::Queued { place, dropped: false }));
+    assert_eq!(waiter.poll_timeout(), Some(at(800)));
+    waiter.handle_timeout(at(800));
+    assert!(matches!(drain(&mut waiter, C1, at(800))[..], [(_, Operation::Queue { yields: false, .. })]));
+}
+
+#[test]
+fn a_waiter_keeps_its_reservation_if_no_holder_can_use_the_key() {
+    let expiring = ClaimFailure { remaining: Some(Duration::from_millis(500)), ..held_by_one() };
+    let endless = ClaimFailure { endless: true, ..held_by_one() };
+    for failure in [expiring, endless, ClaimFailure { holder: false, ..held_by_one() }] {
+        assert_eq!(claims_until_it_yields(&mut voted(), failure), None, "{failure:?}");
+    }
+}
+
 /// If the client handles a poll's timeout late, it may not have read the reply yet. It waits once more instead of
 /// failing over.
 #[test]
