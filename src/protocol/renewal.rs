@@ -41,6 +41,10 @@ const BATCH_WINDOW_DIVISOR: u32 = 100;
 /// retries.
 pub const RETRY_DIVISOR: u32 = 30;
 
+/// While a lease [is displaced](Lease::is_displaced) on a node, it is extended this many times as often. Waiters leave
+/// the key free only part of the time, and the lock survives one failure fewer until an extension finds it so.
+const DISPLACED_SPEEDUP: u32 = 10;
+
 /// The resolution of timers.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 
@@ -117,6 +121,14 @@ impl Renewal {
         (lease.round().verdict() != Verdict::Reached).then_some(self.schedule.due)
     }
 
+    fn renewal_due(&self, lease: &Lease) -> Instant {
+        let started = lease.round().started();
+        match lease.is_displaced() {
+            true => started.after((self.schedule.due.since(started) / DISPLACED_SPEEDUP).max(MIN_PAUSE)),
+            false => self.schedule.due,
+        }
+    }
+
     /// Whether an extension can still move the lease's deadline.
     fn can_renew(&self, lease: &Lease) -> bool {
         self.renews && lease.validity().is_some_and(|validity| validity.until() < lease.limit())
@@ -141,7 +153,9 @@ impl Renewal {
             (Some(validity), Some(deadline)) => Due::Verdict(deadline.min(validity.until())),
             (Some(validity), None) => match self.check_due(lease) {
                 Some(check) => Due::Extension(check.min(validity.until())),
-                None if self.can_renew(lease) => Due::Extension(self.schedule.due.min(validity.until())),
+                None if self.can_renew(lease) => {
+                    Due::Extension(self.renewal_due(lease).min(validity.until()))
+                }
                 // The lease cannot be renewed beyond `max_hold`. Schedule one more extension at its deadline, which
                 // finds the lease expired and releases it.
                 None if self.renews => Due::Extension(validity.until()),

@@ -105,8 +105,14 @@ impl Scene {
     }
 
     fn fail_claim(&mut self, index: usize) {
-        let failure =
-            ClaimFailure { best: true, refused: true, holder: false, remaining: None, endless: false };
+        let failure = ClaimFailure {
+            best: true,
+            refused: true,
+            holder: false,
+            remaining: None,
+            endless: false,
+            foreign: false,
+        };
         let waiter = &mut self.waiters[index];
         waiter.claim_failed(waiter.doubt(), failure, self.now);
         self.drain(index);

@@ -1,6 +1,6 @@
 -- Subtracts `count` entries from a client's poll record, and deletes the record if none remain.
 -- A record is 'p' if the client polls or 'w' if it gets wake-ups, then the time of its last poll in
--- Unix ms (13 digits), then its number of queue entries.
+-- Unix ms (13 digits; dated ahead while its waiter yields), then its number of queue entries.
 local function leave(polls, client, poll, count)
     local entries = tonumber(string.sub(poll, 15))
     -- Clients of the first release store no count. They may have more entries, so their record stays.

@@ -15,6 +15,12 @@ impl Lease {
         self.longest_ttl
     }
 
+    /// Whether the last extension was confirmed, but another owner's key kept it from healing a node. That is usually a
+    /// waiter's reservation or claim, which is soon gone.
+    pub fn is_displaced(&self) -> bool {
+        self.is_displaced && matches!(self.request, Purpose::Heal(_))
+    }
+
     /// Starts an extension on all nodes; [`Event::Extended`] or [`Event::NotExtended`] follows. An undecided earlier
     /// extension is abandoned, and its replies are ignored.
     ///

@@ -27,7 +27,9 @@ use crate::protocol::answer::{Answer, DeferrableGrants};
 use crate::protocol::fencing::{Carry, Fence, Fencing};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::lease::retry_budget::RetryBudget;
-use crate::protocol::message::{CallId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
+use crate::protocol::message::{
+    CallId, ConnectionId, Holder, HolderValue, Key, NotSent, Operation, Owner, Reply,
+};
 use crate::protocol::per_node::PerNode;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::restart::Eligibility;
@@ -279,6 +281,8 @@ pub struct Lease {
     queues: Option<QueueNodes>,
     /// See [`Options::contended`].
     contended: bool,
+    /// See [`Lease::is_displaced`].
+    is_displaced: bool,
     /// The slowest round trip among the granting nodes. It determines the TTL of the next waiter's reservation.
     round_trip: Duration,
     /// The queue node that reserved the key for this lease, if the lease was started by a queued waiter.
@@ -341,6 +345,7 @@ impl Lease {
             // there, even if that node is no longer the key's preferred queue node.
             queues: options.queues.map(|queues| reserved_by.map_or(queues, |node| queues.and(node))),
             contended: options.contended || options.reservation.is_some(),
+            is_displaced: false,
             round_trip: Duration::ZERO,
             reserved_by,
             has_left_queue: false,
@@ -659,6 +664,7 @@ impl Lease {
         self.unsent = self.params.quorum.all();
         self.event = None;
         self.retry_budget = None;
+        self.is_displaced = false;
         self.round.restart(now);
     }
 
@@ -685,6 +691,8 @@ impl Lease {
 
     fn count(&mut self, node: NodeId, reply: Reply, now: Instant) {
         let absent = reply == Reply::Absent;
+        self.is_displaced |= matches!(self.request, Purpose::Extend { .. } | Purpose::Heal(_))
+            && matches!(reply, Reply::Held(Holder { value: HolderValue::Owner(_), .. }));
         if self.round.record(node, reply, now) {
             self.decided(now);
         } else {

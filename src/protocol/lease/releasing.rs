@@ -97,6 +97,13 @@ impl Lease {
             Phase::Held(_) => End::Released,
             Phase::Over(end) => end,
         });
+        // Waiters move to another node while the top-ranked one is unreachable.
+        let has_failed = |node| {
+            self.round.vote(node).and_then(|vote| vote.reply).is_some_and(|reply| !reply.is_an_answer())
+        };
+        if let Some(queues) = self.queues.as_mut().filter(|queues| { queues.asked }.any(has_failed)) {
+            queues.asked = queues.nodes;
+        }
         self.begin(Purpose::Release, now);
         self.unsent = self.written();
         for node in self.params.quorum.all().filter(|node| !self.unsent.contains(*node)) {
@@ -138,7 +145,7 @@ impl Lease {
 
     /// Whether the release should ask this node if the key has waiters. Waiters normally queue on the top-ranked node
     /// of their node list, which is always asked. The other possible queue nodes are asked only if a top-ranked node
-    /// did not grant the lock. A waiter that is missed polls within a second anyway.
+    /// did not grant the lock, or failed in the last round. A waiter that is missed polls within a second anyway.
     pub(super) fn asks(&self, node: NodeId, queues: QueueNodes) -> bool {
         let has_granted = |best: NodeId| self.doubts.get(best.index()).is_some_and(Doubt::is_granted);
         queues.asked.contains(node) || !{ queues.asked }.all(has_granted)

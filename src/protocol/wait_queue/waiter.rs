@@ -189,6 +189,8 @@ pub struct Waiter {
     no_ttl_since: Option<Instant>,
     /// Whether the last claim failed because of keys without a TTL.
     blocked_by_no_ttl: bool,
+    /// Whether the last claim was refused because of a foreign value: see [`ClaimFailure::foreign`].
+    blocked_by_foreign: bool,
     /// Whether the poll after the last failed claim gives up the reservation: see [`Waiter::claim_failed`].
     yields: bool,
     /// Whether the latest claim started with plain sets, whose replies never show a TTL.
@@ -241,6 +243,7 @@ impl Waiter {
             missed: None,
             no_ttl_since: None,
             blocked_by_no_ttl: false,
+            blocked_by_foreign: false,
             yields: false,
             claimed_with_sets: false,
             polls: false,
@@ -642,7 +645,7 @@ impl Waiter {
             pause = pause.min(since.after(NO_TTL_CLAIM_INTERVAL).since(now));
         }
         if self.yields && place.holder.is_none() {
-            pause = self.settings.hand_over.duration();
+            pause = self.yield_pause(now.since(self.asked));
         }
         if place.unfinished {
             pause = UNFINISHED_POLL_PAUSE + Duration::from_micros(self.draw(1_000));

@@ -455,3 +455,66 @@ async fn waiters_let_the_holder_restore_its_key_and_keep_their_order() {
         }
     }
 }
+
+/// Another library's release wakes nobody, so the first waiter checks every 100 ms, even if the queue node lacks the key.
+#[tokio::test(start_paused = true)]
+async fn a_foreign_release_is_noticed_whichever_node_lacks_the_key() {
+    for (lacking, hold) in (0..3).flat_map(|node| (1..30).map(move |step| (node, ms(70 * step)))) {
+        let cluster = MemoryCluster::new(3);
+        let [client]: [Redlock; 1] = build_clients(|| cluster.builder()).await;
+        cluster.nodes().iter().for_each(|node| node.put(KEY, b"foreign", Some(ms(2_500))));
+        assert!(cluster.node(lacking).forget(KEY));
+        let next = waiter(&client, ms(10_000));
+        tokio::time::sleep(hold).await;
+
+        for index in (0..3).filter(|index| *index != lacking) {
+            assert!(cluster.node(index).forget(KEY));
+        }
+        let turn = tokio::time::timeout(ms(105), next).await;
+        assert!(matches!(turn, Ok(Ok(Ok(_)))), "node {lacking} lacks the key, held for {hold:?}");
+    }
+}
+
+/// Each waiter is first only briefly, or the link is slow. The key is still back well within one restart delay.
+#[tokio::test(start_paused = true)]
+async fn the_holder_restores_its_key_while_waiters_come_and_go() {
+    for (round_trip, arrivals) in [(1, 100), (20, 500), (100, 2_000), (300, 60_000)] {
+        for lacking in 0..3 {
+            let cluster = MemoryCluster::new(3);
+            cluster.nodes().iter().for_each(|node| node.delay(ms(round_trip)));
+            let [holder, other] = build_clients(|| cluster.builder()).await;
+            let guard = holder.lock(KEY).keep_alive().await.unwrap();
+            tokio::time::sleep(ms(round_trip)).await;
+            let owner = cluster.node(lacking).holder(KEY);
+            assert!(cluster.node(lacking).forget(KEY));
+            let crowd = tokio::spawn(async move {
+                loop {
+                    drop(waiter(&other, ms(3 * arrivals)));
+                    tokio::time::sleep(ms(arrivals)).await;
+                }
+            });
+
+            tokio::time::sleep(ms(12_000)).await;
+            assert_eq!(cluster.node(lacking).holder(KEY), owner, "node {lacking} at {round_trip} ms");
+            crowd.abort();
+            guard.release().await.unwrap();
+        }
+    }
+}
+
+/// The holder got the lock while all nodes were up. Then one fails, and it may be the one with the queue.
+#[tokio::test(start_paused = true)]
+async fn a_release_wakes_a_waiter_that_has_failed_over() {
+    for failed in 0..3 {
+        let (cluster, [holder, other]) = start_delayed(3).await;
+        let guard = holder.lock(KEY).keep_alive().await.unwrap();
+        let next = waiter(&other, ms(60_000));
+        tokio::time::sleep(ms(100)).await;
+        cluster.node(failed).crash();
+        tokio::time::sleep(ms(5_500)).await;
+
+        guard.release().await.unwrap();
+        let turn = tokio::time::timeout(ms(20), next).await;
+        assert!(matches!(turn, Ok(Ok(Ok(_)))), "node {failed} is down");
+    }
+}

@@ -3,6 +3,7 @@
 use super::*;
 use crate::protocol::fencing::{FencingToken, Retention};
 use crate::protocol::fixtures::ms;
+use crate::protocol::renewal::{Due, Renewal};
 
 fn adaptive() -> Params {
     Params { timeouts: Timeouts { reply: ms(200), limit: Some(ms(2_000)) }, ..params(3) }
@@ -143,4 +144,33 @@ fn an_undo_waits_for_the_nodes_of_a_lease_that_was_transferred_with_a_write_in_f
     assert!(!lease.is_undone());
     answer_all(&mut lease, &releases, &Reply::Granted, at(3));
     assert!(lease.is_undone());
+}
+
+/// The third node replies to the extension, and then perhaps to the claim that heals it.
+#[test]
+fn a_lease_is_renewed_sooner_while_another_owner_has_one_of_its_nodes() {
+    let held_by = |value| Reply::Held(Holder { value, remaining: None });
+    let waiter = held_by(HolderValue::Owner(Owner::from_bytes([7; 16])));
+    for (replies, next) in [
+        (vec![waiter.clone()], 1_300),
+        (vec![Reply::Absent, waiter.clone()], 1_300),
+        (vec![Reply::Absent, Reply::Granted], 4_000),
+        (vec![held_by(HolderValue::read(b"foreign"))], 4_000),
+    ] {
+        let (mut lease, mut sends) = extending(3, at(1_000));
+        answer_all(&mut lease, &sends[..2], &Reply::Granted, at(1_001));
+        for reply in &replies {
+            answer(&mut lease, sends.last().unwrap(), reply.clone(), at(1_002));
+            sends = drain(&mut lease, at(1_002));
+        }
+        assert_eq!(Renewal::new(&lease, ttl(9_000), 0).due(&lease), Due::Extension(at(next)), "{replies:?}");
+
+        lease.extend(ttl(9_000), at(next));
+        round_trip(&mut lease, at(next), &Reply::Granted, at(next + 1));
+        assert!(!lease.is_displaced());
+    }
+
+    let (mut lease, sends) = extending(3, at(1_000));
+    answer(&mut lease, &sends[0], waiter, at(1_001));
+    assert!(!lease.is_displaced(), "an unconfirmed extension has its own retries");
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::{NO_TTL_CLAIM_INTERVAL, State, Waiter, Want};
+use super::{FOREIGN_HOLDER_POLL_INTERVAL, NO_TTL_CLAIM_INTERVAL, State, Waiter, Want};
 use crate::protocol::in_doubt::Doubt;
-use crate::protocol::message::{Operation, Reply};
+use crate::protocol::message::{Holder, HolderValue, Operation, Reply};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
@@ -18,6 +18,12 @@ const NO_TTL_RESERVATION: Duration = Duration::from_millis(2_500);
 /// reservation. That reservation could be what blocks another waiter, one in a different node's queue or one that can
 /// reach more nodes.
 const MAX_CLAIMS_WITHOUT_HOLDER: u32 = 8;
+
+/// A waiter yields after this many failed claims. Few, because waiters with a short limit are first only briefly.
+const CLAIMS_BEFORE_YIELDING: u32 = 2;
+
+/// A waiter that yields leaves the key free for at least this many round trips. The holder needs two to restore it.
+const YIELDED_ROUND_TRIPS: u32 = 3;
 
 /// The bounds of the backoff between failed claims.
 pub(super) const FIRST_RETRY: Duration = Duration::from_millis(1);
@@ -37,6 +43,8 @@ pub struct ClaimFailure {
     /// Whether the refusing nodes have a redquorum key without a TTL, which only a release or a manual deletion can
     /// free.
     pub endless: bool,
+    /// Whether a refusing node has a value other than a redquorum owner's, so that no wake-up may follow its removal.
+    pub foreign: bool,
 }
 
 impl Waiter {
@@ -49,6 +57,9 @@ impl Waiter {
             holder: round.shows_a_holder(self.current_node()),
             remaining: round.shortest_remaining(),
             endless: !self.claimed_with_sets && round.is_endless(),
+            foreign: round.votes().any(|vote| {
+                matches!(vote.reply, Some(Reply::Held(Holder { value: HolderValue::Foreign(_), .. })))
+            }),
         }
     }
 
@@ -56,7 +67,7 @@ impl Waiter {
     /// `surrender`.
     ///
     /// - On the best reachable node, the waiter keeps its reservation and retries.
-    /// - If a holder outlasts the short retries, the waiter *yields*: it stays first in the queue, but leaves the key free
+    /// - If a holder outlasts the retry, the waiter *yields*: it stays first in the queue, but leaves the key free
     ///   between its claims. A reservation would keep the holder from restoring its key on this node for as long as
     ///   anyone waits, and the lock would survive one failure fewer.
     /// - On any other node, it gives the reservation up without a hand-over, backs off, and re-enters on the best node.
@@ -73,6 +84,7 @@ impl Waiter {
             if claim_failure.holder { 0 } else { self.claims_without_holder.saturating_add(1) };
         let gives_way = self.claims_without_holder >= MAX_CLAIMS_WITHOUT_HOLDER && self.draw(2) == 0;
         self.blocked_by_no_ttl = claim_failure.holder && claim_failure.endless;
+        self.blocked_by_foreign = claim_failure.foreign;
         if self.blocked_by_no_ttl {
             let longer = self.settings.hand_over.duration().max(NO_TTL_RESERVATION);
             self.settings.hand_over = Ttl::unchecked(longer);
@@ -107,7 +119,7 @@ impl Waiter {
 
     fn should_yield(&self, ClaimFailure { holder, endless, remaining, .. }: ClaimFailure) -> bool {
         let stays = holder && remaining.is_none_or(|left| left > self.settings.hand_over.duration());
-        stays && !endless && retry(self.failed_claims) == LONGEST_RETRY && self.semaphore().is_none()
+        stays && !endless && self.failed_claims >= CLAIMS_BEFORE_YIELDING && self.semaphore().is_none()
     }
 
     fn limit_retry(&mut self, remaining: Option<Duration>) {
@@ -127,7 +139,18 @@ impl Waiter {
         if self.blocked_by_no_ttl {
             return NO_TTL_CLAIM_INTERVAL;
         }
-        retry(self.failed_claims).min(self.settings.hand_over.duration() / 2)
+        self.limit_pause(retry(self.failed_claims).min(self.settings.hand_over.duration() / 2))
+    }
+
+    /// The pause of a waiter that has yielded, before the poll that reserves the key again.
+    pub(super) fn yield_pause(&self, round_trip: Duration) -> Duration {
+        let pause = retry(self.failed_claims).max(round_trip.saturating_mul(YIELDED_ROUND_TRIPS));
+        self.limit_pause(pause.min(self.settings.hand_over.duration()))
+    }
+
+    /// Shortens a pause after a failed claim if the holder's release would not wake the waiter.
+    fn limit_pause(&self, pause: Duration) -> Duration {
+        if self.blocked_by_foreign { pause.min(FOREIGN_HOLDER_POLL_INTERVAL) } else { pause }
     }
 }
 

@@ -14,7 +14,7 @@ const C2: ConnectionId = ConnectionId(2);
 
 /// A claim that failed because one holder has the other nodes.
 fn held_by_one() -> ClaimFailure {
-    ClaimFailure { best: true, refused: true, holder: true, remaining: None, endless: false }
+    ClaimFailure { best: true, refused: true, holder: true, remaining: None, endless: false, foreign: false }
 }
 
 /// A waiter on three nodes whose first poll, with owner 1, is ready to be sent to the best-ranked node.
@@ -95,22 +95,25 @@ fn claims_until_it_yields(waiter: &mut Waiter, failure: ClaimFailure) -> Option<
     })
 }
 
-/// A reservation keeps the holder from restoring its key on the queue node. So once the short retries are over, the
-/// waiter leaves the key free for the length of a reservation.
+/// A reservation keeps the holder from restoring its key on the queue node. So after its second failed claim, the
+/// waiter leaves the key free for three round trips.
 #[test]
 fn a_waiter_yields_to_a_holder_that_stays() {
     let mut waiter = voted();
     let (claims, call) = claims_until_it_yields(&mut waiter, held_by_one()).expect("it yields");
-    assert_eq!(claims, 9);
+    assert_eq!(claims, 2);
 
     let place =
         Place { before: 0, ahead: None, score: 0, entered: true, time: 0, holder: None, unfinished: false };
     waiter.had_entry = true;
-    waiter.handle_reply(call, C1, Reply::Queued(place.clone()), at(300));
+    waiter.handle_reply(call, C1, Reply::Queued(place.clone()), at(103));
     assert_eq!(waiter.poll_event(), Some(Event::Queued { place, dropped: false }));
-    assert_eq!(waiter.poll_timeout(), Some(at(800)));
-    waiter.handle_timeout(at(800));
-    assert!(matches!(drain(&mut waiter, C1, at(800))[..], [(_, Operation::Queue { yields: false, .. })]));
+    assert_eq!(waiter.poll_timeout(), Some(at(403)));
+    waiter.handle_timeout(at(403));
+    assert!(matches!(drain(&mut waiter, C1, at(403))[..], [(_, Operation::Queue { yields: false, .. })]));
+
+    let pauses = [0, 200].map(|millis| waiter.yield_pause(Duration::from_millis(millis)).as_millis());
+    assert_eq!(pauses, [2, 500], "at least the backoff, and at most a reservation");
 }
 
 #[test]
@@ -120,6 +123,22 @@ fn a_waiter_keeps_its_reservation_if_no_holder_can_use_the_key() {
     for failure in [expiring, endless, ClaimFailure { holder: false, ..held_by_one() }] {
         assert_eq!(claims_until_it_yields(&mut voted(), failure), None, "{failure:?}");
     }
+}
+
+/// Another library's release sends no wake-up, so no pause exceeds the poll interval for such a holder.
+#[test]
+fn a_waiter_retries_often_while_the_holder_is_foreign() {
+    let mut waiter = voted();
+    let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
+    round.record(NodeId::new(0), Reply::Held(held_for(9_000, HolderValue::read(b"other")).unwrap()), at(1));
+    assert!(waiter.claim_failure(&round).foreign);
+
+    let failure = ClaimFailure { foreign: true, ..held_by_one() };
+    let (_, call) = claims_until_it_yields(&mut waiter, failure).expect("it yields");
+    waiter.handle_reply(call, C1, Reply::Queued(place(0, None)), at(300));
+    assert_eq!(waiter.poll_timeout(), Some(at(400)));
+    waiter.failed_claims = 20;
+    assert_eq!(waiter.retry_pause(), FOREIGN_HOLDER_POLL_INTERVAL);
 }
 
 /// If the client handles a poll's timeout late, it may not have read the reply yet. It waits once more instead of
@@ -822,7 +841,14 @@ fn a_claim_failure_reports_refusals_holder_and_better_ranked_nodes() {
     let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
     let waiter = at_the_second();
     let best = waiter.ranks.as_slice()[0];
-    let free = ClaimFailure { best: true, refused: false, holder: false, remaining: None, endless: false };
+    let free = ClaimFailure {
+        best: true,
+        refused: false,
+        holder: false,
+        remaining: None,
+        endless: false,
+        foreign: false,
+    };
     assert_eq!(waiter.claim_failure(&round), free);
 
     let holder = held_for(70, HolderValue::Owner(owner(8))).expect("a holder");
@@ -833,6 +859,7 @@ fn a_claim_failure_reports_refusals_holder_and_better_ranked_nodes() {
         holder: true,
         remaining: Some(Duration::from_millis(70)),
         endless: false,
+        foreign: false,
     };
     assert_eq!(waiter.claim_failure(&round), refused);
     let first = queued_waiter(false, place(0, None));
@@ -843,8 +870,7 @@ fn a_claim_failure_reports_refusals_holder_and_better_ranked_nodes() {
 #[test]
 fn a_waiter_backs_off_after_giving_up_its_reservation() {
     let mut waiter = voted();
-    let claim_failure =
-        ClaimFailure { best: false, refused: true, holder: true, remaining: None, endless: false };
+    let claim_failure = ClaimFailure { best: false, ..held_by_one() };
     waiter.claim_failed(waiter.doubt(), claim_failure, at(10));
     let aside = waiter.poll_timeout().expect("a pause").since(at(10));
     assert!(
