@@ -59,14 +59,17 @@ collect() {
 
 # What only computes gets the time that the tests on servers leave.
 simulation() {
-    nice -n 15 cargo nextest run "${simulated[@]}" --profile simulation
+    # The model checkers' large tables are quicker in huge pages.
+    GLIBC_TUNABLES=glibc.malloc.hugetlb=1 nice -n 15 cargo nextest run "${simulated[@]}" --profile simulation
 }
 
 documentation() {
     nice -n 15 cargo test --quiet "${workspace[@]}" --doc -- --test-threads 1
 }
 
+# Docker's work cannot be given a lower priority, so it starts when the simulation's process has ended.
 containers() {
+    while kill -0 "${background[0]%% *}" 2>/dev/null; do sleep 1; done
     local cli=${CARGO_TARGET_DIR:-target}/debug/redquorum
     scripts/compose-test.sh "$cli demo --real && scripts/image-test.sh $cli"
 }
@@ -76,9 +79,9 @@ case ${1:-} in
 '')
     cargo nextest run "${simulated[@]}" --no-run
     beside "simulation and model checker" simulation
+    beside "containers" containers
     step "workspace" nextest -E 'not binary(protocol)'
     beside "documentation examples" documentation
-    beside "containers" containers
     step "native commands on Valkey" native_commands
     collect
     ;;

@@ -75,6 +75,7 @@ async fn endless_streams_use_bounded_memory() {
             well += u32::from(everything(&redlock, &format!("k{round}")).await);
             most = most.max(resident());
             round += 1;
+            tokio::time::sleep(ms(50)).await;
         }
         println!("{what}: {well} of {round} went well, {} KiB more", most.saturating_sub(before) >> 10);
         assert!(well > 0, "{what}");

@@ -21,7 +21,7 @@ fn run_each_kind(urls: &[String], disturb: impl FnOnce()) {
     let scratch = Scratch::new();
     let start = |(index, kind): (usize, &&[&str])| {
         let key = format!("{}:{index}", scratch.dir().display());
-        let script = format!("echo > {index}; until [ -e done ]; do sleep 0.05; done");
+        let script = format!("echo > {index}; until [ -e done ]; do sleep 0.5; done");
         let mut command = cli_with(urls, &[&["run"], *kind, &[&key, "--", "sh", "-c", &script]].concat());
         command.current_dir(scratch.dir());
         spawn(command)

@@ -68,21 +68,29 @@ impl World {
             return (*state, 0);
         }
         let story = self.works.story.take();
-        let turns = 0..self.images.turns.len();
-        let least = turns.map(|turn| (self.turn(state, turn), turn)).min();
+        let mut least = (*state, 0);
+        for turn in 1..self.images.turns.len() {
+            // States are ordered by their nodes first, which rules out most turns.
+            let image = self.turn_nodes(state, turn);
+            if image.words[..NODES] <= least.0.words[..NODES] {
+                least = least.min((self.turn_clients(state, image, turn), turn));
+            }
+        }
         self.works.story = story;
-        least.unwrap_or((*state, 0))
+        least
     }
 
-    fn turn(&mut self, state: &State, turn: usize) -> State {
+    fn turn_nodes(&mut self, state: &State, turn: usize) -> State {
         let mut image = *state;
-        if turn == 0 {
-            return image;
-        }
         for node in 0..NODES {
             let there = usize::from(self.images.turns[turn].nodes[node]);
             image.words[there] = self.images.node(&mut self.works, state.words[node], turn);
         }
+        image
+    }
+
+    /// Completes the `image` from [`Self::turn_nodes`] with the clients and their wires.
+    fn turn_clients(&mut self, state: &State, mut image: State, turn: usize) -> State {
         for client in 0..self.clients() {
             let there = usize::from(self.images.turns[turn].clients[client]);
             image.words[NODES + there] = self.images.client(&mut self.works, state.client(client), turn);

@@ -124,7 +124,8 @@ struct Fingerprint<'a> {
 }
 
 fn fingerprint(world: &World, changes: usize) -> Vec<u8> {
-    let mut fingerprint = Fingerprint { world, parts: vec![changes as u8] };
+    let mut fingerprint = Fingerprint { world, parts: Vec::with_capacity(96) };
+    fingerprint.add([changes as u64]);
     world.groups[0].servers.iter().for_each(|server| fingerprint.server(server));
     (0..world.clients.len()).for_each(|client| fingerprint.client(client));
     fingerprint.parts

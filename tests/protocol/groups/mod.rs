@@ -176,7 +176,7 @@ fn the_model_checker_catches_every_injected_bug() {
 fn a_new_primary_in_a_quorum_confirms_no_extension_during_its_delay() {
     let has_two_holders = |bug| {
         let mut world = World::new(Setup::THREE, 3, 2, bug);
-        world.groups[0].servers[0].clock_ahead = Duration::from_secs(5);
+        world.group_mut(0).servers[0].clock_ahead = Duration::from_secs(5);
         let [holder, rival] = [0, 1].map(|client| [0, 1, 2].map(|node| Route { client, node }));
         let confirm = |routes: &[Route]| routes.iter().copied().map(Action::Confirm).collect::<Vec<_>>();
         let call = |route| vec![Action::StepCall(route); 2];

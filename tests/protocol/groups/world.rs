@@ -1,5 +1,6 @@
 //! Groups and their clients. A client stays with its server until an action moves it.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use redquorum::protocol::answer::Answer;
@@ -62,11 +63,12 @@ pub struct Client {
     pub lease: Option<Lease>,
 }
 
+/// Groups and clients are copied on write, since the checker clones a world for each action.
 #[derive(Clone, Debug)]
 pub struct World {
     pub now: Instant,
-    pub groups: Vec<Group>,
-    pub clients: Vec<Client>,
+    pub groups: Vec<Rc<Group>>,
+    pub clients: Vec<Rc<Client>>,
     setup: Setup,
     bug: Option<Bug>,
     quorum: Quorum,
@@ -79,7 +81,7 @@ impl World {
     pub fn new(setup: Setup, nodes: usize, clients: usize, bug: Option<Bug>) -> Self {
         let mut world = Self {
             now: Instant::default().after(Duration::from_secs(1_000)),
-            groups: vec![Group::new(setup.servers, setup.keeps_dead_links); nodes],
+            groups: (0..nodes).map(|_| Rc::new(Group::new(setup.servers, setup.keeps_dead_links))).collect(),
             clients: Vec::new(),
             setup,
             bug,
@@ -87,7 +89,7 @@ impl World {
             serial: 0,
         };
         let client = |client| Client { connections: vec![world.connection(client, 0); nodes], lease: None };
-        world.clients = (0..clients).map(client).collect();
+        world.clients = (0..clients).map(client).map(Rc::new).collect();
         world
     }
 
@@ -145,7 +147,15 @@ impl World {
     }
 
     fn route_mut(&mut self, route: Route) -> &mut Connection {
-        &mut self.clients[route.client].connections[route.node]
+        &mut self.client_mut(route.client).connections[route.node]
+    }
+
+    fn client_mut(&mut self, client: usize) -> &mut Client {
+        Rc::make_mut(&mut self.clients[client])
+    }
+
+    pub fn group_mut(&mut self, node: usize) -> &mut Group {
+        Rc::make_mut(&mut self.groups[node])
     }
 
     fn connection(&self, client: usize, server: usize) -> Connection {
@@ -165,14 +175,16 @@ impl World {
         for client in &mut self.clients {
             let end =
                 |lease: &Lease| lease.validity().map_or(lease.round().started().after(TTL), |it| it.until());
-            if client.lease.take_if(|lease| end(lease) <= self.now).is_some() {
+            if client.lease.as_ref().is_some_and(|lease| end(lease) <= self.now) {
+                let client = Rc::make_mut(client);
+                client.lease = None;
                 client.connections.iter_mut().for_each(|connection| connection.call = None);
             }
         }
     }
 
     fn change(&mut self, node: usize, change: Change) {
-        self.groups[node].apply(change, self.now);
+        Rc::make_mut(&mut self.groups[node]).apply(change, self.now);
         let (Change::Follow(server, _) | Change::Join(server, _) | Change::Restore(server)) = change else {
             return;
         };
@@ -201,7 +213,7 @@ impl World {
         let next = match connection.confirming.take() {
             None => Some(Confirming::Sent(now, connection.monitor.request())),
             Some(Confirming::Sent(sent, request)) => {
-                self.groups[route.node].read(server, request, sent, now).map(Confirming::Executed)
+                self.group_mut(route.node).read(server, request, sent, now).map(Confirming::Executed)
             }
             Some(Confirming::Executed(reading)) => return self.handle_reading(route, reading),
         };
@@ -213,7 +225,7 @@ impl World {
     fn handle_reading(&mut self, route: Route, reading: Reading) -> bool {
         let history = reading.counters.history;
         let uptimes = || self.groups[route.node].uptimes(history, self.now);
-        let monitor = &mut self.clients[route.client].connections[route.node].monitor;
+        let monitor = &mut Rc::make_mut(&mut self.clients[route.client]).connections[route.node].monitor;
         monitor.handle_reading(Reading { received: self.now, ..reading }, uptimes).is_some()
     }
 
@@ -222,7 +234,7 @@ impl World {
         let params =
             Params { quorum: self.quorum, ttl, drift: DRIFT, min_validity: Duration::ZERO, timeouts };
         let (key, owner) = (Key::new(&b"lock"[..]), Owner::from_bytes(self.next_serial()));
-        self.clients[client].lease =
+        self.client_mut(client).lease =
             Some(Lease::acquire(params, key, owner, Asking::Set, Options::default(), self.now));
         self.drive(client, |_, _| {});
     }
@@ -230,7 +242,7 @@ impl World {
     /// Mutates the lease, then drains it. A new call replaces one in flight, which is lost. Releases execute at once, since an
     /// early release is the dangerous one.
     fn drive(&mut self, client: usize, change: impl FnOnce(&mut Lease, Instant)) {
-        let Some(mut lease) = self.clients[client].lease.take() else { return };
+        let Some(mut lease) = self.client_mut(client).lease.take() else { return };
         change(&mut lease, self.now);
         while let Some(send) = lease.poll_send() {
             lease.handle_sent(send.node, send.call, Ok(ConnectionId(1)), self.now);
@@ -242,9 +254,9 @@ impl World {
             }
         }
         if lease.end().is_some() {
-            self.clients[client].connections.iter_mut().for_each(|connection| connection.call = None);
+            self.client_mut(client).connections.iter_mut().for_each(|connection| connection.call = None);
         } else {
-            self.clients[client].lease = Some(lease);
+            self.client_mut(client).lease = Some(lease);
         }
     }
 
@@ -274,7 +286,7 @@ impl World {
 
     fn execute(&mut self, route: Route, operation: &Operation) -> Reply {
         let index = self.route(route).server;
-        let server = &mut self.groups[route.node].servers[index];
+        let server = &mut Rc::make_mut(&mut self.groups[route.node]).servers[index];
         if !server.is_primary {
             return Reply::Refused("READONLY".into());
         }
@@ -290,7 +302,7 @@ impl World {
                 Reply::Granted
             }
         };
-        self.groups[route.node].replicate(index);
+        self.group_mut(route.node).replicate(index);
         reply
     }
 }

@@ -37,7 +37,7 @@ impl Drill {
         configure: impl FnOnce(RedlockBuilder) -> RedlockBuilder,
     ) -> Self {
         let scratch = Scratch::new();
-        let work = ["job", "--", "sh", "-c", "touch started; until [ -e done ]; do sleep 0.1; done"];
+        let work = ["job", "--", "sh", "-c", "touch started; until [ -e done ]; do sleep 0.5; done"];
         let mut command = cli_with(&nodes, &[&["run"], flags, &work].concat());
         command.current_dir(scratch.dir());
         let mut job = spawn(command);
