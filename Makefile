@@ -30,7 +30,7 @@ test-holders: ## Repeat the mutual exclusion regression tests on each server ver
 
 .PHONY: soak
 soak: ## Run the long tests (hours, on an idle machine); PERCENT=2 PROFILE=dev for a short run
-	@REDQUORUM_SOAK_PERCENT=$(PERCENT) REDQUORUM_SOAK_PROFILE=$(PROFILE) scripts/soak.sh
+	@scripts/soak.sh
 
 bench_arguments = $(if $(QUICK),--quick) $(SECONDS)
 

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # The long tests. Every step runs, and the summary lists each. `scripts/soak.sh storm loom` runs only the named steps.
 #
-#   REDQUORUM_SOAK_PERCENT   the share of each step's duration or number of rounds, from 1 to 100 (default)
-#   REDQUORUM_SOAK_PROFILE   cargo's profile: release (default), or dev to reuse the build of `make test`
+#   PERCENT   the share of each step's duration or number of rounds, from 1 to 100 (default)
+#   PROFILE   cargo's profile: release (default), or dev to reuse the build of `make test`
 
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 . scripts/tools.sh
 
-export REDQUORUM_SOAK_PERCENT=${REDQUORUM_SOAK_PERCENT:-100}
-profile=${REDQUORUM_SOAK_PROFILE:-release}
+export REDQUORUM_SOAK_PERCENT=${PERCENT:-${REDQUORUM_SOAK_PERCENT:-100}}
+profile=${PROFILE:-${REDQUORUM_SOAK_PROFILE:-release}}
 if [[ ! $REDQUORUM_SOAK_PERCENT =~ ^(100|[1-9][0-9]?)$ ]]; then
     echo "the percentage must be a whole number from 1 to 100, not '$REDQUORUM_SOAK_PERCENT'" >&2
     exit 2
@@ -21,19 +21,24 @@ scaled() {
     echo $((share > $2 ? share : $2))
 }
 
-# Always with the same packages and features, so that nothing is built twice. A filter that matches no test is an error.
-tests() {
+# A filter that matches no test is an error.
+cargo_test() {
     local log=target/soak-$step.log
-    cargo test --locked --profile "$profile" --workspace --all-features "$@" --nocapture --test-threads 1 2>&1 | tee "$log"
+    cargo test --locked "$@" --nocapture --test-threads 1 2>&1 | tee "$log"
     grep -q '^test result: ok. [1-9]' "$log"
 }
+
+# Always with the packages and features of `make test`, so that nothing is built twice.
+tests() { cargo_test --profile "$profile" --workspace --all-features "$@"; }
+protocol_tests() { cargo_test --profile simulation --package redquorum-protocol-tests -- "$@"; }
 
 # A storm needs about a minute to inject every kind of fault.
 step_storm() { REDQUORUM_STORM_SECONDS=$(scaled 3600 90) tests --test torture -- --ignored long_torture_run; }
 step_reconfiguration() { REDQUORUM_STORM_SECONDS=$(scaled 600 90) tests --test torture -- --ignored nodes_change; }
 step_sentinel() { REDQUORUM_STORM_SECONDS=$(scaled 600 30) tests --test torture -- --ignored sentinel_group; }
 step_failover() { tests --test servers -- --ignored failover::; }
-step_checker() { tests --test protocol -- --ignored checker:: groups::; }
+step_simulation() { REDQUORUM_SEEDS=$(scaled 1000000 20000) protocol_tests simulation::every_invariant; }
+step_checker() { protocol_tests --ignored checker:: groups::; }
 step_loom() { LOOM_MAX_PREEMPTIONS=$(scaled 4 3) tests --test loom --; }
 step_cli() { tests --test cli -- --ignored --skip drills::; }
 # The drills mostly wait, so each round runs them side by side.
@@ -60,7 +65,8 @@ step_memory() { tests --test memory -- --ignored; }
 # The tests that call `harness::repeats`.
 step_repeats() {
     tests --test lua -- match_the_in_memory_store
-    tests --test servers -- equivalence:: thousands_of_locks pushes_are_delivered
+    tests --test servers -- equivalence:: thousands_of_locks pushes_are_delivered releasing_a_failed_attempt \
+        one_frozen_node_adds_no_latency contended_cycles_over_seven_nodes
     tests --test memory -- address_errors_show_no_password histories:: renewed_locks_batch
     tests --test cli -- bench_output_matches_the_manual
 }
@@ -70,8 +76,8 @@ step_containers() {
         "cargo test --locked --profile $profile --workspace --all-features --test torture -- --ignored containers --nocapture"
 }
 
-[ $# != 0 ] || set -- storm reconfiguration sentinel failover drills checker loom cli servers no_scripts signals hostile lua \
-    memory repeats config_files containers
+[ $# != 0 ] || set -- storm reconfiguration sentinel failover drills simulation checker loom cli servers no_scripts signals \
+    hostile lua memory repeats config_files containers
 need_test_programs >/dev/null
 export REDQUORUM_SKIP_LOG=$PWD/target/soak-skipped.txt
 : >"$REDQUORUM_SKIP_LOG"

@@ -61,6 +61,7 @@ fn search_all(size: Size) {
         let missing: Vec<_> = must_see.into_iter().filter(|seen| !world.sights.has(*seen)).collect();
         assert!(missing.is_empty(), "{}: never seen: {missing:?}, only {:?}", scope.name, world.sights);
     }
+    assert!(all > 0, "no scope's name contains {only:?}");
     println!("{all} states");
 }
 

@@ -63,8 +63,8 @@ use world::World;
 
 use crate::features::Feature;
 
-/// Seeds of the ordinary run.
-const SEEDS: u64 = 20_000;
+/// Seeds of the ordinary run. `make soak` runs many more.
+const SEEDS: u64 = 10_000;
 
 /// Every invariant holds in every history, under all faults that the protocol must survive, all coverage events
 /// occur, and each pair of features acts on the same key.

@@ -62,7 +62,7 @@ async fn release_reaches_the_node_whose_reply_was_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
     const CLIENTS: usize = 10;
-    let rounds = if cfg!(debug_assertions) { 12 } else { 100 };
+    let rounds: usize = harness::repeats(12, 100);
     let cluster = Arc::new(Cluster::start(5));
     // For each client, until when its present hold is valid. On a busy machine a hold may outlast that.
     let holders = Arc::new(std::sync::Mutex::new([None; CLIENTS]));

@@ -20,7 +20,7 @@ async fn one_frozen_node_adds_no_latency() {
     if !alone("connections::transport::one_frozen_node_adds_no_latency") {
         return;
     }
-    let cycles = if cfg!(debug_assertions) { 2_000 } else { 20_000 };
+    let cycles: usize = harness::repeats(2_000, 20_000);
     let cluster = Cluster::start(3);
     let redlock = client(cluster.urls()).await;
     let before = resident();

@@ -158,7 +158,7 @@ async fn seven_nodes_need_four_grants() {
 /// Many contended cycles over seven nodes, some of them down, end without a hang.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contended_cycles_over_seven_nodes_do_not_hang() {
-    let rounds = if cfg!(debug_assertions) { 50 } else { 500 };
+    let rounds: usize = harness::repeats(50, 500);
     let cluster = Arc::new(Cluster::start(4));
     let dead: Arc<Vec<_>> = Arc::new((0..3).map(|_| dead(&cluster[0])).collect());
     let tasks = (0..4).map(|_| {
