@@ -5,7 +5,7 @@
 set -euo pipefail
 
 installed() {
-    find /usr/lib /usr/lib64 /usr/local/lib -name libfaketimeMT.so.1 2>/dev/null | head -n 1 | grep .
+    find /usr/lib /usr/lib64 /usr/local/lib -maxdepth 3 -name libfaketimeMT.so.1 2>/dev/null | head -n 1 | grep .
 }
 
 if [ "$(uname)" != Linux ]; then

@@ -19,6 +19,8 @@ set_up() {
     need cargo-nextest || cargo install --locked cargo-nextest
 
     export REDQUORUM_SKIP_LOG=$PWD/target/skipped.txt REDQUORUM_EXAMPLES_BUILT=1
+    # Starts each test directly, not through a second copy of nextest.
+    export NEXTEST_DOUBLE_SPAWN=0
     : >"$REDQUORUM_SKIP_LOG"
     cargo build "${workspace[@]}" --tests --examples
 }
@@ -42,9 +44,13 @@ native_commands() {
     fi
 }
 
-# beside NAME FUNCTION: starts a step in the background. `collect` waits for all of them, and shows their output.
+# beside NAME FUNCTION [PID]: starts a step in the background, once that process has ended. `collect` waits for all of them,
+# and shows their output.
 beside() {
-    "$2" >"target/$2.log" 2>&1 &
+    {
+        while [ -n "${3:-}" ] && kill -0 "$3" 2>/dev/null; do sleep 0.5; done
+        "$2"
+    } >"target/$2.log" 2>&1 &
     background+=("$! $2 $1")
 }
 
@@ -67,9 +73,7 @@ documentation() {
     nice -n 15 cargo test --quiet "${workspace[@]}" --doc -- --test-threads 1
 }
 
-# Docker's work cannot be given a lower priority, so it starts when the simulation's process has ended.
 containers() {
-    while kill -0 "${background[0]%% *}" 2>/dev/null; do sleep 1; done
     local cli=${CARGO_TARGET_DIR:-target}/debug/redquorum
     scripts/compose-test.sh "$cli demo --real && scripts/image-test.sh $cli"
 }
@@ -79,10 +83,12 @@ case ${1:-} in
 '')
     cargo nextest run "${simulated[@]}" --no-run
     beside "simulation and model checker" simulation
-    beside "containers" containers
+    # These take its place, beside the last of the workspace's tests.
+    simulating=$!
+    beside "native commands on Valkey" native_commands $simulating
+    beside "containers" containers $simulating
+    beside "documentation examples" documentation $simulating
     step "workspace" nextest -E 'not binary(protocol)'
-    beside "documentation examples" documentation
-    step "native commands on Valkey" native_commands
     collect
     ;;
 matrix)
