@@ -117,8 +117,11 @@ async fn ghosts_are_cleared(each: usize) {
 
 /// Acquires and releases a lock while n1 is frozen, which leaves its set without a reply.
 async fn leave_a_set_unanswered(cluster: &Cluster, redlock: &Redlock, ttl: Duration) {
-    // The lock that checked the nodes' votes has a longer TTL, so wait until its release has reached n1.
+    // The lock that checked the nodes' votes has a longer TTL, so its release must be answered first. A server writes
+    // replies at the end of each turn of its event loop, so one more command shows that it has.
     eventually(SOON, "n1 has no lock", || lock_keys(&cluster[0]).is_empty()).await;
+    cluster[0].command(&["PING"]);
+    eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
     cluster[0].freeze();
     redlock
         .lock("ghost")
