@@ -21,7 +21,7 @@ pub struct Known {
     pub since: Nanos,
     /// Whether the node's grants count.
     pub counts: bool,
-    /// When the node was last connected but without a vote. That state may be over before the storm reads it.
+    /// When the node was last in a restart delay, even while silent. That may be over before the storm reads it.
     pub barred: Nanos,
     /// The id of the server's run. Empty until the client has seen one.
     pub run: String,
@@ -59,7 +59,7 @@ impl Notebook {
                 true if *since == 0 => now,
                 true => *since,
             };
-            if *since > 0 && !counts {
+            if seen && !counts {
                 *barred = now;
             }
             let _ =

@@ -11,8 +11,8 @@
 //! | clocks of a majority of nodes set forward by the same amount | amounts differ |
 //! | the client's clock stood still, until it looks | what a client believes meanwhile is not written down: for a second, or six if its wall clock stood still as well |
 
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -24,6 +24,7 @@ use super::nodes::{NODES, Nodes};
 use super::servers::{DURABLE, Servers};
 use super::storm::{CLIENTS, Storm, signal};
 use super::time::Nanos;
+use super::worker::REST;
 use super::{TTL, ms};
 use harness::Proxy;
 
@@ -38,6 +39,10 @@ const DELAY: Duration = Duration::from_millis(2_500);
 
 /// Without faults, every client is connected to every node within this time.
 const SOON: Duration = Duration::from_secs(15);
+
+/// Clients go at the pace of the majority, so on a busy machine one server can fall seconds behind, and stay too slow to
+/// connect to. If a wait for the clients takes this long, they rest until it ends.
+const BACKLOGGED: Duration = Duration::from_secs(4);
 
 fn nanos(duration: Duration) -> Nanos {
     duration.as_nanos() as Nanos
@@ -250,7 +255,7 @@ impl Storm {
 
     /// The same, with the time of each client's note.
     fn until_all_at(&mut self, what: &str, wanted: impl Fn(Nanos, &[Known]) -> bool) {
-        let (asked, deadline) = (self.time.now(), Instant::now() + SOON);
+        let (asked, began, rest) = (self.time.now(), Instant::now(), self.folder.join(REST));
         for (place, client) in self.clients.iter().enumerate() {
             loop {
                 let told = node_status::read(&self.folder, client.child.id());
@@ -258,7 +263,10 @@ impl Storm {
                 if fresh.is_some_and(|(at, nodes)| wanted(*at, nodes)) {
                     break;
                 }
-                if Instant::now() > deadline {
+                if began.elapsed() > BACKLOGGED {
+                    fs::write(&rest, "").expect("a file");
+                }
+                if began.elapsed() > SOON {
                     let remarks = history::remarks(&self.folder, client.child.id(), asked, self.time.now());
                     let last = &remarks[remarks.len().saturating_sub(20)..];
                     self.failed.push(format!(
@@ -268,6 +276,9 @@ impl Storm {
                 }
                 thread::sleep(ms(10));
             }
+        }
+        if rest.exists() {
+            fs::remove_file(rest).expect("a file");
         }
     }
 

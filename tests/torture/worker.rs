@@ -19,6 +19,9 @@ use super::{REPLY_TIMEOUT, TTL, ms};
 /// Tasks of one client.
 pub const TASKS: usize = 12;
 
+/// While this file exists, tasks start no new request.
+pub const REST: &str = "rest";
+
 /// Runs until a file says that the storm is over.
 pub async fn run(nodes: Vec<String>, folder: &Path) {
     let step = reconfiguration::asked(folder);
@@ -49,12 +52,15 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
     let over = folder.join("over");
     let tasks = (0..TASKS).map(|task| {
         let client = Client { redlock: redlock.clone(), pen: pen.clone(), time: time.clone(), task };
-        let over = over.clone();
+        let (over, rest) = (over.clone(), folder.join(REST));
         tokio::spawn(async move {
             let mut round = 0;
             while !over.exists() {
                 client.once(round).await;
                 round += 1;
+                while rest.exists() {
+                    sleep(ms(50)).await;
+                }
             }
         })
     });
