@@ -63,14 +63,14 @@ collect() {
     done
 }
 
-# What only computes gets the time that the tests on servers leave.
+# What only computes yields to the tests on servers, but not so much that other work on the machine starves it.
 simulation() {
     # The model checkers' large tables are quicker in huge pages.
-    GLIBC_TUNABLES=glibc.malloc.hugetlb=1 nice -n 15 cargo nextest run "${simulated[@]}" --profile simulation
+    GLIBC_TUNABLES=glibc.malloc.hugetlb=1 nice -n 7 cargo nextest run "${simulated[@]}" --profile simulation
 }
 
 documentation() {
-    nice -n 15 cargo test --quiet "${workspace[@]}" --doc -- --test-threads 1
+    cargo test --quiet "${workspace[@]}" --doc -- --test-threads 1
 }
 
 containers() {
