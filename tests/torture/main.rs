@@ -100,6 +100,9 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
     let seed = seed.map_or_else(rand::random, |seed| seed.parse().expect("a number"));
     println!("seed {seed}");
     let folder = tempfile::tempdir().expect("a folder");
+    if name == "short" {
+        std::fs::write(folder.path().join(worker::PACED), "").expect("a file");
+    }
     // A short storm begins with the faults that are rarest by chance. A long one has all of them sooner or later.
     let mut planned = storm::plan(&nodes, changing);
     if !(long || changing && has_time) {

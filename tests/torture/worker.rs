@@ -22,6 +22,10 @@ pub const TASKS: usize = 12;
 /// While this file exists, tasks start no new request.
 pub const REST: &str = "rest";
 
+/// If this file exists, tasks pause between requests and hold locks longer. Otherwise they take all processor time, and
+/// on a shared machine some server gets too little and hangs, which is a fault that the checker does not know of.
+pub const PACED: &str = "paced";
+
 /// Runs until a file says that the storm is over.
 pub async fn run(nodes: Vec<String>, folder: &Path) {
     let step = reconfiguration::asked(folder);
@@ -50,14 +54,19 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
     tracing::subscriber::set_global_default(queue_log::QueueLog(pen.clone())).expect("the only subscriber");
     let mut notebook = Notebook::new(folder, time.clone());
     let over = folder.join("over");
+    let is_paced = folder.join(PACED).exists();
     let tasks = (0..TASKS).map(|task| {
-        let client = Client { redlock: redlock.clone(), pen: pen.clone(), time: time.clone(), task };
+        let client =
+            Client { redlock: redlock.clone(), pen: pen.clone(), time: time.clone(), task, is_paced };
         let (over, rest) = (over.clone(), folder.join(REST));
         tokio::spawn(async move {
             let mut round = 0;
             while !over.exists() {
                 client.once(round).await;
                 round += 1;
+                if is_paced {
+                    sleep(between(40, 120)).await;
+                }
                 while rest.exists() {
                     sleep(ms(50)).await;
                 }
@@ -109,6 +118,7 @@ struct Client {
     pen: Pen,
     time: Time,
     task: usize,
+    is_paced: bool,
 }
 
 impl Client {
@@ -218,6 +228,8 @@ impl Client {
 
     /// Works under the lock, and stops once it is lost.
     async fn hold(&self, mut guard: LockGuard, length: Duration) {
+        // This keeps a queue in front of the lock, in spite of the pauses.
+        let length = if self.is_paced { length + ms(15) } else { length };
         let (end, mut lost) = (Instant::now() + length, Box::pin(guard.lost()));
         while Instant::now() < end {
             let step = end.duration_since(Instant::now()).min(ms(50));
