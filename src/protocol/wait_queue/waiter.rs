@@ -502,7 +502,7 @@ impl Waiter {
                     _ if renaming.is_some() => {
                         self.state = State::Reserved { until: now.after(self.retry_pause()) };
                     }
-                    _ => self.claim(true),
+                    _ => self.claim(!self.is_outlasted()),
                 }
             }
             Reply::NotSent(NotSent::Backlog) => {

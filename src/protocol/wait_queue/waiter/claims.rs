@@ -117,9 +117,14 @@ impl Waiter {
         self.state = State::BackingOff { until: now.after(pause) };
     }
 
+    /// Whether so many claims have failed that a release in flight is no longer the likely cause.
+    pub(super) fn is_outlasted(&self) -> bool {
+        self.failed_claims >= CLAIMS_BEFORE_YIELDING
+    }
+
     fn should_yield(&self, ClaimFailure { holder, endless, remaining, .. }: ClaimFailure) -> bool {
         let stays = holder && remaining.is_none_or(|left| left > self.settings.hand_over.duration());
-        stays && !endless && self.failed_claims >= CLAIMS_BEFORE_YIELDING && self.semaphore().is_none()
+        stays && !endless && self.is_outlasted() && self.semaphore().is_none()
     }
 
     fn limit_retry(&mut self, remaining: Option<Duration>) {

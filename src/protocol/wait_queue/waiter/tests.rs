@@ -110,7 +110,10 @@ fn a_waiter_yields_to_a_holder_that_stays() {
     assert_eq!(waiter.poll_event(), Some(Event::Queued { place, dropped: false }));
     assert_eq!(waiter.poll_timeout(), Some(at(403)));
     waiter.handle_timeout(at(403));
-    assert!(matches!(drain(&mut waiter, C1, at(403))[..], [(_, Operation::Queue { yields: false, .. })]));
+    let (call, operation) = drain(&mut waiter, C1, at(403)).remove(0);
+    assert!(matches!(operation, Operation::Queue { yields: false, .. }));
+    waiter.handle_reply(call, C1, Reply::Reserved, at(503));
+    assert_eq!(claimed(&mut waiter), Some(false), "no release is under way, so refusals are final");
 
     let pauses = [0, 200].map(|millis| waiter.yield_pause(Duration::from_millis(millis)).as_millis());
     assert_eq!(pauses, [2, 500], "at least the backoff, and at most a reservation");
