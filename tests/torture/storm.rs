@@ -402,11 +402,13 @@ impl Drop for Storm {
 /// All kinds of faults that are possible with these nodes, or the kinds that the environment names. Clients whose nodes
 /// change do not know all nodes all the time. So faults that they would have to notice are left out.
 pub fn plan(nodes: &Nodes, changing: bool) -> Vec<Kind> {
-    let asked = std::env::var("REDQUORUM_STORM_KINDS").ok();
-    let asked_for = |kind: Kind| {
-        asked.as_ref().is_none_or(|asked| asked.split(',').any(|name| name == format!("{kind:?}")))
+    let named = |name: &str| {
+        let kind = Kind::ALL.into_iter().find(|kind| format!("{kind:?}") == name);
+        kind.unwrap_or_else(|| panic!("REDQUORUM_STORM_KINDS: {name:?} is none of {:?}", Kind::ALL))
     };
-    let kinds = Kind::ALL.iter().copied().filter(|kind| nodes.suffers(*kind) && asked_for(*kind));
+    let asked = std::env::var("REDQUORUM_STORM_KINDS")
+        .map_or(Kind::ALL.to_vec(), |names| names.split(',').map(named).collect());
+    let kinds = asked.into_iter().filter(|kind| nodes.suffers(*kind));
     let kinds = kinds.filter(|kind| !changing || !Kind::NOTICED.contains(kind));
     kinds.filter(|kind| *kind != Kind::SteppedClock || faketime().is_some()).collect()
 }
