@@ -65,6 +65,8 @@ counters! {
     VoteFound,
     /// A claim from the queue failed, and the waiter kept its reservation.
     VoteKept,
+    /// A waiter gave its reservation up after failed claims, and stayed first in the queue.
+    Yielded,
     /// A hand-over went to a waiter behind one that had died.
     DeadPassedOver,
     /// A wake-up came for an owner that had been released.

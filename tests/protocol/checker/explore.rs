@@ -1,19 +1,15 @@
 //! Every state of a scope, the nearest first: so what is found is found by the shortest way.
 
-use std::collections::HashSet;
-use std::hash::BuildHasherDefault;
-
-use super::interning::Mix;
 use super::state::{Event, State};
 use super::state_invariants::Violation;
 use super::trace::joined;
 use super::world::World;
-use crate::search::Frontier;
+use crate::search::{Frontier, Set};
 
 /// The result of a search.
 #[derive(Debug, Default)]
 pub struct Search {
-    pub reached: HashSet<State, BuildHasherDefault<Mix>>,
+    pub reached: Set<State>,
     pub events: u64,
     /// The number of events that lead to the violation, or else to the last state.
     pub depth: usize,
@@ -35,20 +31,18 @@ pub fn search(world: &mut World, limit: usize) -> Search {
         world.events(&state, &mut events);
         for &event in &events {
             search.events += 1;
-            match world.happen(&state, event) {
-                Ok(after) => {
-                    let after = world.fold(&after).0;
-                    frontier.push(event, after, after);
-                }
-                Err(violation) => {
-                    let path = [frontier.path(), vec![event]].concat();
-                    return Search {
-                        violation: Some(violation),
-                        depth: path.len(),
-                        story: tell(world, path),
-                        ..search
-                    };
-                }
+            let checked = world.successor(&state, event).and_then(|after| {
+                let folded = world.fold(&after).0;
+                if frontier.push(event, folded, folded) { world.check(after) } else { Ok(()) }
+            });
+            if let Err(violation) = checked {
+                let path = [frontier.path(), vec![event]].concat();
+                return Search {
+                    violation: Some(violation),
+                    depth: path.len(),
+                    story: tell(world, path),
+                    ..search
+                };
             }
         }
     }

@@ -46,7 +46,8 @@ impl Turn {
 }
 
 /// The waiter for which this operation must reserve the key; `None` if it reserves nothing. That is the first in the
-/// queue whose client is alive and did not let its last reservation expire.
+/// queue whose client is alive and did not let its last reservation expire. While that waiter yields, polls must leave
+/// the key free, and only a hand-over reserves it.
 pub fn whose_turn(node: &mut Node, scope: &Scope, operation: &Operation, now: Instant) -> Option<Turn> {
     let key = scope.key();
     let holder = node.store.holder(&key, now).map(|holder| holder.value);
@@ -76,8 +77,15 @@ pub fn whose_turn(node: &mut Node, scope: &Scope, operation: &Operation, now: In
         let hangs = hung.is_some_and(|(_, hung)| hung == client);
         Some(client) == asks || polled && !hangs && !node.gone.contains(&client)
     };
+    let yields = |client: ClientId| match operation {
+        Operation::Queue { yields, .. } if Some(client) == asks => *yields,
+        Operation::Queue { .. } => {
+            queue.polls.iter().any(|(polled, at, ..)| *polled == client && at * 1_000_000 > now.as_nanos())
+        }
+        _ => false,
+    };
     let first = entries.iter().find(|(.., client)| lives(*client));
-    let first = first.map(|(_, entry, _)| *entry);
+    let first = first.filter(|(.., client)| !yields(*client)).map(|(_, entry, _)| *entry);
     Some(Turn { first, waiting: entries.iter().map(|(_, entry, _)| *entry).collect() })
 }
 

@@ -7,6 +7,7 @@ use super::scope::NODES;
 use super::state::State;
 use super::state_invariants::Violation;
 use super::transitions::{ClientCase, Taken};
+use super::wire::Edit;
 use super::world::World;
 use crate::simulation::primitives::exclusive_form;
 
@@ -36,7 +37,7 @@ impl World {
         }
         for client in 0..self.clients() as u8 {
             for node in 0..NODES as u8 {
-                if self.lasts(next, client, node) {
+                if !self.wire(next, client.into(), node.into()).is_idle() && self.lasts(next, client, node) {
                     self.calm_wire(next, client, node)?;
                 }
             }
@@ -72,14 +73,9 @@ impl World {
         loop {
             let number = self.works.bare_wire(next.wire(place, there));
             next.words[State::wire_place(place, there)] = number;
-            let wire = self.works.wires.get(number);
+            self.drop_ignored_replies(next, client, node);
+            let wire = self.wire(next, place, there);
             let own = next.client(place);
-            if !wire.replies.iter().all(|(call, _)| self.works.is_heard(own, *call)) {
-                let mut wire = wire.clone();
-                wire.replies.retain(|(call, _)| self.works.is_heard(own, *call));
-                self.set_wire(next, client, node, wire);
-                continue;
-            }
             let (reply, request) = (wire.replies.first().copied(), wire.requests.first().copied());
             let has_strays = !wire.strays.is_empty();
             if let Some((call, reply)) = reply
@@ -87,9 +83,7 @@ impl World {
             {
                 let case = (own, Stimulus::Answer { node, call, reply }, next.rest().step);
                 if self.decides_nothing(case) {
-                    let mut wire = self.works.wires.get(number).clone();
-                    wire.replies.remove(0);
-                    self.set_wire(next, client, node, wire);
+                    self.edit_wire(next, client, node, Edit::TakeReply(0));
                     next.words[NODES + place] = self.works.take(case).client;
                     continue;
                 }
@@ -100,9 +94,7 @@ impl World {
                 && self.finds_nothing(next, there, call)
             {
                 self.execute(next, node, call, false)?;
-                let mut wire = self.works.wires.get(number).clone();
-                wire.requests.remove(0);
-                self.set_wire(next, client, node, wire);
+                self.edit_wire(next, client, node, Edit::TakeRequest(0));
                 continue;
             }
             return Ok(());

@@ -208,6 +208,10 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
             vec![HandedOver, VoteFound, DeadPassedOver],
         ),
         (
+            Scope { name: "a queued waiter yields", steps: 1, is_coarse: true, ..queue },
+            vec![HandedOver, Yielded],
+        ),
+        (
             Scope {
                 name: "queued, then transferred",
                 clients: &[ONCE, WAITS_AND_HANDS_ON, RESUMES],

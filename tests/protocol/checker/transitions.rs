@@ -4,13 +4,14 @@ use redquorum::protocol::message::{Owner, Reply, Unknown};
 
 use super::client::{Client, Effects, Stimulus, Summary};
 use super::coverage::Sights;
-use super::interning::{Map, Parts};
+use super::interning::Parts;
 use super::node::{Holding, Node};
 use super::scope::{Scope, client_of};
 use super::state::Fault;
 use super::state_invariants::Violation;
 use super::trace;
-use super::wire::{Call, Wire};
+use super::wire::{Call, Edit, Wire};
+use crate::search::Map;
 
 /// The input of a client's transition: its state's ID, the stimulus, and the step.
 pub type ClientCase = (u32, Stimulus, u8);
@@ -71,6 +72,8 @@ pub struct Transitions {
     bare: Map<u32, u32>,
     /// Caches [`Transitions::bare_wire`].
     bare_wires: Map<u32, u32>,
+    /// Caches [`Transitions::edit_wire`].
+    edited_wires: Map<(u32, Edit), u32>,
     pub wires: Parts<Wire>,
     /// The fencing tokens that were issued.
     pub tokens: Vec<u64>,
@@ -103,6 +106,7 @@ impl Transitions {
             call_origins: Vec::new(),
             bare: Map::default(),
             bare_wires: Map::default(),
+            edited_wires: Map::default(),
             wires: Parts::default(),
             tokens: Vec::new(),
             replies: Parts::default(),
@@ -306,6 +310,11 @@ impl Transitions {
         };
         self.bare.insert(call, bare);
         bare
+    }
+
+    pub fn edit_wire(&mut self, number: u32, edit: Edit) -> u32 {
+        let edited = || self.wires.number(self.wires.get(number).clone().edited(edit));
+        *self.edited_wires.entry((number, edit)).or_insert_with(edited)
     }
 
     /// The same wire with [`Transitions::without_cleanup`] applied to each call.

@@ -63,7 +63,31 @@ pub struct Wire {
     pub wake_ups: Vec<Owner>,
 }
 
+/// The frequent changes of a wire, whose results are cached. Messages are added by ID and taken by index.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Edit {
+    AddRequest(u32),
+    TakeRequest(usize),
+    AddReply(u32, u32),
+    TakeReply(usize),
+}
+
 impl Wire {
+    /// Whether no call is in flight on the current connection.
+    pub fn is_idle(&self) -> bool {
+        self.requests.is_empty() && self.replies.is_empty()
+    }
+
+    pub fn edited(mut self, edit: Edit) -> Self {
+        match edit {
+            Edit::AddRequest(call) => self.requests.push(call),
+            Edit::TakeRequest(index) => _ = self.requests.remove(index),
+            Edit::AddReply(call, reply) => self.replies.push((call, reply)),
+            Edit::TakeReply(index) => _ = self.replies.remove(index),
+        }
+        self
+    }
+
     /// Cuts the connection: its requests become strays, and its replies are lost. Returns all unanswered calls.
     pub fn cut(&mut self, step: u8) -> Vec<u32> {
         let requests = std::mem::take(&mut self.requests);

@@ -1,7 +1,6 @@
 //! The state space of a scope: the events that are possible in a state, and the states that they lead to.
 
-use std::collections::HashSet;
-
+use redquorum::protocol::message::Operation;
 use redquorum::protocol::quorum::NodeId;
 
 use super::client::{Stimulus, Summary};
@@ -12,7 +11,8 @@ use super::state::{CLIENTS, Event, Fault, MAY_DIE, Rest, State, WORDS};
 use super::state_invariants::Violation;
 use super::symmetry::Images;
 use super::transitions::{Taken, Transitions};
-use super::wire::Wire;
+use super::wire::{Edit, Wire};
+use crate::search::Set;
 use crate::simulation::invariants::Invariant;
 
 #[derive(Debug)]
@@ -21,13 +21,13 @@ pub struct World {
     images: Images,
     pub sights: Sights,
     /// States from which every waiter is known to get the lock.
-    pub(super) served: HashSet<State>,
+    pub(super) served: Set<State>,
 }
 
 impl World {
     pub fn new(scope: Scope) -> Self {
         let images = Images::new(&scope);
-        Self { works: Transitions::new(scope), images, sights: Sights::default(), served: HashSet::new() }
+        Self { works: Transitions::new(scope), images, sights: Sights::default(), served: Set::default() }
     }
 
     pub(super) fn scope(&self) -> &Scope {
@@ -170,8 +170,7 @@ impl World {
                     events.push(Event::Wake(name, place));
                 }
                 events.extend(wire.strays.iter().map(|(call, cut)| Event::Stray(name, place, *call, *cut)));
-                let idle =
-                    wire.requests.is_empty() && wire.replies.is_empty() && summary.owners().next().is_none();
+                let idle = wire.is_idle() && summary.owners().next().is_none();
                 if summary.dead {
                     continue;
                 }
@@ -207,14 +206,24 @@ impl World {
 
     /// The state after an event, or the invariant that it violates.
     pub fn happen(&mut self, before: &State, event: Event) -> Result<State, Violation> {
-        let next = self.go_on(before, event)?;
-        if self.scope().queue {
-            self.serves_all(next)?;
-        }
-        Ok(next)
+        let next = self.successor(before, event)?;
+        self.check(next).map(|()| next)
     }
 
+    /// Checks the invariants that depend on the state alone, including liveness.
+    pub fn check(&mut self, state: State) -> Result<(), Violation> {
+        self.judge(&state)?;
+        if self.scope().queue { self.serves_all(state) } else { Ok(()) }
+    }
+
+    /// Like [`Self::happen`], without the check of liveness.
     pub(super) fn go_on(&mut self, before: &State, event: Event) -> Result<State, Violation> {
+        let next = self.successor(before, event)?;
+        self.judge(&next).map(|()| next)
+    }
+
+    /// Like [`Self::happen`], but checks only the transition.
+    pub fn successor(&mut self, before: &State, event: Event) -> Result<State, Violation> {
         let mut next = *before;
         let mut rest = next.rest();
         match event {
@@ -230,16 +239,15 @@ impl World {
                 }
             }
             Event::Execute(client, node) => {
-                let mut wire = self.wire(&next, client.into(), node.into()).clone();
-                let call = wire.requests.remove(self.scope().first_of(wire.requests.len()));
-                self.set_wire(&mut next, client, node, wire);
+                let requests = &self.wire(&next, client.into(), node.into()).requests;
+                let index = self.scope().first_of(requests.len());
+                let call = requests[index];
+                self.edit_wire(&mut next, client, node, Edit::TakeRequest(index));
                 let reply = self.execute(&mut next, node, call, false)?;
                 if self.works.is_heard(next.client(client.into()), call) {
-                    let mut wire = self.wire(&next, client.into(), node.into()).clone();
-                    wire.replies.push((call, reply));
-                    self.set_wire(&mut next, client, node, wire);
+                    self.edit_wire(&mut next, client, node, Edit::AddReply(call, reply));
                     if self.scope().is_coarse {
-                        return self.go_on(&next, Event::Deliver(client, node));
+                        return self.successor(&next, Event::Deliver(client, node));
                     }
                 }
             }
@@ -264,9 +272,8 @@ impl World {
                 }
             }
             Event::Deliver(client, node) => {
-                let mut wire = self.wire(&next, client.into(), node.into()).clone();
-                let (call, reply) = wire.replies.remove(0);
-                self.set_wire(&mut next, client, node, wire);
+                let (call, reply) = self.wire(&next, client.into(), node.into()).replies[0];
+                self.edit_wire(&mut next, client, node, Edit::TakeReply(0));
                 self.stimulate(&mut next, client, Stimulus::Answer { node, call, reply })?;
             }
             Event::Stray(client, node, call, cut) => {
@@ -309,7 +316,6 @@ impl World {
             }
         }
         self.calm_down(&mut next)?;
-        self.judge(&next)?;
         Ok(next)
     }
 
@@ -347,17 +353,10 @@ impl World {
         self.sights.merge(sights);
         next.words[NODES + place] = changed;
         for (node, call) in sends {
-            let mut wire = self.wire(next, place, node).clone();
-            wire.requests.push(call);
-            self.set_wire(next, client, node as u8, wire);
+            self.edit_wire(next, client, node as u8, Edit::AddRequest(call));
         }
         for node in 0..NODES {
-            let wire = self.wire(next, place, node);
-            if !wire.replies.iter().all(|(call, _)| self.works.is_heard(changed, *call)) {
-                let mut wire = wire.clone();
-                wire.replies.retain(|(call, _)| self.works.is_heard(changed, *call));
-                self.set_wire(next, client, node as u8, wire);
-            }
+            self.drop_ignored_replies(next, client, node as u8);
         }
         token.map_or(Ok(()), |token| self.hand_out(next, token))
     }
@@ -379,7 +378,22 @@ impl World {
         })
     }
 
-    pub(super) fn set_wire(&mut self, next: &mut State, client: u8, node: u8, wire: Wire) {
+    /// Removes the replies that can no longer affect the client.
+    pub(super) fn drop_ignored_replies(&mut self, next: &mut State, client: u8, node: u8) {
+        let own = next.client(client.into());
+        loop {
+            let mut replies = self.wire(next, client.into(), node.into()).replies.iter();
+            let Some(index) = replies.position(|(call, _)| !self.works.is_heard(own, *call)) else { return };
+            self.edit_wire(next, client, node, Edit::TakeReply(index));
+        }
+    }
+
+    pub(super) fn edit_wire(&mut self, next: &mut State, client: u8, node: u8, edit: Edit) {
+        let wire = &mut next.words[State::wire_place(client.into(), node.into())];
+        *wire = self.works.edit_wire(*wire, edit);
+    }
+
+    fn set_wire(&mut self, next: &mut State, client: u8, node: u8, wire: Wire) {
         next.words[State::wire_place(client.into(), node.into())] = self.works.wires.number(wire);
     }
 
@@ -393,6 +407,9 @@ impl World {
         let step = next.rest().step;
         self.works.tell(|| format!("n{}:", node + 1));
         let case = (next.words[usize::from(node)], call, late, step);
+        if matches!(self.works.calls.get(call).operation, Operation::Queue { yields: true, .. }) {
+            self.sights.add(Seen::Yielded);
+        }
         let (after, reply) = self.works.execute(case);
         next.words[usize::from(node)] = after;
         if let Some((owner, passes_over)) = self.works.wake_ups.get(&case).copied() {

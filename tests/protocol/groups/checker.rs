@@ -3,7 +3,6 @@
 //! States are compared with times relative to now, so the search covers histories of any length and with any number of
 //! locks. Only the changes of the topology are limited.
 
-use std::hash::RandomState;
 use std::time::Duration;
 
 use redquorum::protocol::group::{Reading, Request, Step, Term};
@@ -55,7 +54,7 @@ pub struct Search {
 pub fn search(scope: Scope, bug: Option<Bug>) -> Search {
     let (first, mut search) = (World::new(scope.setup, 1, 2, bug), Search::default());
     let key = fingerprint(&first, 0);
-    let mut frontier = Frontier::<_, _, _, RandomState>::new((first, 0), key);
+    let mut frontier = Frontier::new((first, 0), key);
     let (actions, any_change) = (client_actions(scope), all_changes(scope));
     while let Some((world, changes)) = frontier.pop() {
         if world.has_two_holders() {
@@ -132,7 +131,7 @@ fn fingerprint(world: &World, changes: usize) -> Vec<u8> {
 }
 
 fn ticks(time: Duration) -> u64 {
-    (time.as_nanos().div_ceil(TICK.as_nanos()) as u64).min(MAX_AGE)
+    (time.as_nanos() as u64).div_ceil(TICK.as_nanos() as u64).min(MAX_AGE)
 }
 
 impl Fingerprint<'_> {
