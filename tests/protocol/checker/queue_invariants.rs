@@ -84,7 +84,8 @@ pub fn whose_turn(node: &mut Node, scope: &Scope, operation: &Operation, now: In
         }
         _ => false,
     };
-    let first = entries.iter().find(|(.., client)| lives(*client));
+    // A node learns of a client's death by waking it, which it does not try during a yield.
+    let first = entries.iter().find(|(.., client)| lives(*client) || yields(*client));
     let first = first.filter(|(.., client)| !yields(*client)).map(|(_, entry, _)| *entry);
     Some(Turn { first, waiting: entries.iter().map(|(_, entry, _)| *entry).collect() })
 }
