@@ -73,6 +73,7 @@ fn every_invariant_holds_under_every_seed() {
     if let Some(seed) = env_number("REDQUORUM_SEED") {
         return replay(seed);
     }
+    assert!(std::env::var_os("REDQUORUM_BROKEN").is_none(), "REDQUORUM_BROKEN needs REDQUORUM_SEED");
     let first = env_number("REDQUORUM_FROM").unwrap_or(0);
     let count = env_number("REDQUORUM_SEEDS").unwrap_or(SEEDS);
     let run = run_seeds(first..first + count, None);

@@ -38,6 +38,7 @@ pub struct Run {
 
 /// Runs these seeds on all cores, up to the first that fails.
 pub fn run_seeds(seeds: Range<u64>, broken: Option<Bug>) -> Run {
+    assert!(!seeds.is_empty(), "no seed to run: {seeds:?}");
     let began = Instant::now();
     let next = AtomicU64::new(seeds.start);
     let end = AtomicU64::new(seeds.end);
