@@ -29,6 +29,7 @@ macro_rules! document {
         /// [guide.md#addresses]: crate::docs::guide#addresses
         /// [guide.md#from-a-long-ttl-to-renewal]: crate::docs::guide#from-a-long-ttl-to-renewal
         /// [guide.md#testing-your-service]: crate::docs::guide#testing-your-service
+        /// [guide.md#waiting]: crate::docs::guide#waiting
         /// [jobs.md]: crate::docs::jobs
         /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
         /// [migrating.md]: crate::docs::migrating

@@ -27,8 +27,9 @@ impl Redlock {
 /// # Fairness
 ///
 /// A waiting [`write`](Self::write) holds back new readers, so a task must not wait for a second read lock while it
-/// holds one. Readers and writers are served in the order of arrival, and all readers ahead of the next writer enter
-/// together. Plain locks take no part in this order: they and the readers can starve each other.
+/// holds one. Waiters are served in the order of arrival, and all readers ahead of the next writer enter together. A
+/// newcomer can overtake them during a hand-over. Plain locks take no part in this order: they and the readers can
+/// starve each other.
 #[derive(Clone, Debug)]
 pub struct RwLock {
     redlock: Redlock,
