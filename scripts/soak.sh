@@ -22,9 +22,10 @@ scaled() {
 }
 
 # A filter that matches no test is an error.
+threads=1
 cargo_test() {
     local log=target/soak-$step.log
-    cargo test --locked "$@" --nocapture --test-threads 1 2>&1 | tee "$log"
+    cargo test --locked "$@" --nocapture --test-threads "$threads" 2>&1 | tee "$log"
     grep -q '^test result: ok. [1-9]' "$log"
 }
 
@@ -43,11 +44,10 @@ step_loom() { LOOM_MAX_PREEMPTIONS=$(scaled 4 3) tests --test loom --; }
 step_cli() { tests --test cli -- --ignored --skip drills::; }
 # The drills mostly wait, so each round runs them side by side.
 step_drills() {
-    local server
+    local server threads=16
     for server in "$(scripts/servers.sh default)" "$(scripts/servers.sh valkey)"; do
         for _ in $(seq "$(scaled 20 1)"); do
-            REDQUORUM_REDIS_SERVER=$server cargo test --locked --profile "$profile" --workspace --all-features --test cli -- \
-                --include-ignored --test-threads 16 drills::
+            REDQUORUM_REDIS_SERVER=$server tests --test cli -- --include-ignored drills::
         done
     done
 }

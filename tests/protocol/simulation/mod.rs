@@ -71,6 +71,12 @@ const SEEDS: u64 = 10_000;
 #[test]
 fn every_invariant_holds_under_every_seed() {
     if let Some(seed) = env_number("REDQUORUM_SEED") {
+        for range in ["REDQUORUM_SEEDS", "REDQUORUM_FROM"] {
+            assert!(
+                std::env::var_os(range).is_none(),
+                "REDQUORUM_SEED replays one seed, so unset it or {range}"
+            );
+        }
         return replay(seed);
     }
     assert!(std::env::var_os("REDQUORUM_BROKEN").is_none(), "REDQUORUM_BROKEN needs REDQUORUM_SEED");
