@@ -1,6 +1,7 @@
 //! Checks the laws on the clients' notes. It shares no code with the library.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::Range;
 
 use super::history::{End, Fault, Hold, Kind, READER, Request, Target};
 use super::time::Nanos;
@@ -309,6 +310,20 @@ fn healing(requests: &[Request], faults: &[Fault], lives: &Lives, lists: Lists<'
     findings.healing.sort_unstable();
 }
 
+/// The acquisitions per second while no fault has an effect: what this machine can do. `None` without such a second.
+pub fn calm_rate(requests: &[Request], faults: &[Fault], storm: Range<Nanos>) -> Option<f64> {
+    let second = 1_000 * MS;
+    let is_calm = |start: &Nanos| {
+        faults.iter().all(|fault| start + second <= fault.from || fault.to + GUARD + NOTICE <= *start)
+    };
+    // The clients start during the first second.
+    let starts = (1..(storm.end - storm.start) / second).map(|index| storm.start + index * second);
+    let calm: Vec<_> = starts.filter(is_calm).collect();
+    let is_counted = |at: &Nanos| calm.iter().any(|start| (*start..start + second).contains(at));
+    let grants = requests.iter().map(granted).filter(is_counted).count();
+    (!calm.is_empty()).then(|| grants as f64 / calm.len() as f64)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -385,6 +400,15 @@ mod tests {
             let holds = [held(0, 5, 6, 0), held(20, gap + 5, gap + 6, 0), held(10, gap + 7, gap + 8, 0)];
             assert_eq!(found(&holds).overtakings.len(), expected);
         }
+    }
+
+    #[test]
+    fn the_calm_rate_leaves_out_the_start_the_faults_and_their_effects() {
+        let requests = [500, 1_100, 1_900, 2_100, 5_900, 6_100, 7_100].map(|at| held(0, at * MS, at * MS, 0));
+        let faults =
+            [Fault { kind: Kind::Frozen, target: Target::Node(0), from: 2_500 * MS, to: 2_600 * MS }];
+        assert_eq!(calm_rate(&requests, &faults, 0..7_000 * MS), Some(1.5));
+        assert_eq!(calm_rate(&requests, &faults, 2_000 * MS..6_000 * MS), None);
     }
 
     /// A free lock that is not granted within a second while a quorum is well is counted; with a majority away it is not.

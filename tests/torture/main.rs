@@ -26,7 +26,7 @@ mod worker;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use checker::{Findings, check};
+use checker::{Findings, calm_rate, check};
 use features::{Feature, Meetings};
 use history::{Kind, Request};
 use nodes::Nodes;
@@ -198,12 +198,16 @@ struct Limits {
 }
 
 impl Limits {
-    /// Just below what two idle cores reach in a debug build.
-    const SOAK: Self = Self { rate: 450.0, availability: 99.99, recovery: ms(300), pairs: 300 };
+    /// Just below what two idle cores reach in a debug build. The clients use all processor time, so the rate is that of
+    /// a slow machine, and `LEAST_SHARE` is the limit that matters on a fast one.
+    const SOAK: Self = Self { rate: 230.0, availability: 99.99, recovery: ms(300), pairs: 300 };
 
     /// These only show that clients make progress, so that a short run passes beside other work.
     const SHARED_MACHINE: Self = Self { rate: 10.0, availability: 98.0, recovery: ms(3_000), pairs: 40 };
 }
+
+/// The percentage of its rate without faults that a long storm must reach overall.
+const LEAST_SHARE: f64 = 70.0;
 
 /// A measured value and its requirement.
 struct Figure {
@@ -308,6 +312,15 @@ fn figures(
         apart == 0 || !long,
     );
     if long {
+        let storm = aftermath.from..aftermath.from + length.as_nanos() as u64;
+        let calm = calm_rate(requests, &aftermath.faults, storm).unwrap_or(f64::NAN);
+        let share = 100.0 * rate / calm;
+        figure(
+            "acquisitions, as a share of the rate without faults",
+            format!("{share:.0} % of {calm:.0} a second"),
+            &format!("{LEAST_SHARE} %"),
+            share >= LEAST_SHARE,
+        );
         let growth = growth(&aftermath.memory);
         figure(
             "growth of a client's memory, second quarter to last",
