@@ -21,8 +21,9 @@ scaled() {
     echo $((share > $2 ? share : $2))
 }
 
-# A filter that matches no test is an error.
 threads=1
+
+# A filter that matches no test is an error.
 cargo_test() {
     local log=target/soak-$step.log
     cargo test --locked "$@" --nocapture --test-threads "$threads" 2>&1 | tee "$log"

@@ -198,9 +198,8 @@ struct Limits {
 }
 
 impl Limits {
-    /// Just below what two idle cores reach in a debug build. The clients use all processor time, so the rate is that of
-    /// a slow machine, and `LEAST_SHARE` is the limit that matters on a fast one.
-    const SOAK: Self = Self { rate: 230.0, availability: 99.99, recovery: ms(300), pairs: 300 };
+    /// Just below what two idle cores reach in a debug build.
+    const SOAK: Self = Self { rate: 450.0, availability: 99.99, recovery: ms(300), pairs: 300 };
 
     /// These only show that clients make progress, so that a short run passes beside other work.
     const SHARED_MACHINE: Self = Self { rate: 10.0, availability: 98.0, recovery: ms(3_000), pairs: 40 };
