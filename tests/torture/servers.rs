@@ -94,9 +94,14 @@ impl Servers {
         self.nodes[node].server.info("server", "run_id").expect("a run")
     }
 
-    /// Copies the data of a durable node.
+    /// Copies the data of a durable node. If the node has just lost its data, waits until a client has marked it again.
     pub fn back_up(&self, node: usize) {
-        self.nodes[node].server.back_up(&self.copies[node]);
+        let (server, deadline) = (&self.nodes[node].server, Instant::now() + ms(15_000));
+        while !server.exists(MARKER) {
+            assert!(Instant::now() < deadline, "no client has written the node's marker");
+            thread::sleep(ms(10));
+        }
+        server.back_up(&self.copies[node]);
     }
 
     /// Puts that copy back.
