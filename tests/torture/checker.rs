@@ -39,6 +39,8 @@ pub struct Findings {
     pub available: (usize, Vec<Request>),
     /// For each time that a majority was away: from its return to each client's next grant of a free lock, sorted.
     pub healing: Vec<Nanos>,
+    /// The request behind the longest of those times.
+    pub slowest_to_heal: Option<Request>,
     /// The longest wait of a request that was granted, by lock.
     pub longest: BTreeMap<String, Nanos>,
 }
@@ -285,6 +287,7 @@ fn healing(requests: &[Request], faults: &[Fault], lives: &Lives, lists: Lists<'
         faults.iter().filter(|fault| passing(fault.kind)).map(|fault| fault.to).collect();
     ends.sort_unstable();
     ends.dedup_by(|later, earlier| *later - *earlier < 50 * MS);
+    let mut firsts = Vec::new();
     for healed in ends {
         let before = faults.iter().filter(|fault| keeps_from_voting(fault.kind) && passing(fault.kind));
         let away = before.filter(|fault| fault.from < healed && fault.to + 50 * MS > healed).filter_map(node);
@@ -301,13 +304,14 @@ fn healing(requests: &[Request], faults: &[Fault], lives: &Lives, lists: Lists<'
             let first = requests
                 .iter()
                 .filter(|request| kind_of(&request.key) == "free" && lives.place(request.process) == *place)
-                .map(granted)
-                .filter(|granted| *granted > healed && *granted != Nanos::MAX)
-                .min();
-            findings.healing.extend(first.map(|granted| granted - healed));
+                .filter(|request| request.hold().is_some_and(|hold| hold.granted > healed))
+                .min_by_key(|request| granted(request));
+            firsts.extend(first.map(|request| (granted(request) - healed, request)));
         }
     }
-    findings.healing.sort_unstable();
+    firsts.sort_by_key(|(took, _)| *took);
+    findings.healing = firsts.iter().map(|(took, _)| *took).collect();
+    findings.slowest_to_heal = firsts.last().map(|(_, request)| (*request).clone());
 }
 
 /// The acquisitions per second while no fault has an effect: what this machine can do. `None` without such a second.
@@ -428,6 +432,8 @@ mod tests {
         let requests = [slow];
         let late = |faults: &[Fault]| check(&requests, faults, &lives, ALL).available.1.len();
         assert_eq!((late(&[]), late(&faults[..2]), late(&faults)), (1, 1, 0));
-        assert_eq!(check(&requests, &faults, &lives, ALL).healing, [100 * MS]);
+        let findings = check(&requests, &faults, &lives, ALL);
+        assert_eq!(findings.healing, [100 * MS]);
+        assert_eq!(findings.slowest_to_heal.map(|request| request.asked), Some(asked));
     }
 }

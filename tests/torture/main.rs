@@ -137,7 +137,12 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
         println!("    {:<50} {times:>6} times, {held:>6} locks held when they came", kind.name());
     }
     for request in &findings.available.1 {
-        explain(request, &aftermath, folder.path());
+        explain("late", request, &aftermath, folder.path());
+    }
+    if let Some(request) = &findings.slowest_to_heal {
+        let times: Vec<_> = findings.healing.iter().map(|nanos| nanos / 1_000_000).collect();
+        println!("recoveries in ms: {times:?}");
+        explain("slowest recovery", request, &aftermath, folder.path());
     }
 
     let mut broken = findings.broken();
@@ -160,8 +165,8 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
     }
 }
 
-/// Prints what happened around a request that was not granted in time.
-fn explain(request: &Request, aftermath: &Aftermath, folder: &std::path::Path) {
+/// Prints what happened around a slow request.
+fn explain(what: &str, request: &Request, aftermath: &Aftermath, folder: &std::path::Path) {
     const BEFORE: u64 = 4_000_000_000;
     let ago = |at: u64| (at as f64 - request.asked as f64) / 1e9;
     let ended = match &request.end {
@@ -169,7 +174,7 @@ fn explain(request: &Request, aftermath: &Aftermath, folder: &std::path::Path) {
         history::End::Failed { at, why } => format!("{why} {:.3} s later", ago(*at)),
         history::End::Open => "without an end".to_owned(),
     };
-    println!("late: {} at {:.3} s, {ended}", request.key, (request.asked - aftermath.from) as f64 / 1e9);
+    println!("{what}: {} at {:.3} s, {ended}", request.key, (request.asked - aftermath.from) as f64 / 1e9);
     let (from, to) = (request.asked.saturating_sub(BEFORE), request.asked + BEFORE / 2);
     for fault in aftermath.faults.iter().filter(|fault| fault.to >= from && fault.from <= to) {
         println!(
