@@ -98,6 +98,8 @@ impl<'a> Prober<'a> {
         let now = TokioInstant::now();
         let clock = &settings.clock;
         let next = now + settings.connection.probe_interval;
+        // The handshake, or the previous connection, may have seen the node's clock jump.
+        let probe = if health.awaits_clock() { next.min(now + CLOCK_SETTLES) } else { next };
         Self {
             settings,
             health,
@@ -105,12 +107,7 @@ impl<'a> Prober<'a> {
             connection,
             tracked,
             job: None,
-            due: Due {
-                probe: next,
-                marker: now,
-                permissions: next,
-                old_connections: (now, OLD_CONNECTION_PAUSE),
-            },
+            due: Due { probe, marker: now, permissions: next, old_connections: (now, OLD_CONNECTION_PAUSE) },
             last: (now, clock.now()),
             is_idle: true,
             generation: settings.node_table.probe_generation(),

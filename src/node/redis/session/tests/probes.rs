@@ -84,6 +84,19 @@ async fn a_jump_of_the_nodes_clock_is_probed_again_once_it_has_settled() {
     );
 }
 
+/// Until that probe the marker is not replaced, and new clients trust it.
+#[tokio::test(start_paused = true)]
+async fn a_jump_seen_before_the_session_began_is_probed_again_once_it_has_settled() {
+    let mut earlier = delayed();
+    commands_during(&mut earlier, true, ms(7_000), tokio::time::sleep(ms(10_500))).await;
+    let mut fixture = Fixture { history: earlier.history, ..delayed() };
+
+    let commands = commands_during(&mut fixture, true, Duration::ZERO, tokio::time::sleep(ms(5_500))).await;
+
+    let probes = probes(&commands);
+    assert!((CLOCK_SETTLES..CLOCK_SETTLES + ms(300)).contains(&probes[0]), "{probes:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_marker_is_tracked_only_for_a_restart_delay_and_on_a_server_that_allows_it() {
     let mut queued = Fixture::new();
