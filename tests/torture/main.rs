@@ -203,15 +203,16 @@ struct Limits {
 }
 
 impl Limits {
-    /// Just below what two idle cores reach in a debug build.
-    const SOAK: Self = Self { rate: 450.0, availability: 99.99, recovery: ms(300), pairs: 300 };
+    /// The rate is just below that of two slow, idle cores in a debug build. A frozen server can take 300 ms to reply
+    /// once it resumes, and a client may then be in a backoff of up to 250 ms.
+    const SOAK: Self = Self { rate: 250.0, availability: 99.99, recovery: ms(550), pairs: 300 };
 
     /// These only show that clients make progress, so that a short run passes beside other work.
     const SHARED_MACHINE: Self = Self { rate: 10.0, availability: 98.0, recovery: ms(3_000), pairs: 40 };
 }
 
 /// The percentage of its rate without faults that a long storm must reach overall.
-const LEAST_SHARE: f64 = 70.0;
+const LEAST_SHARE: f64 = 75.0;
 
 /// A measured value and its requirement.
 struct Figure {
