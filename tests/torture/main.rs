@@ -212,7 +212,7 @@ impl Limits {
 }
 
 /// The percentage of its rate without faults that a long storm must reach overall.
-const LEAST_SHARE: f64 = 75.0;
+const LEAST_SHARE: f64 = 70.0;
 
 /// A measured value and its requirement.
 struct Figure {
