@@ -25,9 +25,18 @@ threads=1
 
 # A filter that matches no test is an error.
 cargo_test() {
-    local log=target/soak-$step.log
+    local log=target/soak-$step.log words="$*" filter
     cargo test --locked "$@" --nocapture --test-threads "$threads" 2>&1 | tee "$log"
     grep -q '^test result: ok. [1-9]' "$log"
+    # The filters are the words after `--`, up to a `--skip`, that are not options.
+    words=${words##* -- }
+    [[ $words != *' --' ]] || return 0
+    for filter in ${words%% --skip*}; do
+        if [[ $filter != --* ]] && ! grep -q "test [^ ]*${filter}[^ ]* \.\.\. " "$log"; then
+            echo "no test matches '$filter'" >&2
+            return 1
+        fi
+    done
 }
 
 # Always with the packages and features of `make test`, so that nothing is built twice.
