@@ -3,8 +3,8 @@
 //!
 //! `make soak` runs a storm of an hour, or of `REDQUORUM_STORM_SECONDS`.
 //! `REDQUORUM_STORM_SEED` repeats the faults of another storm, but not their exact moments.
-//! `REDQUORUM_STORM_KINDS` names the kinds of faults to make, as in `FlushedAll,Promoted`. With `REDQUORUM_STORM_UNGUARDED`
-//! set, clients have no restart delay, and the checker should find broken laws.
+//! `REDQUORUM_STORM_KINDS` names the kinds of faults to make, as in `FlushedAll,Promoted`. With `REDQUORUM_STORM_UNGUARDED=1`,
+//! clients have no restart delay, and the checker should find broken laws.
 
 #![cfg(target_os = "linux")]
 
@@ -72,8 +72,11 @@ fn invariants_hold_while_nodes_change() {
 }
 
 fn seconds(usual: u64) -> Duration {
-    let seconds = std::env::var("REDQUORUM_STORM_SECONDS").ok();
-    Duration::from_secs(seconds.map_or(usual, |seconds| seconds.parse().expect("a number of seconds")))
+    let Ok(text) = std::env::var("REDQUORUM_STORM_SECONDS") else { return Duration::from_secs(usual) };
+    let seconds = text.parse().ok().filter(|seconds| *seconds > 0);
+    Duration::from_secs(
+        seconds.unwrap_or_else(|| panic!("REDQUORUM_STORM_SECONDS: {text:?} is not a positive number")),
+    )
 }
 
 /// Not a test, but the program of each client of a storm, which runs it in a process of its own.

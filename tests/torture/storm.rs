@@ -406,11 +406,19 @@ pub fn plan(nodes: &Nodes, changing: bool) -> Vec<Kind> {
         let kind = Kind::ALL.into_iter().find(|kind| format!("{kind:?}") == name);
         kind.unwrap_or_else(|| panic!("REDQUORUM_STORM_KINDS: {name:?} is none of {:?}", Kind::ALL))
     };
-    let asked = std::env::var("REDQUORUM_STORM_KINDS")
-        .map_or(Kind::ALL.to_vec(), |names| names.split(',').map(named).collect());
-    let kinds = asked.into_iter().filter(|kind| nodes.suffers(*kind));
-    let kinds = kinds.filter(|kind| !changing || !Kind::NOTICED.contains(kind));
-    kinds.filter(|kind| *kind != Kind::SteppedClock || faketime().is_some()).collect()
+    let is_possible = |kind: &Kind| {
+        nodes.suffers(*kind)
+            && !(changing && Kind::NOTICED.contains(kind))
+            && (*kind != Kind::SteppedClock || faketime().is_some())
+    };
+    let Ok(names) = std::env::var("REDQUORUM_STORM_KINDS") else {
+        return Kind::ALL.into_iter().filter(is_possible).collect();
+    };
+    let asked: Vec<_> = names.split(',').map(named).collect();
+    for kind in &asked {
+        assert!(is_possible(kind), "REDQUORUM_STORM_KINDS: {kind:?} is not possible in this run");
+    }
+    asked
 }
 
 pub fn signal(child: &Child, signal: Signal) {
