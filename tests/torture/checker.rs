@@ -37,10 +37,9 @@ pub struct Findings {
     /// The number of requests for free locks during which a quorum was always well, and those of them that were not granted
     /// within a second.
     pub available: (usize, Vec<Request>),
-    /// For each time that a majority was away: from its return to each client's next grant of a free lock, sorted.
-    pub healing: Vec<Nanos>,
-    /// The request behind the longest of those times.
-    pub slowest_to_heal: Option<Request>,
+    /// For each time that a majority was away: from its return to each client's next grant of a free lock, with the
+    /// granted request. The slowest is last.
+    pub healing: Vec<(Nanos, Request)>,
     /// The longest wait of a request that was granted, by lock.
     pub longest: BTreeMap<String, Nanos>,
 }
@@ -71,8 +70,7 @@ impl Findings {
         let last = self.healing.len().saturating_sub(1);
         self.healing
             .get(((self.healing.len() as f64 * share) as usize).min(last))
-            .copied()
-            .unwrap_or_default()
+            .map_or(0, |(took, _)| *took)
     }
 }
 
@@ -287,7 +285,6 @@ fn healing(requests: &[Request], faults: &[Fault], lives: &Lives, lists: Lists<'
         faults.iter().filter(|fault| passing(fault.kind)).map(|fault| fault.to).collect();
     ends.sort_unstable();
     ends.dedup_by(|later, earlier| *later - *earlier < 50 * MS);
-    let mut firsts = Vec::new();
     for healed in ends {
         let before = faults.iter().filter(|fault| keeps_from_voting(fault.kind) && passing(fault.kind));
         let away = before.filter(|fault| fault.from < healed && fault.to + 50 * MS > healed).filter_map(node);
@@ -306,12 +303,10 @@ fn healing(requests: &[Request], faults: &[Fault], lives: &Lives, lists: Lists<'
                 .filter(|request| kind_of(&request.key) == "free" && lives.place(request.process) == *place)
                 .filter(|request| request.hold().is_some_and(|hold| hold.granted > healed))
                 .min_by_key(|request| granted(request));
-            firsts.extend(first.map(|request| (granted(request) - healed, request)));
+            findings.healing.extend(first.map(|request| (granted(request) - healed, request.clone())));
         }
     }
-    firsts.sort_by_key(|(took, _)| *took);
-    findings.healing = firsts.iter().map(|(took, _)| *took).collect();
-    findings.slowest_to_heal = firsts.last().map(|(_, request)| (*request).clone());
+    findings.healing.sort_by_key(|(took, _)| *took);
 }
 
 /// The acquisitions per second while no fault has an effect: what this machine can do. `None` without such a second.
@@ -433,7 +428,7 @@ mod tests {
         let late = |faults: &[Fault]| check(&requests, faults, &lives, ALL).available.1.len();
         assert_eq!((late(&[]), late(&faults[..2]), late(&faults)), (1, 1, 0));
         let findings = check(&requests, &faults, &lives, ALL);
-        assert_eq!(findings.healing, [100 * MS]);
-        assert_eq!(findings.slowest_to_heal.map(|request| request.asked), Some(asked));
+        let healing: Vec<_> = findings.healing.iter().map(|(took, request)| (*took, request.asked)).collect();
+        assert_eq!(healing, [(100 * MS, asked)]);
     }
 }

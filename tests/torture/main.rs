@@ -142,8 +142,8 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
     for request in &findings.available.1 {
         explain("late", request, &aftermath, folder.path());
     }
-    if let Some(request) = &findings.slowest_to_heal {
-        let times: Vec<_> = findings.healing.iter().map(|nanos| nanos / 1_000_000).collect();
+    if let Some((_, request)) = findings.healing.last() {
+        let times: Vec<_> = findings.healing.iter().map(|(nanos, _)| nanos / 1_000_000).collect();
         println!("recoveries in ms: {times:?}");
         explain("slowest recovery", request, &aftermath, folder.path());
     }
