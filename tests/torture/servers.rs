@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::history::Kind;
 use super::ms;
 use super::nodes::NODES;
-use harness::{Cluster, Server, faketime, set_clock};
+use harness::{Cluster, Server, faketime, poll_pause, set_clock};
 
 /// This number of servers keep every write: the first ones. The spare does as well.
 pub const DURABLE: usize = 2;
@@ -96,11 +96,8 @@ impl Servers {
 
     /// Copies the data of a durable node. If the node has just lost its data, waits until a client has marked it again.
     pub fn back_up(&self, node: usize) {
-        let (server, deadline) = (&self.nodes[node].server, Instant::now() + ms(15_000));
-        while !server.exists(MARKER) {
-            assert!(Instant::now() < deadline, "no client has written the node's marker");
-            thread::sleep(ms(10));
-        }
+        let server = &self.nodes[node].server;
+        assert!(within(ms(15_000), || server.exists(MARKER)), "no client has written the node's marker");
         server.back_up(&self.copies[node]);
     }
 
@@ -126,13 +123,9 @@ impl Servers {
                 && is("persistence", "aof_last_bgrewrite_status", "ok")
                 && replica.get(MARKER) == primary.get(MARKER)
         };
-        let deadline = Instant::now() + ms(20_000);
-        while !in_step() {
-            if Instant::now() > deadline {
-                replica.command(&["REPLICAOF", "NO", "ONE"]);
-                return false;
-            }
-            thread::sleep(ms(10));
+        if !within(ms(20_000), in_step) {
+            replica.command(&["REPLICAOF", "NO", "ONE"]);
+            return false;
         }
         // The replica received its data in a file, which must not be there at its next start.
         let _ = fs::remove_file(dump(replica));
@@ -176,19 +169,12 @@ impl Servers {
 
     /// Servers may read their clock only at times.
     fn until_shown(&self, node: usize) {
-        let (wanted, deadline) =
-            (self.missed.as_secs_f64() + self.nodes[node].wrong, Instant::now() + ms(5_000));
-        loop {
-            let shown = self.ahead(node);
-            if (shown - wanted).abs() < 1.0 {
-                return;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "the clock of a server is ahead by {shown} s instead of {wanted} s"
-            );
-            thread::sleep(ms(1));
-        }
+        let wanted = self.missed.as_secs_f64() + self.nodes[node].wrong;
+        assert!(
+            within(ms(5_000), || (self.ahead(node) - wanted).abs() < 1.0),
+            "the clock of a server is ahead by {} s instead of {wanted} s",
+            self.ahead(node)
+        );
     }
 
     fn show(&self, place: &Place, wrong: f64) {
@@ -252,9 +238,20 @@ fn finish(kind: Kind, server: &Server) {
 
 /// Waits until no save is under way.
 fn saved(server: &Server) {
-    while server.info("persistence", "rdb_bgsave_in_progress").is_some_and(|saves| saves != "0") {
-        thread::sleep(ms(5));
+    let is_idle = || server.info("persistence", "rdb_bgsave_in_progress").is_none_or(|saves| saves == "0");
+    assert!(within(ms(60_000), is_idle), "the server's background save does not end");
+}
+
+/// Polls `condition`, and returns whether it held before `limit` had passed.
+fn within(limit: Duration, condition: impl Fn() -> bool) -> bool {
+    let started = Instant::now();
+    while !condition() {
+        if started.elapsed() > limit {
+            return false;
+        }
+        thread::sleep(poll_pause(started));
     }
+    true
 }
 
 /// The file that a server would save to.
