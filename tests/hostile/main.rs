@@ -368,8 +368,10 @@ async fn the_client_recovers_after_all_nodes_misbehave() {
 
 /// How long the tests generate replies, streams and floods. Longer under `make soak`.
 fn for_so_long() -> Duration {
-    let seconds = std::env::var("REDQUORUM_HOSTILE_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
-    Duration::from_secs(seconds.unwrap_or(2))
+    let seconds = std::env::var("REDQUORUM_HOSTILE_SECONDS");
+    Duration::from_secs(
+        seconds.map_or(2, |text| text.parse().expect("REDQUORUM_HOSTILE_SECONDS is a number")),
+    )
 }
 
 /// Serialises the tests that measure this process's memory.

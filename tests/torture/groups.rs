@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::checker::{Lives, check};
 use super::storm::CLIENTS;
-use super::{TTL, history, ms, seconds};
+use super::{TTL, history, ms, seconds, settings};
 
 /// Long enough for a new term to grant locks while the old primary is still in use.
 const LONGEST_FAULT: u64 = 12_000;
@@ -55,9 +55,9 @@ impl Drop for Client {
 }
 
 fn torture(nodes: usize, length: Duration) {
-    let seed = std::env::var("REDQUORUM_STORM_SEED")
-        .map_or_else(|_| rand::random(), |seed| seed.parse().expect("a number"));
-    let confirm = std::env::var("REDQUORUM_STORM_CONFIRM").unwrap_or_else(|_| "1".to_owned());
+    settings::validate(&["CONFIRM"]);
+    let seed = settings::seed();
+    let confirm = settings::text("CONFIRM").unwrap_or_else(|| "1".to_owned());
     let folder = tempfile::tempdir().expect("a folder");
     let groups: Vec<_> = (0..nodes).map(|_| Group::start(3, 3)).collect();
     let proxies: Vec<_> = groups.iter().map(|group| [(); 2].map(|()| Proxy::start(&group[0]))).collect();
@@ -114,6 +114,7 @@ fn torture(nodes: usize, length: Duration) {
         panic!("seed {seed}, histories in {}: {violation}", folder.keep().display());
     }
     assert!(!failed, "a client failed");
+    assert!(faults > 0, "the run was too short for a fault");
     assert!(has_recovered, "no lock was granted after the last fault");
 }
 

@@ -1,10 +1,5 @@
 //! Torture: several client processes use five real servers, with faults of all kinds between them. An independent checker
-//! then reads the clients' notes.
-//!
-//! `make soak` runs a storm of an hour, or of `REDQUORUM_STORM_SECONDS`.
-//! `REDQUORUM_STORM_SEED` repeats the faults of another storm, but not their exact moments.
-//! `REDQUORUM_STORM_KINDS` names the kinds of faults to make, as in `FlushedAll,Promoted`. With `REDQUORUM_STORM_UNGUARDED=1`,
-//! clients have no restart delay, and the checker should find broken laws.
+//! then reads the clients' notes. docs/testing.md lists the environment variables that change a run.
 
 #![cfg(target_os = "linux")]
 
@@ -19,6 +14,7 @@ mod nodes;
 mod probed_faults;
 mod reconfiguration;
 mod servers;
+mod settings;
 mod storm;
 mod time;
 mod worker;
@@ -30,6 +26,7 @@ use checker::{Findings, calm_rate, check};
 use features::{Feature, Meetings};
 use history::{Kind, Request};
 use nodes::Nodes;
+use settings::seconds;
 use storm::Aftermath;
 
 /// The longest TTL of all clients. A node that was wiped does not vote for about as long.
@@ -71,14 +68,6 @@ fn invariants_hold_while_nodes_change() {
     storm(Nodes::servers(), seconds(600), "changing");
 }
 
-fn seconds(usual: u64) -> Duration {
-    let Ok(text) = std::env::var("REDQUORUM_STORM_SECONDS") else { return Duration::from_secs(usual) };
-    let seconds = text.parse().ok().filter(|seconds| *seconds > 0);
-    Duration::from_secs(
-        seconds.unwrap_or_else(|| panic!("REDQUORUM_STORM_SECONDS: {text:?} is not a positive number")),
-    )
-}
-
 /// Not a test, but the program of each client of a storm, which runs it in a process of its own.
 #[test]
 #[ignore = "the child process of another test"]
@@ -99,8 +88,8 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
     // In less time, chance does not bring every kind of fault. A shortened long storm is run and judged as a short one.
     let has_time = length >= Duration::from_secs(600);
     let (long, changing) = (name == "long" && has_time, name == "changing");
-    let seed = std::env::var("REDQUORUM_STORM_SEED").ok();
-    let seed = seed.map_or_else(rand::random, |seed| seed.parse().expect("a number"));
+    settings::validate(if changing { &["KINDS", "HASTY"] } else { &["KINDS"] });
+    let seed = settings::seed();
     println!("seed {seed}");
     let folder = tempfile::tempdir().expect("a folder");
     if name == "short" {
@@ -108,13 +97,12 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
     }
     // A short storm begins with the faults that are rarest by chance. A long one has all of them sooner or later.
     let mut planned = storm::plan(&nodes, changing);
-    if !(long || changing && has_time) {
-        planned.retain(|kind| Kind::NOTICED.contains(kind));
-        planned.sort_by_key(|kind| Kind::NOTICED.iter().position(|other| other == kind));
+    let first: Vec<_> = Kind::NOTICED.into_iter().filter(|kind| !long && planned.contains(kind)).collect();
+    if !(long || changing && has_time) && settings::text("KINDS").is_none() {
+        planned.clone_from(&first);
     }
-    let first = if long || changing { &[] } else { &planned[..] };
     let batches_sets = nodes.have_multi_set();
-    let aftermath = storm::blow(nodes, length, seed, first, changing, folder.path());
+    let aftermath = storm::blow(nodes, length, seed, &first, changing, folder.path());
     let requests = history::read(folder.path());
     let findings = check(
         &requests,
@@ -292,13 +280,17 @@ fn figures(
         asked > 0 && available >= limits.availability,
     );
     let healed = Duration::from_nanos(findings.healed(0.99));
-    let value = format!("{healed:.3?}, {} times", findings.healing.len());
+    let value = match findings.healing.len() {
+        0 => "not measured".to_owned(),
+        times => format!("{healed:.3?}, {times} times"),
+    };
     let bar = format!("{:?}", limits.recovery);
     figure(
         "from the return of a majority to the first grant, p99",
         value,
         &bar,
-        healed <= limits.recovery && !(long && findings.healing.is_empty()),
+        healed <= limits.recovery
+            && !(long && planned.contains(&Kind::Frozen) && findings.healing.is_empty()),
     );
     // Clients with different lists wait in different queues.
     if aftermath.steps.is_none() {

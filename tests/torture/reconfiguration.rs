@@ -1,7 +1,7 @@
 //! A change of nodes in a storm: all clients go from three nodes over five to three others, and back, again and again.
 //!
 //! The storm names the step in a file, and waits until every client has taken it. A client that is started again begins
-//! with this step. With `REDQUORUM_STORM_HASTY` set, the storm does not wait, and the checker should find broken laws.
+//! with this step. With `REDQUORUM_STORM_HASTY=1`, the storm does not wait, and the checker should find broken laws.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -90,7 +90,7 @@ impl Changes {
         let (over, folder) = (Arc::new(AtomicBool::new(false)), folder.to_owned());
         write(&folder.join("step"), 0);
         let stop = over.clone();
-        let hasty = std::env::var_os("REDQUORUM_STORM_HASTY").is_some();
+        let hasty = super::settings::is_on("HASTY");
         let naming = thread::spawn(move || {
             let mut step = 0;
             loop {

@@ -19,7 +19,7 @@ use super::nodes::{NODES, Nodes};
 use super::probed_faults;
 use super::reconfiguration::Changes;
 use super::time::{Nanos, Time};
-use super::{TTL, ms};
+use super::{TTL, ms, settings};
 use harness::{Mode, Proxy, faketime, set_clock, with_clock_in};
 
 pub const CLIENTS: usize = 4;
@@ -120,11 +120,12 @@ pub fn blow(
     thread::sleep(ms(6_500));
     let mut first = first.iter().copied();
     let mut is_calm = first.len() == 0;
-    while Instant::now() < until || first.len() > 0 {
+    let has_outages = !changing && plan(&storm.nodes, changing).contains(&Kind::Frozen);
+    while (Instant::now() < until || first.len() > 0) && storm.all_clients_run() {
         let hit = match first.next() {
             Some(kind) => storm.hit(kind).unwrap_or_else(|| panic!("{} was not possible", kind.name())),
             // Chance alone hardly ever brings an outage whose end no other fault overlaps.
-            None if is_calm && !changing => storm.outage(),
+            None if is_calm && has_outages => storm.outage(),
             None => storm.squall(),
         };
         let calm = match storm.random.random_range(0..30) {
@@ -194,6 +195,14 @@ impl Storm {
         } else {
             self.clients.push(client);
         }
+    }
+
+    /// A client that has exited by itself ends the run, before a [`Kind::Killed`] fault replaces it and hides that.
+    fn all_clients_run(&mut self) -> bool {
+        let exited =
+            self.clients.iter_mut().position(|client| client.child.try_wait().expect("a client").is_some());
+        self.failed.extend(exited.map(|place| format!("client {place} exited during the run")));
+        exited.is_none()
     }
 
     fn clock(&self, place: usize) -> PathBuf {
@@ -411,7 +420,7 @@ pub fn plan(nodes: &Nodes, changing: bool) -> Vec<Kind> {
             && !(changing && Kind::NOTICED.contains(kind))
             && (*kind != Kind::SteppedClock || faketime().is_some())
     };
-    let Ok(names) = std::env::var("REDQUORUM_STORM_KINDS") else {
+    let Some(names) = settings::text("KINDS") else {
         return Kind::ALL.into_iter().filter(is_possible).collect();
     };
     let asked: Vec<_> = names.split(',').map(named).collect();

@@ -43,11 +43,7 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
         .lazy();
     // The restart delay is on, since nodes forget in a storm. It can be switched off, to show that the checker then finds
     // violations.
-    let builder = match std::env::var("REDQUORUM_STORM_UNGUARDED").as_deref() {
-        Err(_) | Ok("0") => builder,
-        Ok("1") => builder.without_restart_delay(),
-        Ok(other) => panic!("REDQUORUM_STORM_UNGUARDED: {other:?} is neither 0 nor 1"),
-    };
+    let builder = if super::settings::is_on("UNGUARDED") { builder.without_restart_delay() } else { builder };
     let redlock = builder.build().await.expect("a client");
     let time = Time::of(folder);
     let pen = Pen::new(folder, time.clone());

@@ -46,9 +46,10 @@ impl Witness {
 }
 
 fn seeds(usual: u64) -> std::ops::Range<u64> {
-    let number = |name| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
+    let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().expect(name));
     match (number("REDQUORUM_SEED"), number("REDQUORUM_SEEDS")) {
         (Some(seed), _) => seed..seed + 1,
+        (None, Some(0)) => panic!("REDQUORUM_SEEDS=0 would test nothing"),
         (None, Some(count)) => 0..count,
         (None, None) => 0..harness::repeats(usual / 3, usual),
     }
