@@ -23,19 +23,21 @@ scaled() {
 
 threads=1
 
-# A filter that matches no test is an error.
+# A filter that runs no test is an error. The entry points of child processes do not count as tests.
 cargo_test() {
-    local log=target/soak-$step.log words="$*" filter
+    local log=target/soak-$step.log ran
     cargo test --locked "$@" --nocapture --test-threads "$threads" 2>&1 | tee "$log"
     grep -q '^test result: ok. [1-9]' "$log"
-    # The filters are the words after `--`, up to a `--skip`, that are not options.
-    words=${words##* -- }
-    [[ $words != *' --' ]] || return 0
-    for filter in ${words%% --skip*}; do
-        if [[ $filter != --* ]] && ! grep -q "test [^ ]*${filter}[^ ]* \.\.\. " "$log"; then
-            echo "no test matches '$filter'" >&2
+    ran=$(sed -nE '/ \.\.\. ignored|child_process_/d; s/.*test ([^ ]+) \.\.\. .*/\1/p' "$log")
+    while [ "$1" != -- ]; do shift; done
+    while [ $# != 0 ]; do
+        if [ "$1" = --skip ]; then
+            shift
+        elif [[ $1 != --* && $ran != *"$1"* ]]; then
+            echo "no test ran that matches '$1'" >&2
             return 1
         fi
+        shift
     done
 }
 
@@ -62,7 +64,8 @@ step_drills() {
     done
 }
 step_servers() {
-    tests --test servers -- --ignored credentials:: renewal:: wall_clock:: crowds:: leftovers:: queue:: max_clients:: resources::
+    tests --test servers -- --ignored credentials:: locks::renewal:: wall_clock:: crowds:: leftovers:: \
+        contention::queue:: max_clients:: resources::
 }
 step_no_scripts() {
     REDQUORUM_NO_SCRIPTS_CYCLES=$(scaled 1000 30) REDQUORUM_NO_SCRIPTS_KEPT=$(scaled 100 20) \

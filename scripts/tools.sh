@@ -56,6 +56,12 @@ need_test_programs() {
 run_steps() {
     local summary='' status=0 result
     for step in "${@:2}"; do
+        if ! declare -F "${1}_$step" >/dev/null; then
+            echo "'$step' is none of: $(compgen -A function "${1}_" | sed "s/^${1}_//" | xargs)" >&2
+            return 2
+        fi
+    done
+    for step in "${@:2}"; do
         printf '\n== %s\n' "$step"
         SECONDS=0
         # Not the condition of an `if`, which would disable `set -e`.
