@@ -199,9 +199,11 @@ impl Storm {
 
     /// A client that has exited by itself ends the run, before a [`Kind::Killed`] fault replaces it and hides that.
     fn all_clients_run(&mut self) -> bool {
-        let exited =
-            self.clients.iter_mut().position(|client| client.child.try_wait().expect("a client").is_some());
-        self.failed.extend(exited.map(|place| format!("client {place} exited during the run")));
+        let exited = self.clients.iter_mut().find_map(|client| client.child.try_wait().expect("a client"));
+        // `end` reports every other status.
+        if exited.is_some_and(|status| status.success()) {
+            self.failed.push("a client exited before the run was over".to_owned());
+        }
         exited.is_none()
     }
 
