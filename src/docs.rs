@@ -9,6 +9,8 @@ macro_rules! document {
     ($(#[doc = $summary:literal] $name:ident $file:literal)*) => {$(
         #[doc = $summary]
         ///
+        /// [acl.md]: crate::docs::acl
+        /// [acl.md#without-scripts]: crate::docs::acl#without-scripts
         /// [benchmarks.md]: crate::docs::benchmarks
         /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
         /// [cli.md]: crate::docs::cli
@@ -32,15 +34,14 @@ macro_rules! document {
         /// [guide.md#waiting]: crate::docs::guide#waiting
         /// [jobs.md]: crate::docs::jobs
         /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
+        /// [keys.md]: crate::docs::keys
+        /// [metrics.md]: crate::docs::metrics
+        /// [metrics.md#logs-and-traces]: crate::docs::metrics#logs-and-traces
         /// [migrating.md]: crate::docs::migrating
-        /// [operations.md#access]: crate::docs::operations#access
         /// [operations.md#alerts]: crate::docs::operations#alerts
         /// [operations.md#change-the-nodes]: crate::docs::operations#change-the-nodes
-        /// [operations.md#keys]: crate::docs::operations#keys
-        /// [operations.md#logs-and-traces]: crate::docs::operations#logs-and-traces
         /// [operations.md#restarts]: crate::docs::operations#restarts
         /// [operations.md#server-settings]: crate::docs::operations#server-settings
-        /// [operations.md#without-scripts]: crate::docs::operations#without-scripts
         /// [primitives.md]: crate::docs::primitives
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
@@ -61,6 +62,8 @@ macro_rules! document {
 }
 
 document! {
+    /// ACL permissions, and what is lost without each.
+    acl "../docs/acl.md"
     /// Measurements and their method.
     benchmarks "../docs/benchmarks.md"
     /// Changes and upgrade steps.
@@ -79,6 +82,10 @@ document! {
     guide "../docs/guide.md"
     /// Running a job once per period.
     jobs "../docs/jobs.md"
+    /// The keys that clients write on the nodes.
+    keys "../docs/keys.md"
+    /// Metrics and logs.
+    metrics "../docs/metrics.md"
     /// Comparison and coexistence with other clients.
     migrating "../docs/migrating.md"
     /// Server settings, restarts, reconfiguration, ACLs and metrics.

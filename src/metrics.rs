@@ -1,6 +1,6 @@
 //! Reporting through the `metrics` crate. Without the `metrics` feature, every function here is a no-op.
 //!
-//! The metric names are a stable interface, listed in `docs/operations.md`.
+//! The metric names are a stable interface, listed in `docs/metrics.md`.
 
 #[cfg(feature = "metrics")]
 pub(crate) use on::*;

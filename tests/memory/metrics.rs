@@ -6,11 +6,11 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use redquorum::AcquireError;
 use redquorum::testing::MemoryCluster;
 
-const OPERATIONS: &str = include_str!("../../docs/operations.md");
+const PAGE: &str = include_str!("../../docs/metrics.md");
 
-/// Every name in the table of docs/operations.md, without the suffixes that an exporter adds.
+/// Every name in the table of docs/metrics.md, without the suffixes that an exporter adds.
 fn documented() -> Vec<String> {
-    let names = OPERATIONS.split('`').filter(|text| text.starts_with("redquorum_"));
+    let names = PAGE.split('`').filter(|text| text.starts_with("redquorum_"));
     let mut names: Vec<_> = names.map(|name| name.split('{').next().unwrap_or(name).to_owned()).collect();
     names.sort_unstable();
     names.dedup();

@@ -101,9 +101,9 @@ fn healthy_nodes_have_no_findings() {
     }
 }
 
-/// The ACL permissions that docs/operations.md gives a client with the prefix `app:`.
+/// The ACL permissions that docs/acl.md gives a client with the prefix `app:`.
 fn permissions() -> Vec<&'static str> {
-    let page = include_str!("../../../docs/operations.md");
+    let page = include_str!("../../../docs/acl.md");
     let line = page.lines().find_map(|line| line.strip_prefix("user app on >secret "));
     line.expect("the rights").split(' ').collect()
 }

@@ -271,8 +271,7 @@ mod tests {
     #[test]
     fn the_documented_acl_matches_the_probed_commands() {
         use std::collections::BTreeSet;
-        let acl =
-            include_str!("../../../docs/operations.md").lines().find(|line| line.starts_with("user app "));
+        let acl = include_str!("../../../docs/acl.md").lines().find(|line| line.starts_with("user app "));
         let documented: BTreeSet<_> = acl
             .unwrap()
             .split(' ')

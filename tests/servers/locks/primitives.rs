@@ -9,7 +9,7 @@ use redquorum::{AcquireError, ListError, Once, Redlock, RevokeError};
 
 /// A client with the prefix `app:` and the ACL of the manual, changed by `more` rules.
 async fn restricted(cluster: &Cluster, more: &[&str]) -> Redlock {
-    let manual = std::fs::read_to_string(harness::top().join("docs/operations.md")).unwrap();
+    let manual = std::fs::read_to_string(harness::top().join("docs/acl.md")).unwrap();
     let rules = manual.lines().find_map(|line| line.strip_prefix("user app ")).expect("the documented ACL");
     let command: Vec<_> = ["ACL", "SETUSER", "app", "reset"]
         .into_iter()

@@ -249,9 +249,9 @@ async fn connections_carry_the_client_name() {
     eventually(SOON, "the name shows", || list().contains("name=billing-7")).await;
 }
 
-/// The access rules of docs/operations.md, as one user's.
+/// The access rules of docs/acl.md, as one user's.
 pub fn documented_rules() -> Vec<String> {
-    let text = include_str!("../../../docs/operations.md");
+    let text = include_str!("../../../docs/acl.md");
     let line = text.lines().find(|line| line.starts_with("user app on ")).expect("the rules");
     line.split_whitespace().skip(2).map(str::to_owned).collect()
 }
@@ -582,7 +582,7 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
     let probed: Vec<_> = futures::stream::iter(probes).buffered(12).collect().await;
     assert_eq!(probed[0].2, BTreeSet::from(EVERYTHING), "with all of the documented rights");
     let known: BTreeSet<_> = LOST.iter().map(|(right, _)| *right).collect();
-    assert_eq!(known, rights.iter().copied().collect(), "the rights of docs/operations.md");
+    assert_eq!(known, rights.iter().copied().collect(), "the rights of docs/acl.md");
     let has_own_commands = cluster[0].version().at_least((8, 4), (8, 1));
     for (right, user, works) in &probed[1..] {
         let lost: BTreeSet<_> = EVERYTHING.iter().filter(|what| !works.contains(**what)).copied().collect();
@@ -593,7 +593,7 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
             "pttl" if !cluster[0].version().at_least((7, 0), (0, 0)) => LOCK.iter().copied().collect(),
             _ => listed(&LOST).unwrap_or_default(),
         };
-        assert!(is_documented(right, &documented), "docs/operations.md tells something else of {right}");
+        assert!(is_documented(right, &documented), "docs/acl.md tells something else of {right}");
         let own = listed(&LOST_BESIDE_OWN_COMMANDS).filter(|_| has_own_commands);
         assert_eq!(lost, own.unwrap_or(documented), "without {right}");
         // The other commands of these two permissions are checked below.
@@ -656,9 +656,9 @@ async fn no_queue_key_is_written_without_permission_to_expire_it() {
     }
 }
 
-/// Whether the table of docs/operations.md says that this is lost with a permission.
+/// Whether the table of docs/acl.md says that this is lost with a permission.
 fn is_documented(right: &str, lost: &BTreeSet<&str>) -> bool {
-    let text = include_str!("../../../docs/operations.md").replace("\\|", "/");
+    let text = include_str!("../../../docs/acl.md").replace("\\|", "/");
     let right = format!("`{}`", right.replace('|', "/"));
     let of_line = ["`z", "`h"].iter().any(|start| right.starts_with(start));
     let (_, table) = text.split_once("| Without | What is lost |").expect("the table");
