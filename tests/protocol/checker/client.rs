@@ -22,8 +22,8 @@ use super::scope::{Clocks, NODES, Scope, name};
 use super::trace;
 use super::wire::{Call, Purpose};
 use super::witness::Witness;
-use crate::simulation::bugs::Bug;
-use crate::simulation::invariants::{Finding, Invariant, require};
+use crate::simulation::checks::invariants::{Finding, Invariant, require};
+use crate::simulation::injection::bugs::Bug;
 
 /// An input to a client: an action of its caller, or an event from outside.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

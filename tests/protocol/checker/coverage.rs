@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::simulation::counters::counters;
+use crate::simulation::checks::counters::counters;
 
 counters! {
     /// A client held the lock.

@@ -29,8 +29,8 @@ use super::coverage::Seen;
 use super::scope::{Asks, NODES, Scope, number_of};
 use super::wire::{Call, Purpose};
 
-use crate::simulation::bugs::Bug;
-use crate::simulation::invariants::{Invariant, require};
+use crate::simulation::checks::invariants::{Invariant, require};
+use crate::simulation::injection::bugs::Bug;
 
 /// The reply timeout of a client that waits in the queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(3_600);

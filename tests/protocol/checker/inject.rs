@@ -1,4 +1,4 @@
-//! The effect of each injected bug of `simulation/bugs.rs` in the model checker, if it can be expressed here. As in the
+//! The effect of each injected bug of `simulation/injection/bugs.rs` in the model checker, if it can be expressed here. As in the
 //! simulation, bugs act at the boundary: the protocol gets false input, or its commands are not carried out.
 
 use redquorum::protocol::answer::Answer;
@@ -12,7 +12,7 @@ use redquorum::protocol::time::Instant;
 use super::client::{Client, Effects};
 use super::scope::{NODES, Scope};
 use super::wire::{Call, Purpose};
-use crate::simulation::bugs::Bug;
+use crate::simulation::injection::bugs::Bug;
 
 impl Scope {
     pub fn has(&self, bug: Bug) -> bool {

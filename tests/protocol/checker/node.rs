@@ -11,12 +11,12 @@ use super::restarts::Present;
 use super::scope::Scope;
 use super::state::Fault;
 use super::state_invariants::Violation;
-use crate::simulation::bugs::Bug;
-use crate::simulation::inject;
-use crate::simulation::invariants::{self, Invariant};
-use crate::simulation::primitives::{exclusive_form, holder_for, meets_writer};
-use crate::simulation::queue_witness::Change;
-use crate::simulation::request_invariants::gate_refuses_readers;
+use crate::simulation::checks::invariants::{self, Invariant};
+use crate::simulation::checks::queue_witness::Change;
+use crate::simulation::checks::request_invariants::gate_refuses_readers;
+use crate::simulation::injection::bugs::Bug;
+use crate::simulation::injection::inject;
+use crate::simulation::workload::primitives::{exclusive_form, holder_for, meets_writer};
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Node {

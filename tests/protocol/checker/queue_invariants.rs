@@ -10,7 +10,7 @@ use super::scope::{NODES, Scope, client_of, name};
 use super::state::{Event, State};
 use super::state_invariants::Violation;
 use super::world::World;
-use crate::simulation::invariants::Invariant;
+use crate::simulation::checks::invariants::Invariant;
 
 /// All waiters must get the lock within this many steps. That allows each of them one reservation that expires
 /// unnoticed, and a poll that finds the next one.

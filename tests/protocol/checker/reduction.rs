@@ -9,7 +9,7 @@ use super::state_invariants::Violation;
 use super::transitions::{ClientCase, Taken};
 use super::wire::Edit;
 use super::world::World;
-use crate::simulation::primitives::exclusive_form;
+use crate::simulation::workload::primitives::exclusive_form;
 
 impl World {
     /// This connection's bit in `Rest::cuts`; zero if the scope never cuts it.

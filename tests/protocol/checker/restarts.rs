@@ -10,7 +10,7 @@ use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::{Drift, Ttl};
 
 use super::scope::Scope;
-use crate::simulation::bugs::Bug;
+use crate::simulation::injection::bugs::Bug;
 
 /// A node's current run, and whether it has lost its data.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]

@@ -12,8 +12,8 @@ use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::{Drift, Ttl};
 
 use super::symmetry::Turn;
-use crate::simulation::bugs::Bug;
-use crate::simulation::invariants::Invariant;
+use crate::simulation::checks::invariants::Invariant;
+use crate::simulation::injection::bugs::Bug;
 
 /// The number of nodes in every scope: the fewest that tolerate one failure.
 pub const NODES: usize = 3;

@@ -2,7 +2,7 @@
 
 use super::coverage::Seen;
 use super::scope::{Asks, Clocks, Program, Scope};
-use crate::simulation::bugs::Bug;
+use crate::simulation::injection::bugs::Bug;
 
 /// How much of a scope is searched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

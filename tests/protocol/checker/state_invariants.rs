@@ -9,8 +9,8 @@ use super::node::Holding;
 use super::scope::{Asks, NODES, client_of, name};
 use super::state::State;
 use super::world::World;
-use crate::simulation::bugs::Bug;
-use crate::simulation::invariants::Invariant;
+use crate::simulation::checks::invariants::Invariant;
+use crate::simulation::injection::bugs::Bug;
 
 /// The invariants that are violated when a node has a key that its client has forgotten.
 const LEFT_BEHIND: [Invariant; 4] = [

@@ -12,8 +12,8 @@ use super::client::{Client, Effects};
 use super::coverage::Seen;
 use super::scope::{Scope, name, number_of};
 use super::trace;
-use crate::simulation::invariants::{self, Invariant, require};
-use crate::simulation::primitives::exclusive_form;
+use crate::simulation::checks::invariants::{self, Invariant, require};
+use crate::simulation::workload::primitives::exclusive_form;
 
 /// What happened to a client's lease, recorded apart from the lease's own state.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

@@ -13,7 +13,7 @@ use super::symmetry::Images;
 use super::transitions::{Taken, Transitions};
 use super::wire::{Edit, Wire};
 use crate::search::Set;
-use crate::simulation::invariants::Invariant;
+use crate::simulation::checks::invariants::Invariant;
 
 #[derive(Debug)]
 pub struct World {

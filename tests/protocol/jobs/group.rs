@@ -14,7 +14,7 @@ use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::Ttl;
 
 use super::invariants::{Invariant, Witness};
-use crate::simulation::draw::Draw;
+use crate::simulation::engine::draw::Draw;
 
 const SEEDS: u64 = 200;
 const TTL: u64 = 10_000;

@@ -13,7 +13,7 @@ use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::Ttl;
 
 use super::invariants::Witness;
-use crate::simulation::draw::Draw;
+use crate::simulation::engine::draw::Draw;
 
 const TTL: u64 = 200;
 const TIMEOUT: u64 = 60;

@@ -1,7 +1,7 @@
 //! Simulation of the protocol: the real leases and cleanups over the real stores, in a world generated from one seed.
 //!
 //! There is no real clock, socket or task, only a queue of events in true time, which no client or node can read. Each
-//! history begins with faults, and the invariants of `invariants.rs` are checked at every step. Then all faults end,
+//! history begins with faults, and the invariants of `checks/` are checked at every step. Then all faults end,
 //! and every task must make progress. `docs/testing.md` says how to replay a seed and how to add an invariant.
 //!
 //! - `REDQUORUM_SEEDS`: the number of seeds of the ordinary run. `REDQUORUM_FROM`: the first of them.
@@ -16,50 +16,17 @@
 //! - A node between the two commands of a fenced set has not closed that connection.
 //! - No client can notice a foreign delete between those two commands.
 
-mod acquiring;
-mod batches;
-mod broadcast;
-pub mod bugs;
-mod cleanups;
+pub mod checks;
 mod client;
-mod clock;
-mod confirmations;
-pub mod counters;
-pub mod draw;
-mod faults;
-mod fencing;
-mod follow_ups;
-mod forgotten;
-mod groups;
-mod host;
-pub mod inject;
-mod inject_queue;
-pub mod invariants;
-mod jobs;
-mod markers;
-mod network;
-mod plan;
-pub mod primitives;
-mod probes;
-mod queue_invariants;
-pub mod queue_witness;
-pub mod request_invariants;
-mod revocations;
-pub mod runner;
-mod server;
-mod steps;
-mod task;
-mod trace;
-mod transfers;
-mod unpolled;
-mod wakeups;
-mod wide_area;
-mod witness;
-mod world;
+pub mod engine;
+pub mod injection;
+mod nodes;
+pub mod workload;
 
-use runner::{env_number, replay, run_seeds};
-use trace::Trace;
-use world::World;
+use engine::runner::{env_number, replay, run_seeds};
+use engine::trace::Trace;
+use engine::world::World;
+use injection::bugs;
 
 use crate::features::Feature;
 

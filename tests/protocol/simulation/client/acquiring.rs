@@ -1,0 +1,473 @@
+//! A task while it acquires: drives the shipped `Request`, and checks what it does.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use redquorum::protocol::answer::Answer;
+use redquorum::protocol::backoff::Backoff;
+use redquorum::protocol::lease::{Event as LeaseEvent, Failure};
+use redquorum::protocol::message::{Auxiliary, HolderValue, Key, NotSent, Operation, Reply, Unknown};
+use redquorum::protocol::quorum::{NodeId, NodeSet};
+use redquorum::protocol::request::{Outcome, Request, Spec, Target};
+use redquorum::protocol::restart::Eligibility;
+use redquorum::protocol::time::Instant;
+use redquorum::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
+use redquorum::protocol::wait_strategy::{Availability, End, Wait};
+
+use super::host::Actor;
+use super::leases::Tenure;
+use crate::simulation::checks::counters::Seen;
+use crate::simulation::checks::invariants::{self, Invariant};
+use crate::simulation::checks::{queue_invariants, request_invariants};
+use crate::simulation::engine::clock::{MILLI, TrueTime};
+use crate::simulation::engine::trace::note;
+use crate::simulation::engine::world::{Event, World};
+use crate::simulation::injection::bugs::Bug;
+use crate::simulation::nodes::network::{Link, Purpose, connection_id};
+use crate::simulation::workload::task::{State, Task};
+
+/// One request and what is recorded about it.
+#[derive(Debug, Default)]
+pub struct Acquiring {
+    /// `None` while one of its methods runs.
+    request: Option<Request>,
+    pub target: Option<Target>,
+    /// The tenure of each lease.
+    pub leases: Vec<Option<usize>>,
+    /// Leases that an injected bug hides from the request.
+    pub forgotten: Vec<usize>,
+    pub waiter: Option<usize>,
+    /// The owner that the host listens for.
+    pub listens: Option<usize>,
+    /// What the leases have reported, and the request has not taken yet.
+    inbox: VecDeque<(usize, Option<LeaseEvent>)>,
+    /// The slots of a probe that is under way.
+    pub probed: Vec<Key>,
+    /// The highest plausible fencing counter for the next lease.
+    pub expected: Option<u64>,
+    timer: Option<TrueTime>,
+    /// The caller drops the future at the next opportunity.
+    pub walks_away: bool,
+    /// Whether the request may wait, and until when on its client's clock. This is recorded apart from the request's
+    /// own data.
+    pub waits: bool,
+    pub deadline: Instant,
+    /// The attempts and claims of each lease, how many of them were not immediate retries, and how many of those began
+    /// after the deadline.
+    pub rounds: [Rounds; 3],
+    /// The number of rounds of any kind that began after the deadline.
+    pub overtime: u32,
+    pub has_queued: bool,
+    /// Whether a queue has refused it.
+    pub refused: bool,
+    /// Whether a quorum reported exhausted fencing counters.
+    pub spent: bool,
+    /// Whether a quorum refused its last attempt, so that it must wait in the queue next.
+    pub must_queue: bool,
+    /// Whether its first attempt failed only on connections that have recovered, so that it must retry immediately.
+    must_retry: bool,
+    /// Whether one of its claims needed a second round for its token.
+    pub raises: bool,
+}
+
+/// The rounds for one key of a request.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Rounds {
+    pub all: u32,
+    pub fresh: u32,
+    pub late: u32,
+    pub late_retries: u32,
+    /// Whether the last round failed on broken connections.
+    pub was_cut_off: bool,
+}
+
+impl World {
+    /// A task begins its next piece of work.
+    pub fn set_out(&mut self, task: usize) {
+        if let Some(parts) = self.tasks[task].parts.take() {
+            self.resume(task, parts);
+        } else if !self.healed && self.draw.chance(self.plan.jobs) {
+            self.begin_job(task);
+        } else {
+            let queues = self.clients[self.tasks[task].client].in_queue;
+            let waits = self.healed || self.draw.chance(if queues { self.plan.waits } else { 700 });
+            let target = self.draw_target();
+            self.request(task, target, waits);
+        }
+    }
+
+    /// A task starts to acquire a lock.
+    pub fn request(&mut self, task: usize, target: Target, waits: bool) {
+        let client = self.tasks[task].client;
+        let queues = self.clients[client].in_queue;
+        let limited = waits && !self.healed && !self.broken.is_some_and(Bug::is_about_moving);
+        let limit = Duration::from_nanos(self.draw.spread(MILLI, self.plan.wait));
+        let now = self.client_now(client);
+        let (wait, deadline) = match (waits, limited && self.draw.chance(800)) {
+            (false, _) => (Wait::No, now),
+            (true, true) => (Wait::AtMost(limit), now.after(limit)),
+            (true, false) => (Wait::Unlimited, Instant::FAR_FUTURE),
+        };
+        let ttl = self.draw.pick(&self.plan.ttls);
+        let reads = matches!(target, Target::Read { .. });
+        let least = Duration::from_nanos(4 * self.plan.latency.max(MILLI));
+        let spec = Spec {
+            target: target.clone(),
+            params: self.plan.params(client, ttl),
+            wait: if waits && self.broken == Some(Bug::WaitsOn) { Wait::Unlimited } else { wait },
+            queues,
+            backoff: Backoff::new(least, self.plan.backoff),
+            fenced: !reads,
+            max_hold: None,
+            contended: false,
+        };
+        let acquiring = Acquiring { target: Some(target), waits, deadline, ..Acquiring::default() };
+        let actor = &mut self.tasks[task];
+        (actor.state, actor.acquiring, actor.reads, actor.polled_from) =
+            (State::Acquiring, acquiring, reads, 0);
+        let request = Request::start(spec, now, &mut self.actor(task));
+        self.drain_request(task, request);
+    }
+
+    pub fn actor(&mut self, task: usize) -> Actor<'_> {
+        Actor { client: self.tasks[task].client, world: self, task }
+    }
+
+    /// Gives a request one input and all that has accumulated for it, unless its future is not being polled.
+    pub fn drive(&mut self, task: usize, input: impl FnOnce(&mut Request, &mut Actor<'_>)) {
+        let Task { state, ref acquiring, .. } = self.tasks[task];
+        if state != State::Acquiring || acquiring.waiter.is_some_and(|waiter| self.is_unpolled(waiter)) {
+            return;
+        }
+        if let Some(waiter) = acquiring.waiter {
+            self.catch_up(waiter);
+        }
+        let Some(mut request) = self.tasks[task].acquiring.request.take() else { return };
+        input(&mut request, &mut self.actor(task));
+        self.drain_request(task, request);
+    }
+
+    fn drain_request(&mut self, task: usize, mut request: Request) {
+        loop {
+            let waiter = self.tasks[task].acquiring.waiter;
+            if self.tasks[task].acquiring.walks_away {
+                request.abandon(&mut self.actor(task));
+                return self.forget_lease(task);
+            } else if let Some(outcome) = request.poll_outcome() {
+                return self.finish(task, request, outcome);
+            } else if let Some((tenure, event)) = self.tasks[task].acquiring.inbox.pop_front() {
+                self.handle_lease(task, &mut request, tenure, event);
+            } else if let Some(waiter) = waiter.filter(|waiter| !self.waiters[*waiter].signals.is_empty()) {
+                let queued = &mut self.waiters[waiter];
+                let (signals, node) = (std::mem::take(&mut queued.signals), queued.node);
+                queued.urged |= std::mem::take(&mut queued.urges);
+                request.handle_queue([], Some(&signals), &mut self.actor(task));
+                if self.waiters[waiter].node != node {
+                    self.counters.add(Seen::MovedToBetterNode);
+                }
+            } else {
+                break;
+            }
+        }
+        if let Some(waiter) =
+            self.tasks[task].acquiring.waiter.filter(|waiter| self.waiters[*waiter].claim.is_none())
+        {
+            self.see_where_it_stands(waiter);
+            self.demand(
+                Invariant::NoDeadlock,
+                request_invariants::holds_only_earlier_keys(self, task, waiter),
+            );
+            if self.waiters[waiter].enters.is_some() {
+                self.counters.add(Seen::WaitedForTurn);
+            }
+        }
+        if let Some(due) = request.poll_timeout(&self.actor(task)).filter(|due| *due != Instant::FAR_FUTURE) {
+            let at = self.client_when(self.tasks[task].client, due).max(self.now);
+            if self.tasks[task].acquiring.timer.replace(at) != Some(at) {
+                // Timers end late, never early.
+                let late = self.draw.between(0, self.plan.latency);
+                self.schedule(at + late, Event::RequestTimer(task));
+            }
+        }
+        self.tasks[task].acquiring.request = Some(request);
+    }
+
+    pub fn request_timer(&mut self, task: usize) {
+        self.tasks[task].acquiring.timer = None;
+        let waiter = self.tasks[task].acquiring.waiter.filter(|waiter| self.waiters[*waiter].claim.is_none());
+        let has_vote = waiter.is_some_and(|waiter| self.has_vote(waiter));
+        self.drive(task, |request, host| request.handle_timeout(host));
+        if has_vote && waiter.is_some_and(|waiter| self.waiters[waiter].over) {
+            self.counters.add(Seen::WaitOverAtHandOver);
+        }
+    }
+
+    /// A lease of a request has had replies, and possibly an event.
+    pub fn tell_request(&mut self, task: usize, tenure: usize, event: Option<LeaseEvent>) {
+        self.tasks[task].acquiring.inbox.push_back((tenure, event));
+        self.drive(task, |_, _| {});
+    }
+
+    fn handle_lease(&mut self, task: usize, request: &mut Request, tenure: usize, event: Option<LeaseEvent>) {
+        let Acquiring { ref leases, waiter, .. } = self.tasks[task].acquiring;
+        let Some(index) = leases.iter().position(|lease| *lease == Some(tenure)) else { return };
+        let claimant = waiter.filter(|waiter| self.waiters[*waiter].claim == Some(tenure));
+        match (event, claimant) {
+            (Some(LeaseEvent::Held(_)), Some(waiter)) => self.grant_in_queue(waiter),
+            (Some(LeaseEvent::Held(_)), None) => {
+                self.grant_beside_the_queue(self.owners[self.tenures[tenure].owner].key);
+            }
+            (Some(LeaseEvent::Failed(failure)), _) => self.see_failure(task, index, tenure, failure),
+            (Some(LeaseEvent::Extended(_)), _) => self.counters.add(Seen::EarlyKeyExtended),
+            _ => {}
+        }
+        let failed = claimant.filter(|_| matches!(event, Some(LeaseEvent::Failed(_))));
+        if let Some(waiter) = failed {
+            self.waiters[waiter].claim = None;
+            self.falsify_failed_claim(tenure);
+        }
+        self.tasks[task].handles_failed_claim = failed.is_some();
+        let owner = failed.and_then(|waiter| self.waiters[waiter].owner);
+        request.handle_lease(index, event, &mut self.actor(task));
+        self.tasks[task].handles_failed_claim = false;
+        if failed.is_some_and(|waiter| !self.waiters[waiter].over && self.waiters[waiter].owner == owner) {
+            self.counters.add(Seen::GaveWay);
+        }
+        let must_retry = std::mem::take(&mut self.tasks[task].acquiring.must_retry);
+        self.demand(Invariant::LostConnectionIsRetried, request_invariants::retries_at_once(must_retry));
+    }
+
+    /// The reply to a waiter's command.
+    pub fn feed_waiter(&mut self, number: usize, call: usize, reply: Reply) {
+        let Purpose::Line { call: name, generation, .. } = self.calls[call].purpose else { return };
+        let Some(reply) = self.keep_answer(number, call, reply) else { return };
+        let earlier = match &self.calls[call].operation {
+            Operation::Queue { rename_from: Some(earlier), .. } => self.owner_number(*earlier),
+            _ => None,
+        };
+        let (node, connection) =
+            (self.connections[self.calls[call].connection].node, self.calls[call].connection);
+        let taken_over = matches!(reply, Reply::Reserved | Reply::Offered { .. } | Reply::Queued(_));
+        let refused = reply.is_an_answer() || matches!(reply, Reply::Unknown(Unknown::Error(_)));
+        let waiter = &self.waiters[number];
+        if waiter.over || waiter.generation != generation {
+            return;
+        }
+        let (task, claims, connection) = (waiter.task, waiter.claim.is_some(), connection_id(connection));
+        self.tasks[task].acquiring.refused |= refused && !taken_over;
+        let answer = Answer {
+            node: NodeId::new(node),
+            call: name,
+            connection,
+            creates: self.calls[call].operation.creates(),
+            reply: self.falsify_unable(reply),
+            eligibility: Eligibility::COUNTS,
+            read: self.client_now(self.tasks[task].client),
+        };
+        self.drive(task, |request, host| request.handle_queue([answer], None, host));
+        if let (true, Some(earlier)) = (taken_over && !claims, earlier) {
+            self.taken_over(earlier, node, connection);
+        }
+    }
+
+    /// The replies to a probe of a semaphore's slots.
+    pub fn slots_probed(&mut self, task: usize) {
+        let keys = std::mem::take(&mut self.tasks[task].acquiring.probed);
+        let Some(key) = keys.first().cloned() else { return };
+        let probe = Operation::Auxiliary { key, request: Auxiliary::Probe(keys.into()) };
+        let first = self.link_of(self.tasks[task].client, 0);
+        let reply = |link: &Link| match &mut self.servers[link.server] {
+            server if server.answers() => server.store.execute(&probe, server.clock.at(self.now)),
+            _ => Reply::NotSent(NotSent::Suspect),
+        };
+        let replies: Vec<_> = self.links[first..first + self.plan.nodes].iter().map(reply).collect();
+        self.counters.add(Seen::SlotsProbed);
+        let attempts = self.tenures.len();
+        self.drive(task, |request, host| request.handle_probe(&replies, host));
+        if self.broken == Some(Bug::FreeSlotIsGrant) && self.tenures.len() > attempts {
+            let quorum = self.plan.quorums[self.tasks[task].client];
+            quorum.all().for_each(|node| self.grant_falsely(attempts, node));
+            self.drain(attempts);
+        }
+    }
+
+    /// The caller may drop the future within this time.
+    pub fn grow_impatient(&mut self, task: usize, within: u64) {
+        let patience = (!self.healed && self.draw.chance(self.plan.impatience))
+            .then(|| self.draw.spread(self.plan.latency / 4, within));
+        self.wake_after(task, patience);
+    }
+
+    /// The caller drops the future.
+    pub fn drop_request(&mut self, task: usize) {
+        note!(self, "task {task} drops its request");
+        let waiter = self.tasks[task].acquiring.waiter;
+        let seen = match waiter {
+            None => Seen::AbandonedMidRound,
+            Some(waiter) if self.waiters[waiter].claim.is_some() => Seen::DroppedWhileClaiming,
+            Some(waiter) if self.has_vote(waiter) => Seen::DroppedAtHandOver,
+            Some(_) => Seen::DroppedInQueue,
+        };
+        self.counters.add(seen);
+        self.tasks[task].acquiring.walks_away = true;
+        if let Some(request) = self.tasks[task].acquiring.request.take() {
+            self.drain_request(task, request);
+        }
+    }
+
+    /// A waiter may be dropped just when the key is reserved for it.
+    pub fn strike_at_hand_over(&mut self, owner: usize) {
+        let Some(waiter) = self.owners[owner].waiter.map(|waiter| &self.waiters[waiter]) else { return };
+        let (task, over) = (waiter.task, waiter.over);
+        if !self.healed && !over && self.draw.chance(self.plan.bad_timing) {
+            let soon = self.draw.below(8 * self.plan.latency);
+            self.wake_after(task, Some(soon));
+        }
+    }
+
+    fn finish(&mut self, task: usize, mut request: Request, outcome: Outcome) {
+        self.see_wait_end(task);
+        let Outcome::Failed { end: End { last, waited, .. }, .. } = outcome else {
+            let leases: Vec<_> =
+                std::mem::take(&mut self.tasks[task].acquiring.leases).into_iter().flatten().collect();
+            self.see_features(task, &leases);
+            if self.tasks[task].job.is_some() {
+                return self.job_locked(task, leases[0]);
+            }
+            return self.begin_to_hold(task, leases);
+        };
+        note!(self, "task {task} gives up after {waited:?}: {:?}", last.failure);
+        self.demand(Invariant::FailureAwaitsUndo, request_invariants::failure_awaits_undo(self, task));
+        request.abandon(&mut self.actor(task));
+        let is_final = waited.is_none() && last.is_final();
+        self.counters.add(match waited {
+            Some(_) => Seen::TimedOut,
+            None if is_final => Seen::TokensExhausted,
+            None if self.tasks[task].acquiring.waits => Seen::GuardOutlastsWait,
+            None => Seen::AskedOnceInVain,
+        });
+        if is_final && self.broken == Some(Bug::GoesOnAfterTheEnd) {
+            let now = self.client_now(self.tasks[task].client);
+            Request::start(request.spec().clone(), now, &mut self.actor(task)).abandon(&mut self.actor(task));
+        }
+        if self.tasks[task].job.is_some() {
+            return self.job_not_locked(task, &last);
+        }
+        // Waiting is useless here, so the task counts as served.
+        self.tasks[task].got_in |= self.healed && is_final;
+        self.think(task);
+    }
+
+    /// Records a round for lease `index`: a direct attempt that bypasses a queue, or a claim.
+    pub fn see_attempt(&mut self, task: usize, index: usize, bypassed: Option<&Key>) {
+        let client = self.tasks[task].client;
+        let now = self.client_now(client);
+        let is_crowded =
+            bypassed.is_some_and(|queue| self.attempts_in_flight(client, queue) >= MAX_DIRECT_ATTEMPTS);
+        let acquiring = &mut self.tasks[task].acquiring;
+        let (rounds, is_late) = (&mut acquiring.rounds[index], now >= acquiring.deadline);
+        let is_retry = std::mem::take(&mut rounds.was_cut_off);
+        rounds.all += 1;
+        rounds.fresh += u32::from(!is_retry);
+        rounds.late += u32::from(!is_retry && is_late && acquiring.waits);
+        rounds.late_retries += u32::from(is_retry && is_late);
+        acquiring.overtime += u32::from(is_late);
+        if is_retry {
+            acquiring.must_retry = false;
+            self.counters.add(Seen::RetriedAtOnce);
+        }
+        let acquiring = &self.tasks[task].acquiring;
+        let may_queue = self.clients[client].in_queue && !is_late;
+        let findings = [
+            (Invariant::AsksNoMore, invariants::asks_no_more(acquiring, index)),
+            (Invariant::ContentionQueues, invariants::contention_queues(acquiring)),
+            (Invariant::CrowdQueues, request_invariants::crowd_queues(acquiring, is_crowded && may_queue)),
+            (Invariant::WaitEndsInTime, request_invariants::one_late_attempt(acquiring, index)),
+        ];
+        findings.into_iter().for_each(|(invariant, finding)| self.demand(invariant, finding));
+    }
+
+    /// A task has entered a queue.
+    pub fn see_queue_entry(&mut self, task: usize, waiter: usize) {
+        let acquiring = &mut self.tasks[task].acquiring;
+        (acquiring.waiter, acquiring.must_queue, acquiring.has_queued) = (Some(waiter), false, true);
+        if acquiring.rounds[0].all == 0 {
+            self.counters.add(Seen::HintedIntoQueue);
+        }
+        if matches!(self.tasks[task].acquiring.target, Some(Target::Permit(_)))
+            && !self.waiters[waiter].takes_turns
+        {
+            self.counters.add(Seen::WaitedInSlotQueue);
+        }
+        self.grow_impatient(task, 1_500 * MILLI);
+    }
+
+    pub fn see_availability(&mut self, availability: Availability) {
+        if availability != Availability::Open {
+            self.counters.add(Seen::GuardSleptOut);
+        }
+    }
+
+    /// A round has failed. What the request must do next follows from the nodes' real replies.
+    fn see_failure(&mut self, task: usize, index: usize, tenure: usize, failure: Failure) {
+        let Tenure { round, client, ref lease, ref bypasses, .. } = self.tenures[tenure];
+        let majority = lease.round().majority_holder();
+        if matches!(majority, Some(HolderValue::Foreign(_))) {
+            self.counters.add(Seen::ForeignHolder);
+        }
+        self.counters.add(match failure {
+            Failure::Contended if majority.is_none() => Seen::SplitVote,
+            Failure::Contended => Seen::Contended,
+            Failure::Unavailable => Seen::Unavailable,
+            Failure::TooYoung { .. } => Seen::FailedByRestartDelay,
+            Failure::Exhausted { .. } => Seen::Exhausted,
+        });
+        let (quorum, now, is_attempt) =
+            (self.plan.quorums[client], self.client_now(client), bypasses.is_some());
+        let back: NodeSet = round.cut_off.filter(|node| self.is_usable(client, node.index())).collect();
+        let can_succeed = !back.is_empty()
+            && quorum.is_reached_by(back | lease.round().granted())
+            && !self.tenures[tenure].raises;
+        let queues = self.clients[client].in_queue;
+        let may_be_stale = |node: NodeId| match self.eligibility(client, node.index()) {
+            Eligibility::Confirmed { from, .. } => lease.round().started() < from,
+            other => other == Eligibility::Unconfirmed,
+        };
+        let has_holder = quorum.is_reached_by(round.held) && !lease.round().held().all(may_be_stale);
+        let acquiring = &mut self.tasks[task].acquiring;
+        // With several keys, other parts of the request have rounds of their own.
+        let is_single = acquiring.target.as_ref().is_some_and(|target| target.leases() == 1);
+        acquiring.rounds[index].was_cut_off = is_attempt && lease.round().cut_off().is_some();
+        acquiring.must_retry = is_single && is_attempt && can_succeed && acquiring.rounds[index].all == 1;
+        acquiring.spent |= is_single && quorum.is_reached_by(round.spent) && round.uncounted.is_empty();
+        acquiring.must_queue =
+            is_single && is_attempt && has_holder && queues && !acquiring.refused && now < acquiring.deadline;
+    }
+
+    /// Checks that a wait, successful or not, ended in time.
+    fn see_wait_end(&mut self, task: usize) {
+        let Task { client, polled_from, ref acquiring, .. } = self.tasks[task];
+        let deadline = acquiring.deadline;
+        if deadline == Instant::FAR_FUTURE {
+            return;
+        }
+        // A round may have begun just before the deadline. A fencing token doubles each round, and the undo or the
+        // extension of early keys follows. Each may wait for suspect nodes.
+        let rounds = (1 + acquiring.overtime) * if acquiring.raises { 2 } else { 1 } + 1;
+        let rounds = rounds + u32::from(acquiring.target.as_ref().is_some_and(|target| target.leases() > 1));
+        // Timers fire late. After the last fault, the latency is a quarter of what it was when they were set.
+        let timers = u64::from(if self.healed { 16 } else { 4 } * rounds);
+        let slack =
+            rounds * self.plan.timeouts().longest() + Duration::from_nanos(timers * self.plan.latency);
+        let ended = self.client_when(client, deadline);
+        // A clock that is advanced after a pause may jump past the deadline.
+        let resumed = self.clients[client].paused_until.max(polled_from);
+        let excused = resumed + slack.as_nanos() as u64 >= ended
+            || self.clients[client].client_clock.paused().is_some();
+        let now = self.client_now(client);
+        self.demand(
+            Invariant::WaitEndsInTime,
+            queue_invariants::wait_ends_in_time(now, deadline, slack, excused),
+        );
+    }
+}

@@ -1,0 +1,138 @@
+//! Sets that a client sends to a node at the same instant, as one `MSETEX`. Drives the real `SetBatching`.
+//!
+//! Each set remains a call of its own, but only the first travels, and stands for all. Two sets are enough for a batch.
+
+use redquorum::protocol::message::Unknown;
+use redquorum::protocol::set_batching::Outcome;
+
+use crate::simulation::checks::counters::Seen;
+use crate::simulation::checks::invariants::{self, Invariant};
+use crate::simulation::engine::draw::Draw;
+use crate::simulation::engine::trace::note;
+use crate::simulation::engine::world::World;
+use crate::simulation::injection::bugs::Bug;
+use crate::simulation::nodes::network::{Call, Purpose};
+use crate::simulation::nodes::server::Mood;
+
+/// The calls that share one command, and its outcome once the node has read it.
+#[derive(Debug)]
+pub struct Batch {
+    sets: Vec<usize>,
+    outcome: Option<Outcome>,
+}
+
+/// How many free keys a connection needs before it batches. `None` if the nodes lack the command.
+pub fn draw_free_sets(seed: u64, broken: Option<Bug>) -> Option<u32> {
+    let any = Draw::new(seed ^ 0x6d73_6574_6578).pick(&[None, None, Some(0), Some(0), Some(2)]);
+    broken.map_or(any, |bug| (bug == Bug::SetRepeatedAfterRelease).then_some(0))
+}
+
+impl World {
+    /// Adds a new call to the batch that its connection has just begun, and returns true. Otherwise the call must be
+    /// written, and may begin a batch.
+    pub fn join_batch(&mut self, call: usize) -> bool {
+        let Call { connection, ref operation, .. } = self.calls[call];
+        let line = &mut self.connections[connection];
+        if line.set_batching.poll_probe() {
+            line.set_batching.handle_probe(&Outcome::NoneSet);
+        }
+        if !line.set_batching.may_join(operation, None) {
+            return false;
+        }
+        if let Some(last) = line.outstanding.back().map(|last| &self.calls[*last])
+            && let Some(batch) = last.batch
+            && last.sent == self.now
+            && line.set_batching.may_join(operation, Some(&last.operation))
+            && self.batches[batch].sets.iter().all(|set| self.calls[*set].operation.key() != operation.key())
+        {
+            (self.calls[call].place, self.calls[call].batch) = (last.place, Some(batch));
+            self.batches[batch].sets.push(call);
+            line.outstanding.push_back(call);
+            return true;
+        }
+        self.calls[call].batch = Some(self.batches.len());
+        self.batches.push(Batch { sets: vec![call], outcome: None });
+        false
+    }
+
+    /// The batch in which a call was sent, unless no other set joined it.
+    pub fn batch_of(&self, call: usize) -> Option<usize> {
+        self.calls[call].batch.filter(|batch| self.batches[*batch].sets.len() > 1)
+    }
+
+    /// The call that travels for this one.
+    pub fn carrier(&self, call: usize) -> usize {
+        self.batch_of(call).map_or(call, |batch| self.batches[batch].sets[0])
+    }
+
+    /// A node executes a batch, and replies.
+    pub fn perform_batch(&mut self, server: usize, batch: usize) {
+        let sets = self.batches[batch].sets.clone();
+        let outcome = match self.servers[server].mood {
+            Mood::Well => self.set_all_or_none(server, &sets),
+            Mood::Refusing => Outcome::Refused,
+            Mood::Failing => {
+                if self.draw.chance(500) {
+                    self.set_all_or_none(server, &sets);
+                    sets.iter().for_each(|set| self.calls[*set].truly_granted = false);
+                }
+                Outcome::Unknown(Unknown::Error(self.words.failed.clone()))
+            }
+        };
+        note!(self, "s{server} executes a batch of {} sets: {outcome:?}", sets.len());
+        self.batches[batch].outcome = Some(outcome);
+        self.respond(sets[0]);
+    }
+
+    fn set_all_or_none(&mut self, server: usize, sets: &[usize]) -> Outcome {
+        if sets
+            .iter()
+            .any(|set| self.servers[server].value(self.calls[*set].operation.key(), self.now).is_some())
+        {
+            return Outcome::NoneSet;
+        }
+        for set in sets {
+            self.execute(server, *set);
+        }
+        Outcome::AllSet
+    }
+
+    /// The reply to a batch reaches its client, which completes or repeats each set.
+    pub fn answer_batch(&mut self, connection: usize, batch: usize) {
+        let Batch { sets, outcome } = &self.batches[batch];
+        let (sets, outcome) = (sets.clone(), outcome.clone().expect("the node has replied"));
+        let line = &mut self.connections[connection];
+        let (client, node) = (line.client, line.node);
+        line.outstanding.retain(|call| !sets.contains(call));
+        line.set_batching.handle_batch(&outcome);
+        self.becomes_usable(client, node);
+        for set in sets {
+            let Some(reply) = outcome.reply_to_set(self.may_repeat(set)) else {
+                self.repeat_alone(set);
+                continue;
+            };
+            self.counters.add(match outcome {
+                Outcome::AllSet => Seen::BatchGranted,
+                Outcome::Unknown(_) => Seen::BatchInDoubt,
+                _ => Seen::BatchRefusedAfterRelease,
+            });
+            self.deliver(client, node, set, reply);
+        }
+    }
+
+    fn may_repeat(&self, set: usize) -> bool {
+        let Purpose::Lease { tenure, .. } = self.calls[set].purpose else { return false };
+        self.tenures[tenure].lease.may_resend_writes() || self.broken == Some(Bug::SetRepeatedAfterRelease)
+    }
+
+    /// Writes a set again, behind all that its connection has sent since. Its lease does not learn of that.
+    fn repeat_alone(&mut self, set: usize) {
+        let Call { connection, owner, ref operation, .. } = self.calls[set];
+        let finding = invariants::owner_is_retired(&self.owners[owner], operation);
+        note!(self, "#{connection} repeats the set of o{owner}");
+        self.demand(Invariant::OwnerIsRetired, finding);
+        self.counters.add(Seen::BatchRefusedAndRepeated);
+        (self.calls[set].sent, self.calls[set].batch) = (self.now, None);
+        self.write(set);
+    }
+}

@@ -1,0 +1,93 @@
+//! What a guard does after a round that did not succeed: it repeats an extension or a release, or clears tombstones.
+
+use redquorum::protocol::lease::Released;
+use redquorum::protocol::message::{Auxiliary, Reply};
+use redquorum::protocol::quorum::NodeId;
+use redquorum::protocol::release::{FollowUp, is_repetition_confirmed};
+use redquorum::protocol::request::{Retries, Retry};
+use redquorum::protocol::validity::Ttl;
+
+use super::broadcast::Topic;
+use super::leases::Tenure;
+use crate::simulation::checks::counters::Seen;
+use crate::simulation::checks::invariants::{Invariant, require};
+use crate::simulation::engine::world::World;
+use crate::simulation::injection::bugs::Bug;
+
+/// One call of `LockGuard::extend`.
+#[derive(Clone, Copy, Debug)]
+pub struct Extension {
+    pub ttl: Ttl,
+    pub retries: Retries,
+    /// Whether its last round was unconfirmed.
+    pub has_failed: bool,
+}
+
+impl World {
+    /// Repeats an unconfirmed extension, waits for silent nodes, or gives up.
+    pub fn retry_extension(&mut self, task: usize, tenure: usize, mut extension: Extension) {
+        let client = self.tasks[task].client;
+        let (quorum, timeouts, now) =
+            (self.plan.quorums[client], self.plan.timeouts(), self.client_now(client));
+        let round = self.tenures[tenure].lease.round().clone();
+        let retry = extension.retries.after(&round, quorum, timeouts, &self.actor(task), now);
+        let pause = match retry {
+            Retry::CheckAt(at) => self.client_when(client, at).saturating_sub(self.now).max(1),
+            Retry::Now | Retry::No => self.hold_time(task, tenure),
+        };
+        self.wake_after(task, pause);
+        extension.has_failed = retry != Retry::Now;
+        self.tasks[task].extension = (retry != Retry::No).then_some(extension);
+        if retry == Retry::Now {
+            self.counters.add(Seen::ExtensionRetried);
+            let now = self.lease_now(tenure);
+            self.tenures[tenure].lease.extend(extension.ttl, now);
+            self.drain(tenure);
+        }
+    }
+
+    pub fn follow_up_release(&mut self, tenure: usize, released: Released, was_valid: bool) {
+        let Tenure { client, ref lease, .. } = self.tenures[tenure];
+        match FollowUp::of(released, lease.round()) {
+            Some(FollowUp::Repeat(nodes)) => {
+                self.broadcast(
+                    client,
+                    vec![(nodes, lease.plain_release())],
+                    Topic::RepeatedRelease { tenure, was_valid },
+                );
+            }
+            Some(FollowUp::ClearTombstones) => {
+                self.ask_all(
+                    client,
+                    lease.key().clone(),
+                    Auxiliary::ClearTombstone(lease.owner()),
+                    Topic::Tombstones,
+                );
+            }
+            None => {}
+        }
+    }
+
+    /// Checks that a quorum has executed a release that its repetition confirms.
+    pub fn repetition_answered(&mut self, tenure: usize, was_valid: bool, replies: &[Reply]) {
+        let Tenure { client, owner, ref lease, .. } = self.tenures[tenure];
+        let eligibility = |node: NodeId| self.eligibility(client, node.index());
+        if is_repetition_confirmed(lease.round(), replies, was_valid, eligibility, self.client_now(client))
+            || self.broken == Some(Bug::RepetitionAlwaysConfirms)
+        {
+            self.counters.add(Seen::ReleaseConfirmedByRepetition);
+            let quorum = self.plan.quorums[client];
+            let nodes =
+                quorum.all().filter(|node| self.owners[owner].nodes[node.index()].executed_release).collect();
+            let finding =
+                require(quorum.is_reached_by(nodes), || format!("only {nodes:?} have released o{owner}"));
+            self.demand(Invariant::ConfirmedReleaseReachedQuorum, finding);
+        }
+    }
+
+    pub fn tombstones_cleared(&mut self, replies: &[Reply]) {
+        if replies.iter().any(Reply::is_granted) {
+            self.counters.add(Seen::TombstoneCleared);
+        }
+    }
+}

@@ -1,0 +1,398 @@
+//! A simulated client as the `Host` of a task's `Request`. It decides nothing, and records what the invariants need.
+
+use redquorum::protocol::lease::{Lease, Options};
+use redquorum::protocol::message::{
+    ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Place,
+};
+use redquorum::protocol::primitives::owner::OwnerKind;
+use redquorum::protocol::quorum::NodeId;
+use redquorum::protocol::request::{Host, NodeStates, Observation};
+use redquorum::protocol::restart::Eligibility;
+use redquorum::protocol::time::Instant;
+use redquorum::protocol::timeout::RoundTrip;
+use redquorum::protocol::wait_queue::cohort::Cohorts;
+use redquorum::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
+use redquorum::protocol::wait_queue::rank::{self, NodeName, QueueNodes, Ranks};
+use redquorum::protocol::wait_queue::signal::Signals;
+use redquorum::protocol::wait_queue::waiter::{ToSend, Waiter};
+
+use super::leases::Tenure;
+use crate::simulation::checks::counters::Seen;
+use crate::simulation::checks::invariants::Invariant;
+use crate::simulation::checks::queue_invariants;
+use crate::simulation::checks::witness::OwnerWitness;
+use crate::simulation::engine::trace::note;
+use crate::simulation::engine::world::{Event, World};
+use crate::simulation::injection::bugs::Bug;
+use crate::simulation::nodes::network::Purpose;
+use crate::simulation::workload::unpolled::Unpolled;
+
+/// The host of one task's request.
+pub struct Actor<'a> {
+    pub world: &'a mut World,
+    pub task: usize,
+    pub client: usize,
+}
+
+/// What is recorded about one stay in a queue.
+#[derive(Debug, Default)]
+pub struct Queued {
+    pub client: usize,
+    pub task: usize,
+    pub key: usize,
+    /// Whether it locks another key than the one it queues under, as readers and waiters for a permit do.
+    pub takes_turns: bool,
+    /// The current owner, and all it ever had.
+    pub owner: Option<usize>,
+    pub owners: Vec<usize>,
+    /// Identifies its current mailbox. Each of its owners has a new one, so that messages for an earlier owner are
+    /// lost.
+    pub generation: u32,
+    pub signals: Signals,
+    /// Whether these signals give it a reason to poll early.
+    pub urges: bool,
+    /// Whether it has received such a reason since its last poll.
+    pub urged: bool,
+    /// The claim under way.
+    pub claim: Option<usize>,
+    /// It holds the lock, or has left.
+    pub over: bool,
+    /// The node, score and position from its last poll.
+    pub place: Option<(usize, u64, u32)>,
+    /// Its number in the order of arrival, and how many later waiters have got a lock before it.
+    pub arrival: Option<u64>,
+    pub overtaken: usize,
+    /// Its last claim during which it was overtaken.
+    pub overtaken_in: Option<usize>,
+    pub had_turn: bool,
+    pub unpolled: Unpolled,
+    /// The node on which it queues, or is about to.
+    pub node: usize,
+    /// Since when it has been waiting for the pacer.
+    pub enters: Option<Instant>,
+    /// The time since which it is in the queue of its node, or will be.
+    pub since: Instant,
+}
+
+impl World {
+    /// The index of a key.
+    pub fn key_number(&self, key: &Key) -> usize {
+        self.keys.iter().position(|known| known == key).expect("a key of this history")
+    }
+
+    /// The nodes that may keep the queue for a key, as a client knows them.
+    pub fn ranks(&self, client: usize, key: &Key) -> Ranks {
+        let name = |node: usize| self.links[self.link_of(client, node)].name;
+        let names: Vec<Option<NodeName>> = (0..self.plan.nodes).map(name).collect();
+        rank::rank(key, &names, self.plan.quorums[client])
+    }
+
+    /// A client learns the name of a node.
+    pub fn name_node(&mut self, link: usize, client: usize) {
+        let name = Some(self.servers[self.links[link].server].name(self.links[link].other_marker));
+        if self.links[link].name != name {
+            self.links[link].name = name;
+            self.clients[client].ranked = self.client_now(client);
+        }
+    }
+
+    /// The queue nodes that a lease of this client needs for its release. `None` if the client uses no queues.
+    pub fn queues(&self, client: usize, key: usize) -> Option<QueueNodes> {
+        let (id, quorum) = (self.clients[client].id, self.plan.quorums[client]);
+        self.clients[client].in_queue.then(|| self.ranks(client, &self.keys[key]).queues(id, quorum))
+    }
+
+    pub fn listen_no_more(&mut self, client: usize, owner: usize) {
+        let now = self.client_now(client);
+        self.clients[client].cohorts.forget(self.owners[owner].owner, now);
+    }
+
+    /// The number of a client's undecided direct attempts for this queue's key.
+    pub fn attempts_in_flight(&self, client: usize, queue: &Key) -> u32 {
+        let tasks = self.tasks.iter().filter(|task| task.client == client);
+        let leases =
+            tasks.flat_map(|task| task.acquiring.leases.iter().flatten()).map(|lease| &self.tenures[*lease]);
+        let attempts = leases.filter(|lease| !lease.round.decided && lease.bypasses.as_ref() == Some(queue));
+        // Scaled so that two attempts reach the limit.
+        attempts.count() as u32 * MAX_DIRECT_ATTEMPTS.div_ceil(2)
+    }
+
+    /// Whether the waiter's node has reserved the key for it by now.
+    pub fn has_vote(&mut self, number: usize) -> bool {
+        let Queued { client, key, node, owner, .. } = self.waiters[number];
+        let server = self.links[self.link_of(client, node)].server;
+        let Some(owner) = owner.map(|owner| self.owners[owner].owner) else { return false };
+        self.servers[server].carries(&self.keys[key], owner, self.now)
+    }
+}
+
+impl Actor<'_> {
+    fn waiter(&self) -> Option<usize> {
+        self.world.tasks[self.task].acquiring.waiter
+    }
+
+    fn tenure(&self, index: usize) -> Option<usize> {
+        *self.world.tasks[self.task].acquiring.leases.get(index)?
+    }
+
+    fn enter(&mut self, waiter: &Waiter) {
+        let (world, task, client) = (&mut *self.world, self.task, self.client);
+        let (number, key) = (world.waiters.len(), world.key_number(waiter.key()));
+        note!(world, "c{client} task {task} waits in the queue for {} as w{number}", waiter.key());
+        world.counters.add(Seen::WaitedInQueue);
+        let (takes_turns, since) = (waiter.waits_for_turns(), world.client_now(client));
+        world.waiters.push(Queued {
+            client,
+            task,
+            key,
+            takes_turns,
+            since,
+            node: usize::MAX,
+            ..Queued::default()
+        });
+        world.see_queue_entry(task, number);
+    }
+
+    fn stand(&mut self, number: usize, waiter: &Waiter, place: &Place, dropped: bool) {
+        let (world, node) = (&mut *self.world, waiter.node());
+        note!(world, "w{number} is {}. at {node}", place.before);
+        if place.holder.as_ref().is_some_and(|holder| !matches!(holder.value, HolderValue::Owner(_))) {
+            world.counters.add(Seen::ForeignWaitedFor);
+        }
+        if dropped {
+            world.counters.add(Seen::PlaceGivenBack);
+        }
+        let before = world.waiters[number].place.replace((node.index(), place.score, place.before));
+        world.demand(
+            Invariant::PlaceIsKept,
+            queue_invariants::place_is_kept(before, node.index(), place.score),
+        );
+        world.falsify_lead(number, waiter.poll_timeout());
+    }
+
+    fn leave(&mut self, number: usize) {
+        let world = &mut *self.world;
+        world.tasks[self.task].acquiring.waiter = None;
+        world.witness_turn(number);
+        world.waiters[number].over = true;
+        let claim = world.waiters[number].claim.take();
+        world.witness_leaving(number, claim.is_some_and(|claim| world.tenures[claim].waiter.is_some()));
+    }
+}
+
+impl NodeStates for Actor<'_> {
+    fn is_usable(&self, node: NodeId) -> bool {
+        let is_hidden = matches!(self.world.broken, Some(Bug::NeverReturns | Bug::NoImmediateRetry));
+        self.world.is_usable(self.client, node.index()) && !is_hidden
+    }
+
+    fn is_suspect(&self, node: NodeId) -> bool {
+        let link = &self.world.links[self.world.link_of(self.client, node.index())];
+        link.connection.is_some() && link.suspect
+    }
+}
+
+impl Host for Actor<'_> {
+    fn now(&self) -> Instant {
+        self.world.client_now(self.client)
+    }
+
+    fn random(&mut self) -> u64 {
+        self.world.draw.next()
+    }
+
+    fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner> {
+        if let Some(earlier) = self.world.reused_owner(self.task) {
+            return Some(self.world.owners[earlier].owner);
+        }
+        let mut bytes = [0; 16];
+        bytes[..8].copy_from_slice(&(self.world.owners.len() as u64).to_be_bytes());
+        bytes[8..].copy_from_slice(&self.world.draw.next().to_be_bytes());
+        let owner = kind.owner(bytes);
+        self.world.owners.push(OwnerWitness::new(owner, self.client));
+        Some(owner)
+    }
+
+    fn client(&self) -> ClientId {
+        self.world.clients[self.client].id
+    }
+
+    fn hears_wake_ups(&self, node: NodeId) -> bool {
+        !self.world.clients[self.client].deaf && !self.world.servers[node.index()].forbids_wake_ups
+    }
+
+    fn eligibility(&self, node: NodeId) -> Option<Eligibility> {
+        let link = &self.world.links[self.world.link_of(self.client, node.index())];
+        link.connection.map(|_| self.world.eligibility(self.client, node.index()))
+    }
+
+    fn slowest(&self) -> RoundTrip {
+        RoundTrip::default()
+    }
+
+    fn ranks(&self, key: &Key) -> Option<Ranks> {
+        let ranks = self.world.clients[self.client].in_queue.then(|| self.world.ranks(self.client, key))?;
+        self.world.falsify_ranks(self.task, ranks)
+    }
+
+    fn is_contended(&self, key: &Key) -> bool {
+        self.world.clients[self.client].contended_keys.contains(key)
+    }
+
+    fn attempts_in_flight(&self, queue: &Key) -> u32 {
+        match self.world.broken {
+            Some(Bug::CrowdUnnoticed) => 0,
+            _ => self.world.attempts_in_flight(self.client, queue),
+        }
+    }
+
+    fn fencing(&mut self) -> Options {
+        let options = self.world.draw_fence(self.client);
+        self.world.tasks[self.task].acquiring.expected = options.expected;
+        options
+    }
+
+    fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>) {
+        self.drop_lease(index);
+        let (waiter, world, task) = (self.waiter().filter(|_| queue.is_none()), &mut *self.world, self.task);
+        let (owner, key) =
+            (world.owner_number(lease.owner()).expect("an owner"), world.key_number(lease.key()));
+        note!(world, "c{} task {task} asks for {} as o{owner}, from {waiter:?}", self.client, lease.key());
+        world.see_attempt(task, index, queue);
+        (world.owners[owner].key, world.owners[owner].is_reader) = (key, world.tasks[task].reads);
+        let (tenure, ttl) = (world.tenures.len(), lease.longest_ttl().as_millis());
+        let mut holder = Tenure::new(lease, self.client, task, owner, ttl, world.now);
+        holder.round.expected = world.tasks[task].acquiring.expected.take().unwrap_or(u64::MAX);
+        holder.bypasses = queue.cloned();
+        if let Some(waiter) = waiter {
+            holder.waiter = world.owners[owner].waiter;
+            world.waiters[waiter].claim = Some(tenure);
+        } else {
+            world.tasks[task].last_owner = Some(owner);
+            world.grow_impatient(task, 8 * world.plan.latency);
+        }
+        holder.patient = holder.lease.retries_refusals();
+        world.tenures.push(holder);
+        let leases = &mut world.tasks[task].acquiring.leases;
+        leases.resize(leases.len().max(index + 1), None);
+        leases[index] = Some(tenure);
+        world.drain(tenure);
+        world.falsify_claim(tenure);
+    }
+
+    fn lease(&self, index: usize) -> Option<&Lease> {
+        Some(&self.world.tenures[self.tenure(index)?].lease)
+    }
+
+    fn update_lease<T>(&mut self, index: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T> {
+        let tenure = self.tenure(index)?;
+        let result = change(&mut self.world.tenures[tenure].lease);
+        self.world.drain(tenure);
+        if self.world.broken == Some(Bug::UndoNotAwaited) && self.world.tenures[tenure].lease.end().is_some()
+        {
+            self.world.tasks[self.task].acquiring.forgotten.push(tenure);
+            self.drop_lease(index);
+        }
+        Some(result)
+    }
+
+    fn drop_lease(&mut self, index: usize) {
+        let Some(tenure) = self.tenure(index) else { return };
+        if self.world.broken == Some(Bug::WaitsHoldingLaterKey)
+            && self.world.tenures[tenure].valid_until.is_some()
+        {
+            return;
+        }
+        self.world.tasks[self.task].acquiring.leases[index] = None;
+        self.world.drop_tenure(tenure);
+    }
+
+    fn listen(&mut self, subject: Owner, key: &Key, node: NodeId) {
+        self.stop_listening();
+        let (Some(number), world, client) = (self.waiter(), &mut *self.world, self.client) else { return };
+        let (owner, now) = (world.owner_number(subject).expect("an owner"), world.client_now(client));
+        note!(world, "w{number} (task {}) is o{owner} at {node}", self.task);
+        (world.owners[owner].key, world.owners[owner].waiter) = (world.waiters[number].key, Some(number));
+        world.tasks[self.task].acquiring.listens = Some(owner);
+        world.clients[client].cohorts.listen(subject, key.clone());
+        world.clients[client].contended_keys.note(key, node);
+        let waiter = &mut world.waiters[number];
+        if waiter.node != node.index() {
+            (waiter.place, waiter.since, waiter.node) = (None, now, node.index());
+        }
+        (waiter.owner, waiter.enters, waiter.claim) = (Some(owner), Some(now), None);
+        waiter.owners.push(owner);
+        waiter.generation += 1;
+        (waiter.signals, waiter.urges) = (Signals::default(), false);
+    }
+
+    fn stop_listening(&mut self) {
+        let Some(owner) = self.world.tasks[self.task].acquiring.listens.take() else { return };
+        let claim = self.waiter().and_then(|waiter| self.world.waiters[waiter].claim);
+        let lease_listens = claim.is_some_and(|claim| self.world.tenures[claim].owner == owner);
+        if !lease_listens && self.world.broken != Some(Bug::ListensAfterRelease) {
+            self.world.listen_no_more(self.client, owner);
+        }
+    }
+
+    fn send(&mut self, mut send: ToSend) -> Result<ConnectionId, NotSent> {
+        let (Some(number), world, client) = (self.waiter(), &mut *self.world, self.client) else {
+            return Err(NotSent::Closed);
+        };
+        let owner = send.operation.owner().and_then(|owner| world.owner_number(owner)).expect("an owner");
+        let (node, releases, pending_cleanup) = (send.node, send.operation.releases(), send.cleanup.clone());
+        match send.operation {
+            Operation::Queue { yields: true, .. } => world.counters.add(Seen::Yielded),
+            Operation::Queue { rename_from: Some(_), .. } => world.counters.add(Seen::VoteKept),
+            Operation::Release { .. } => world.counters.add(Seen::VoteGivenBack),
+            _ => {}
+        }
+        if releases {
+            world.owners[owner].retired = true;
+            if world.broken == Some(Bug::LeavesWithoutRelease) {
+                return Err(NotSent::Closed);
+            }
+        }
+        world.witness_poll(number, node.index(), &send.operation);
+        world.falsify_poll(client, &mut send.operation);
+        let generation = world.waiters[number].generation;
+        let purpose = Purpose::Line { waiter: number, call: send.call, generation };
+        let admitted = world.send(client, node.index(), owner, send.operation, purpose, send.cleanup);
+        if releases && pending_cleanup.is_none() {
+            world.owners[owner].nodes[node.index()].given_back = true;
+        } else if releases {
+            world.release_went(client, owner, node, pending_cleanup, admitted.is_ok());
+        }
+        admitted
+    }
+
+    fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T {
+        let result = change(&mut self.world.clients[self.client].cohorts);
+        // A new leader takes over the old one's reason to poll. The first two waiters have one when the holder's key
+        // expires.
+        let waiter = self.waiter().map(|waiter| &self.world.waiters[waiter]);
+        let urged =
+            waiter.is_some_and(|waiter| waiter.urged || waiter.place.is_some_and(|(.., before)| before <= 1));
+        self.world.deliver_signals(self.client, urged);
+        result
+    }
+
+    fn probe(&mut self, keys: Vec<Key>) {
+        self.world.tasks[self.task].acquiring.probed = keys;
+        let at = self.world.now + 2 * self.world.plan.latency;
+        self.world.schedule(at, Event::SlotsProbed(self.task));
+    }
+
+    fn observe(&mut self, observation: Observation<'_>) {
+        match (observation, self.waiter()) {
+            (Observation::QueueEntered(waiter), _) => self.enter(waiter),
+            (Observation::Queued { waiter, place, dropped }, Some(number)) => {
+                self.stand(number, waiter, place, dropped)
+            }
+            (Observation::QueueUnavailable(..), _) => self.world.counters.add(Seen::NoQueue),
+            (Observation::QueueLeft, Some(number)) => self.leave(number),
+            (Observation::Availability(availability), _) => self.world.see_availability(availability),
+            (Observation::Queued { .. } | Observation::QueueLeft, None) => {}
+        }
+    }
+}

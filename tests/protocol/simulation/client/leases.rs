@@ -1,0 +1,556 @@
+//! One client: drives the real `Lease`s as their contract says, on a clock of its own.
+//!
+//! It decides only what the runtime would: it takes outputs, hands them to a node, and feeds back the results. Its
+//! cleanups are in `cleanups.rs`.
+
+use redquorum::protocol::answer::Answer;
+use redquorum::protocol::holder_view::HolderView;
+use redquorum::protocol::in_doubt::{Cleanup, CleanupQueue};
+use redquorum::protocol::lease::{End, Event as LeaseEvent, Lease, ToSend};
+use redquorum::protocol::message::{ClientId, Key, NotSent, Reply};
+use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
+use redquorum::protocol::restart::ClientClock;
+use redquorum::protocol::time::Instant;
+use redquorum::protocol::wait_queue::cohort::Cohorts;
+use redquorum::protocol::wait_queue::contended_keys::ContendedKeys;
+
+use super::wakeups::client_id;
+use crate::simulation::checks::counters::Seen;
+use crate::simulation::checks::invariants::{self, Invariant};
+use crate::simulation::checks::witness::{CleanupWitness, RoundKind, RoundWitness};
+use crate::simulation::checks::{queue_invariants, request_invariants};
+use crate::simulation::engine::clock::{Clock, TrueTime};
+use crate::simulation::engine::trace::note;
+use crate::simulation::engine::world::{Event, World};
+use crate::simulation::injection::bugs::Bug;
+use crate::simulation::nodes::network::{Purpose, connection_id};
+use crate::simulation::workload::primitives::exclusive_form;
+use crate::simulation::workload::task::State;
+use crate::simulation::workload::transfers::Parts;
+
+#[derive(Debug)]
+pub struct Client {
+    /// The monotonic clock, which keeps running while the client is paused.
+    pub clock: Clock,
+    /// The offset of its wall clock from that clock. Only an injected bug uses it.
+    pub wall_shift: i64,
+    /// The total time for which it has been paused.
+    pub slept: u64,
+    pub paused_until: TrueTime,
+    /// While a pause of its clock is undetected: when that ended, and the nodes that it has probed since.
+    pub stood: Option<(TrueTime, NodeSet)>,
+    /// Its evidence of such pauses.
+    pub client_clock: ClientClock,
+    /// Whether its waiters wait in the queue.
+    pub in_queue: bool,
+    /// Whether it gets no wake-ups, and has to poll.
+    pub deaf: bool,
+    /// When a node's name last changed, which may have changed the ranking.
+    pub ranked: Instant,
+    /// Its process was killed.
+    pub dead: bool,
+    /// Its id in the queues.
+    pub id: ClientId,
+    /// Its waiters, and their keys.
+    pub cohorts: Cohorts,
+    pub contended_keys: ContendedKeys,
+    pub cleanup_queue: CleanupQueue,
+    /// The time for which the cleanup queue's timer is set.
+    pub cleanup_timer: TrueTime,
+    pub cohorts_timer: TrueTime,
+    /// Every cleanup that it ever queued, by its ID in the cleanup queue.
+    pub cleanups: Vec<CleanupWitness>,
+    /// The cleanups that have neither been settled nor expired.
+    pub pending_cleanups: Vec<usize>,
+}
+
+impl Client {
+    pub fn new(clock: Clock, number: usize, in_queue: bool, deaf: bool, quorum: Quorum) -> Self {
+        let id = client_id(number);
+        let mut cohorts = Cohorts::new(id);
+        // A simulated client has few waiters, so lower the burst to exercise the pacer.
+        cohorts.set_burst(number as u32 % 3);
+        Self {
+            clock,
+            wall_shift: 0,
+            slept: 0,
+            paused_until: 0,
+            stood: None,
+            client_clock: ClientClock::new(quorum),
+            in_queue,
+            deaf,
+            ranked: Instant::default(),
+            dead: false,
+            id,
+            cohorts,
+            contended_keys: ContendedKeys::default(),
+            cleanup_queue: CleanupQueue::default(),
+            cleanup_timer: TrueTime::MAX,
+            cohorts_timer: TrueTime::MAX,
+            cleanups: Vec::new(),
+            pending_cleanups: Vec::new(),
+        }
+    }
+}
+
+/// One lease, and its holder's view of it.
+#[derive(Debug)]
+pub struct Tenure {
+    pub lease: Lease,
+    pub client: usize,
+    /// The task that gets its events. `None` once the lease was abandoned.
+    pub task: Option<usize>,
+    pub owner: usize,
+    /// The waiter whose claim it is, if it began in the queue.
+    pub waiter: Option<usize>,
+    /// The queue that it bypasses, if it is an attempt.
+    pub bypasses: Option<Key>,
+    /// The parts from which it is resumed, if it was not acquired.
+    pub parts: Option<Parts>,
+    /// What its holder has been told, and whether that includes a loss.
+    pub view: HolderView,
+    pub loss_reported: bool,
+    /// The end of its minimum hold, during which it excludes others even if it is abandoned.
+    pub min_hold: Option<Instant>,
+    /// The client's waiters have been told of its release.
+    announced: bool,
+    /// Whether it retries refusing nodes.
+    pub patient: bool,
+    pub ttl_millis: u64,
+    /// When its acquire began.
+    pub began: TrueTime,
+    /// The lease needs a second round for its token.
+    pub raises: bool,
+    pub round: RoundWitness,
+    /// The time until which the holder acts. `None` if it does not act.
+    pub valid_until: Option<Instant>,
+    /// It gets no more input: its driver was dropped.
+    pub dropped: bool,
+    /// Whether its client was paused in the middle of its sends.
+    pub interrupted: bool,
+    /// Whether it is finishing sends that it decided on before its client was paused.
+    pub resuming: bool,
+    timer: TrueTime,
+    /// Replies that an injected bug holds back.
+    pub withheld: Vec<Answer>,
+}
+
+impl Tenure {
+    pub fn new(
+        lease: Lease,
+        client: usize,
+        task: usize,
+        owner: usize,
+        ttl_millis: u64,
+        began: TrueTime,
+    ) -> Self {
+        Self {
+            lease,
+            client,
+            task: Some(task),
+            owner,
+            waiter: None,
+            bypasses: None,
+            parts: None,
+            view: HolderView::default(),
+            loss_reported: false,
+            min_hold: None,
+            announced: false,
+            patient: false,
+            ttl_millis,
+            began,
+            raises: false,
+            round: RoundWitness::unstarted(),
+            valid_until: None,
+            dropped: false,
+            interrupted: false,
+            resuming: false,
+            timer: TrueTime::MAX,
+            withheld: Vec::new(),
+        }
+    }
+}
+
+impl World {
+    /// Takes all outputs of a lease, as its contract says: first the sends, then the event, until there are none. A
+    /// client may be stopped in the middle, or its caller may go away.
+    pub fn drain(&mut self, tenure: usize) {
+        self.tenures[tenure].resuming = std::mem::take(&mut self.tenures[tenure].interrupted);
+        loop {
+            self.see_validity(tenure);
+            while let Some(send) = self.tenures[tenure].lease.poll_send() {
+                if self.broken == Some(Bug::AsksTwice) {
+                    self.hand_over(tenure, send.clone());
+                }
+                self.hand_over(tenure, send);
+                if self.draw.chance(1) && self.interrupt(tenure) {
+                    return;
+                }
+            }
+            self.tenures[tenure].resuming = false;
+            self.see_validity(tenure);
+            self.announce_release(tenure);
+            match self.tenures[tenure].lease.poll_event() {
+                Some(event) => self.happened(tenure, event),
+                None => break,
+            }
+        }
+        self.check_drained(tenure);
+        self.stop_listening(tenure);
+        self.set_lease_timer(tenure);
+    }
+
+    /// Injects a fault between two sends, at random. Returns whether the client is now paused.
+    fn interrupt(&mut self, tenure: usize) -> bool {
+        let holder = &self.tenures[tenure];
+        let client = holder.client;
+        if self.owners[holder.owner].retired || self.healed || self.plan.calm {
+            return false;
+        }
+        if self.draw.chance(500) {
+            self.counters.add(Seen::AbandonedMidFanOut);
+            self.abandon(tenure);
+            return false;
+        }
+        self.counters.add(Seen::PausedMidFanOut);
+        self.tenures[tenure].interrupted = true;
+        let longest = self.plan.guard();
+        let pause = self.draw.spread(self.plan.latency, longest);
+        self.pause(client, pause);
+        self.schedule(self.now, Event::Drain(tenure));
+        true
+    }
+
+    /// The future or guard is dropped: open requests become cleanups, and no task listens to the lease.
+    pub fn abandon(&mut self, tenure: usize) {
+        note!(self, "o{} is abandoned", self.tenures[tenure].owner);
+        self.note_queues(tenure);
+        let now = self.lease_now(tenure);
+        self.tenures[tenure].lease.abandon(now);
+        self.see_validity(tenure);
+        match self.tenures[tenure].task.take() {
+            Some(task) if self.tasks[task].state == State::Acquiring => {
+                self.tasks[task].acquiring.walks_away = true;
+                self.schedule(self.now, Event::RequestTimer(task));
+            }
+            Some(task) => self.forget_lease(task),
+            None => {}
+        }
+    }
+
+    /// Once the releases of a lock have been sent, the next waiter may claim if it belongs to the same client.
+    fn announce_release(&mut self, tenure: usize) {
+        let Tenure { client, ref lease, ref mut announced, .. } = self.tenures[tenure];
+        let is_contended = self.clients[client].contended_keys.contains(lease.key());
+        if lease.end() == Some(End::Released) && !std::mem::replace(announced, true) && is_contended {
+            let (owner, key, now) = (lease.owner(), lease.key().clone(), self.client_now(client));
+            self.clients[client].cohorts.handle_release(owner, &key, now);
+            if self.deliver_signals(client, false) {
+                self.counters.add(Seen::HandedOverWithinClient);
+            }
+        }
+    }
+
+    /// Updates the queue nodes before a release: a node's name may have changed, and with it the ranking.
+    pub fn note_queues(&mut self, tenure: usize) {
+        let Tenure { client, owner, ref lease, .. } = self.tenures[tenure];
+        let key = self.owners[owner].key;
+        if let (Some(_), Some(queues)) = (lease.validity(), self.queues(client, key)) {
+            self.tenures[tenure].lease.note_queues(queues);
+        }
+    }
+
+    /// The client listens for an owner that waited in the queue until its releases have been handed to the nodes.
+    fn stop_listening(&mut self, tenure: usize) {
+        let Tenure { waiter, client, ref lease, .. } = self.tenures[tenure];
+        if waiter.is_some() && lease.end().is_some() {
+            let now = self.client_now(client);
+            match self.broken {
+                Some(Bug::TransferredOwnerIsRetired) => {
+                    self.clients[client].cohorts.forget(lease.owner(), now)
+                }
+                _ => self.clients[client].cohorts.forget_lease(lease, now),
+            }
+        }
+    }
+
+    fn check_drained(&mut self, tenure: usize) {
+        let holder = &self.tenures[tenure];
+        if self.owners[holder.owner].retired {
+            let record = &self.owners[holder.owner];
+            let gave_back = record.nodes.iter().any(|node| node.given_back);
+            // A waiter that gave up its reservation still has to leave the queue. It sends that request when it ends.
+            // After a failed claim, the waiter is responsible for its queue node. That is checked when it leaves.
+            let is_the_waiters = holder.waiter.is_some_and(|waiter| !self.waiters[waiter].over);
+            if !gave_back && !is_the_waiters {
+                self.demand(
+                    Invariant::ReleaseReachesEveryWrite,
+                    invariants::release_reaches_every_write(record),
+                );
+            }
+        } else if !holder.dropped && holder.min_hold.is_none() && holder.round.kind != RoundKind::Release {
+            self.demand(
+                Invariant::DecidedAtOnce,
+                invariants::decided_at_once(&holder.round, self.plan.quorums[holder.client]),
+            );
+        }
+    }
+
+    fn set_lease_timer(&mut self, tenure: usize) {
+        let holder = &self.tenures[tenure];
+        let Some(deadline) = holder.lease.poll_timeout() else { return };
+        let at = self.client_when(holder.client, deadline).max(self.now);
+        if at != holder.timer {
+            self.tenures[tenure].timer = at;
+            // Timers end late, never early.
+            let late = self.draw.between(0, self.plan.latency);
+            self.schedule(at + late, Event::LeaseTimer(tenure));
+        }
+    }
+
+    pub fn lease_timer(&mut self, tenure: usize) {
+        if self.tenures[tenure].dropped || self.tenures[tenure].interrupted {
+            return;
+        }
+        let now = self.lease_now(tenure);
+        let waiting = self.tenures[tenure].lease.poll_timeout();
+        if waiting.is_some_and(|deadline| deadline <= now) {
+            note!(self, "o{}: no more waiting", self.tenures[tenure].owner);
+            if self.tenures[tenure].lease.reply_deadline().is_some_and(|deadline| deadline <= now) {
+                self.falsify_timeout(tenure);
+                let holder = &mut self.tenures[tenure];
+                holder.round.answered = self.plan.quorums[holder.client].all();
+            }
+            self.tenures[tenure].lease.handle_timeout(now);
+        }
+        self.tenures[tenure].timer = TrueTime::MAX;
+        self.drain(tenure);
+    }
+
+    /// Makes one call of a lease.
+    fn hand_over(&mut self, tenure: usize, send: ToSend) {
+        let ToSend { node, call, mut operation, cleanup } = send;
+        let Tenure { client, owner, .. } = self.tenures[tenure];
+        self.witness_call(tenure, node, call, &exclusive_form(&operation));
+        let finding = invariants::extension_covers_validity(
+            &exclusive_form(&operation),
+            self.lease_now(tenure),
+            self.tenures[tenure].valid_until,
+        );
+        self.demand(Invariant::ExtensionNeverShortens, finding);
+        if self.skips_raise(&operation) {
+            return self.grant_falsely(tenure, node);
+        }
+        let releases = operation.releases();
+        if releases {
+            self.witness_release(tenure, node, cleanup.as_ref());
+            self.falsify_release_in_queue(tenure, &mut operation);
+            if let (Some(waiter), Some(End::Released)) =
+                (self.tenures[tenure].waiter, self.tenures[tenure].lease.end())
+                && self.waiters[waiter].node == node.index()
+            {
+                self.demand(
+                    Invariant::OwnQueueIsServed,
+                    queue_invariants::own_queue_is_served(&operation, node),
+                );
+            }
+            self.falsify_undo(tenure, &mut operation);
+            if self.swallows_release(owner, node) {
+                return;
+            }
+        }
+        let pending_cleanup = cleanup.clone();
+        let purpose = Purpose::Lease { tenure, call };
+        // Half of the releases are in no batch. There the hand-over replaces a release script.
+        if owner.is_multiple_of(2)
+            && !self.servers[node.index()].deletes_natively
+            && let Some(hand_over) =
+                pending_cleanup.as_ref().and_then(|pending_cleanup| pending_cleanup.hand_over_for(&operation))
+        {
+            self.counters.add(Seen::HandOverReplacedRelease);
+            operation = hand_over;
+        }
+        let admitted = self.send(client, node.index(), owner, operation, purpose, cleanup);
+        let (now, went) = (self.lease_now(tenure), admitted.is_ok());
+        if !releases && matches!(admitted, Err(NotSent::Down(_) | NotSent::Suspect)) {
+            self.tenures[tenure].round.cut_off.insert(node);
+        }
+        self.tenures[tenure].lease.handle_sent(node, call, admitted, now);
+        if releases {
+            self.release_went(client, owner, node, pending_cleanup, went);
+            self.falsify_release(tenure, node, call);
+        } else if !went && call == self.tenures[tenure].round.call {
+            self.tenures[tenure].round.answered.insert(node);
+        }
+    }
+
+    /// A release that was sent carries its cleanup with it. If it could not be sent, the cleanup goes to the cleanup
+    /// queue (rule 3). A release without a cleanup had nothing to delete.
+    pub fn release_went(
+        &mut self,
+        client: usize,
+        owner: usize,
+        node: NodeId,
+        pending_cleanup: Option<Cleanup>,
+        went: bool,
+    ) {
+        let Some(cleanup) = pending_cleanup else {
+            self.owners[owner].nodes[node.index()].released = true;
+            return self.settle(owner, node.index());
+        };
+        if went {
+            self.owners[owner].nodes[node.index()].released = true;
+            return;
+        }
+        self.counters.add(Seen::ReleaseNotSent);
+        if self.broken != Some(Bug::CleanupForgottenAtDoor) {
+            self.push(client, owner, cleanup);
+        }
+    }
+
+    /// Feeds the result of a call back: first to its cleanup, which lives longer than the lease, then to the lease.
+    pub fn deliver(&mut self, client: usize, node: usize, call: usize, reply: Reply) {
+        let connection = connection_id(self.calls[call].connection);
+        let owner = self.calls[call].owner;
+        let operation = self.calls[call].operation.name();
+        note!(self, "c{client} ← {}: {operation} o{owner}: {reply:?}", NodeId::new(node));
+        self.connections[self.calls[call].connection]
+            .set_batching
+            .handle_reply(&self.calls[call].operation, &reply);
+        if let Some(cleanup) = self.calls[call].cleanup.take() {
+            self.release_answered(client, call, cleanup, &reply);
+        }
+        self.note_queue(client, node, call, &reply);
+        match self.calls[call].purpose {
+            Purpose::Settlement { cleanup } => self.settlement_answered(client, cleanup, connection, reply),
+            Purpose::Lease { tenure, .. } => self.feed(tenure, node, call, reply),
+            Purpose::Line { waiter, .. } => self.feed_waiter(waiter, call, reply),
+            Purpose::Broadcast { number, index } => self.broadcast_answered(number, index, call, reply),
+            Purpose::Nobody => {}
+        }
+    }
+
+    /// Feeds a reply to its lease, if the lease still has a driver.
+    fn feed(&mut self, tenure: usize, node: usize, call: usize, reply: Reply) {
+        let Purpose::Lease { call: number, .. } = self.calls[call].purpose else { return };
+        if self.tenures[tenure].lease.end() == Some(End::Transferred) {
+            // The owner's record may be another client's by now.
+            return;
+        }
+        let client = self.tenures[tenure].client;
+        let answer = Answer {
+            node: NodeId::new(node),
+            call: number,
+            connection: connection_id(self.calls[call].connection),
+            creates: self.calls[call].operation.creates(),
+            reply,
+            eligibility: self.eligibility(client, node),
+            read: self.client_now(client),
+        };
+        let weighed = self.tenures[tenure].lease.weighed(&answer);
+        self.see_group_reply(tenure, call, &weighed);
+        let told = if let Reply::Fenced(number) = answer.reply { number.as_u64() } else { 0 };
+        self.witness_reply(tenure, node, call, &weighed, told);
+        let answer = self.falsify_answer(tenure, call, answer, &weighed);
+        if self.tenures[tenure].dropped {
+            return;
+        }
+        if let Some(answer) = answer {
+            self.feed_lease(tenure, answer);
+        }
+        self.falsify_round(tenure);
+        if !self.tenures[tenure].interrupted {
+            self.drain(tenure);
+        }
+        if let Some(task) =
+            self.tenures[tenure].task.filter(|task| self.tasks[*task].state == State::Acquiring)
+        {
+            self.tell_request(task, tenure, None);
+        }
+    }
+
+    pub fn feed_lease(&mut self, tenure: usize, answer: Answer) {
+        let now = self.lease_now(tenure);
+        self.tenures[tenure].lease.handle_answer(answer, now);
+    }
+
+    /// Notes what the lease says about its validity, and checks it whenever it begins or grows.
+    fn see_validity(&mut self, tenure: usize) {
+        let holder = &mut self.tenures[tenure];
+        if self.broken == Some(Bug::LossIsTakenBack)
+            && holder.lease.validity().map(|validity| validity.until()) > holder.valid_until
+        {
+            holder.view = HolderView::default();
+        }
+        holder.view.follow(&holder.lease);
+        let finding =
+            request_invariants::loss_is_final(holder.loss_reported, holder.view.validity().is_some());
+        self.demand(Invariant::LossIsFinal, finding);
+        let holder = &self.tenures[tenure];
+        if holder.min_hold.is_some() {
+            return;
+        }
+        let (told, before) = (holder.lease.validity(), holder.valid_until);
+        let Some(until) = self.falsify_validity(tenure, told.map(|validity| validity.until())) else {
+            self.tenures[tenure].valid_until = None;
+            return self.holders.retain(|other| *other != tenure);
+        };
+        if before == Some(until) {
+            return;
+        }
+        let now = self.client_now(self.tenures[tenure].client);
+        self.tenures[tenure].valid_until = Some(until);
+        match before {
+            None => self.holders.push(tenure),
+            Some(old) => {
+                self.demand(Invariant::ExpiredIsNotExtended, invariants::expired_is_not_extended(now, old));
+                self.demand(
+                    Invariant::ExtensionNeverShortens,
+                    invariants::extension_never_shortens(old, until),
+                );
+            }
+        }
+        let finding = invariants::validity_is_covered(self, tenure, until);
+        self.demand(Invariant::ValidityIsCovered, finding);
+        self.demand(Invariant::MutualExclusion, invariants::mutual_exclusion(self, tenure));
+    }
+
+    /// Compares the verdict of a round with the nodes' real replies.
+    fn happened(&mut self, tenure: usize, event: LeaseEvent) {
+        self.tenures[tenure].round.decided = true;
+        let holder = &self.tenures[tenure];
+        let (round, quorum) = (holder.round, self.plan.quorums[holder.client]);
+        note!(self, "c{} o{}: {event:?}", holder.client, holder.owner);
+        let is_resumed = matches!(event, LeaseEvent::Held(_)) && holder.parts.is_some();
+        match event {
+            LeaseEvent::Held(validity) if !is_resumed => {
+                let now = self.client_now(holder.client);
+                let finding = invariants::minimum_validity(now, validity.until(), holder.ttl_millis);
+                self.demand(Invariant::MinimumValidity, finding);
+                self.demand(Invariant::OnlyGrantsCount, invariants::only_grants_count(&round, quorum));
+                let owner = self.tenures[tenure].owner;
+                let finding = queue_invariants::not_held_when_released(&self.owners[owner], owner);
+                self.demand(Invariant::OwnerIsRetired, finding);
+                self.judge_token(tenure);
+                if !self.is_excused(self.tenures[tenure].client) {
+                    self.last_holders[self.owners[owner].key] = Some(owner);
+                }
+            }
+            LeaseEvent::Failed(_) if holder.raises => self.counters.add(Seen::RaiseFailed),
+            LeaseEvent::Extended(_) | LeaseEvent::Held(_) => {
+                if is_resumed {
+                    self.see_continuity(tenure);
+                }
+                self.see_not_revoked(tenure);
+                self.judge_carried_token(tenure);
+                self.demand(Invariant::StillHeldByQuorum, invariants::still_held_by_quorum(&round, quorum));
+                self.demand(
+                    Invariant::ForgottenVotesEnd,
+                    invariants::forgotten_votes_end(self, &round, quorum),
+                );
+            }
+            _ => {}
+        }
+        self.tell_task(tenure, event);
+    }
+}

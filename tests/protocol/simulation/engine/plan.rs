@@ -1,0 +1,253 @@
+//! The plan that a seed draws before its history begins: the clients and nodes, their settings, and the kinds of
+//! faults.
+
+use std::time::Duration;
+
+use redquorum::protocol::lease::Params;
+use redquorum::protocol::message::Key;
+use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
+use redquorum::protocol::restart::{Memory, RestartDelay};
+use redquorum::protocol::timeout::Timeouts;
+use redquorum::protocol::validity::{Drift, Ttl};
+
+use super::clock::MILLI;
+use super::draw::Draw;
+use crate::simulation::injection::bugs::Bug;
+use crate::simulation::nodes::faults::Fault;
+use crate::simulation::nodes::steps;
+use crate::simulation::workload::primitives::Primitive;
+
+/// The shape of one history.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub nodes: usize,
+    /// The nodes that are replicated groups.
+    pub groups: NodeSet,
+    /// The node lists and quorum of each client.
+    pub quorums: Vec<Quorum>,
+    pub clients: usize,
+    /// Tasks of each client.
+    pub tasks: Vec<usize>,
+    pub primitive: Primitive,
+    pub keys: Vec<Key>,
+    /// The TTLs that tasks ask for, the longest last.
+    pub ttls: [Ttl; 3],
+    pub reply_timeout: Duration,
+    /// The mean one-way latency of a message, in nanoseconds.
+    pub latency: u64,
+    /// Per mille of messages that take much longer.
+    pub slow: u64,
+    /// Most unanswered calls of one client on one node.
+    pub backlog: usize,
+    /// Longest time between two locks of one task, in nanoseconds.
+    pub think: u64,
+    /// Per mille of acquires that are abandoned at a random moment.
+    pub impatience: u64,
+    /// Longest pause between two attempts.
+    pub backoff: Duration,
+    /// The faults of this history. Each history has its own choice, since faults may hide each other.
+    pub faults: Vec<Fault>,
+    /// Whether there are no faults and all waiters use the queue. Only then is the order of the queue checked.
+    pub calm: bool,
+    /// Per mille of clients that use the queue, and of their acquires that wait at all.
+    pub in_queue: u64,
+    pub waits: u64,
+    /// Longest wait of an acquire, in nanoseconds.
+    pub wait: u64,
+    /// Per mille of clients that no node can wake, and of nodes that wake no client.
+    pub deaf: u64,
+    pub forbidden: u64,
+    /// Per mille of wake-ups that are lost, late or doubled.
+    pub wake_faults: u64,
+    /// Per mille of nodes that a client knows under a marker of its own, as after a marker was lost while some of the
+    /// clients were connected.
+    pub other_markers: u64,
+    /// Per mille of hand-overs at which the waiter is dropped, or its wait ends.
+    pub bad_timing: u64,
+    /// Per mille of nodes that fsync every write, and so vote at once after a crash.
+    pub durable: u64,
+    /// Another client deletes keys of locks. Invariants that cannot be true then are not checked.
+    pub evictions: bool,
+    /// Per mille of sets whose connection has a fault at that moment.
+    pub ambush: u64,
+    /// Mean time between two faults, in nanoseconds.
+    pub fault_pause: u64,
+    /// The most faults of a history.
+    pub most_faults: u64,
+    /// The number of node operations after which all faults end.
+    pub operations: u64,
+    /// Per mille of held locks that are transferred, and of requests that are for a job.
+    pub transfers: u64,
+    pub jobs: u64,
+    /// The most attempts in a job's period.
+    pub max_attempts: Option<u32>,
+    /// How many free keys a connection needs before it batches sets. `None` if it never does.
+    pub free_sets: Option<u32>,
+}
+
+fn ttl(millis: u64) -> Ttl {
+    let duration = Duration::from_millis(millis);
+    Ttl::new(duration, Drift::default(), duration).expect("the drawn TTLs exceed the drift allowance")
+}
+
+/// Per mille of opportunities at which a history uses a feature. With an injected bug, it does so only if the bug `needs` it.
+fn share(draw: &mut Draw, broken: Option<Bug>, needs: fn(Bug) -> bool) -> u64 {
+    let any = draw.pick(&[0, 0, 0, 150, 500]);
+    broken.map_or(any, |bug| if needs(bug) { 500 } else { 0 })
+}
+
+/// Draws the nodes that are groups, from a stream of its own. Returns the number of nodes too, since a group is often
+/// the only one.
+fn draw_groups(draw: &Draw, nodes: usize, broken: Option<Bug>) -> (usize, NodeSet) {
+    let mut draw = Draw::new(draw.clone().next() ^ 0x6772_6f75_7073);
+    if !broken.map_or(draw.chance(100), Bug::is_about_groups) {
+        return (nodes, NodeSet::EMPTY);
+    }
+    let nodes = if broken.is_some() { 1 } else { draw.pick(&[1, 1, nodes.min(3), nodes]) };
+    let share = draw.pick(&[300, 1_000]);
+    (nodes, (0..nodes).filter(|node| *node == 0 || draw.chance(share)).map(NodeId::new).collect())
+}
+
+impl Plan {
+    pub fn draw(draw: &mut Draw, broken: Option<Bug>) -> Self {
+        let primitive = Primitive::draw(draw, broken);
+        let nodes = draw.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 5, 6, 7]);
+        let (nodes, groups) = draw_groups(draw, nodes, broken);
+        let clients = draw.between(1, 5) as usize;
+        let latency = draw.spread(50_000, 8 * MILLI);
+        let longest = draw.spread(12 * latency / MILLI + 20, 2_000);
+        let shorter = draw.between(longest / 2, longest);
+        let shortest = draw.between(longest / 4 + 5, longest / 2 + 5);
+        let mut plan = Self {
+            nodes,
+            groups,
+            quorums: vec![Quorum::of(nodes).expect("at least one node"); clients],
+            clients,
+            tasks: (0..clients).map(|_| draw.pick(&[1, 1, 1, 1, 2, 3])).collect(),
+            primitive,
+            keys: primitive.keys(draw.pick(&[1, 1, 2, 3])),
+            ttls: [ttl(shortest), ttl(shorter), ttl(longest)],
+            reply_timeout: Duration::from_nanos(draw.between(4 * latency, 40 * latency).max(2 * MILLI)),
+            latency,
+            slow: draw.pick(&[0, 20, 100]),
+            backlog: draw.pick(&[1, 2, 6, 100]),
+            think: draw.spread(MILLI, 100 * MILLI),
+            impatience: draw.pick(&[0, 50, 250]),
+            backoff: Duration::from_millis(draw.pick(&[60, 250, 500])),
+            faults: Fault::draw_choice(draw),
+            evictions: draw.chance(50),
+            durable: draw.pick(&[0, 500, 1_000, 1_000]),
+            ambush: draw.pick(&[0, 10, 50, 200]),
+            fault_pause: draw.spread(5 * MILLI, 300 * MILLI),
+            most_faults: draw.between(3, 40),
+            operations: draw.between(150, 350),
+            calm: false,
+            in_queue: draw.pick(&[0, 0, 500, 900, 1_000]),
+            waits: draw.pick(&[1_000, 900, 600]),
+            wait: draw.spread(20 * MILLI, 8_000 * MILLI),
+            deaf: draw.pick(&[0, 0, 200]),
+            forbidden: draw.pick(&[0, 0, 0, 200]),
+            wake_faults: draw.pick(&[0, 100, 400]),
+            bad_timing: draw.pick(&[0, 50, 200]),
+            other_markers: draw.pick(&[0, 0, 0, 300]),
+            transfers: share(draw, broken, Bug::is_about_transfers),
+            jobs: share(draw, broken, Bug::is_about_jobs),
+            max_attempts: draw.pick(&[None, Some(1), Some(2)]),
+            free_sets: None,
+        };
+        if broken.is_some_and(|bug| bug.is_about_moving() || bug == Bug::HeadsNeverGiveWay) {
+            plan.in_queue = 1_000;
+        }
+        if draw.chance(120)
+            || matches!(
+                broken,
+                Some(Bug::NewestWaiterFirst | Bug::SlotIsNotOffered | Bug::AsksBeforeDeleting)
+            )
+        {
+            return plan.calmed(draw);
+        }
+        let plan = Self { quorums: steps::draw(draw, nodes, clients), ..plan };
+        if groups.is_empty() { plan } else { plan.slowed(draw) }
+    }
+
+    /// The same on the time scale of a failover, which takes seconds.
+    fn slowed(mut self, draw: &mut Draw) -> Self {
+        let longest = draw.spread(1_500, 12_000);
+        self.ttls = [longest / 2, longest * 3 / 4, longest].map(ttl);
+        self.think = draw.spread(200 * MILLI, 3_000 * MILLI);
+        self.fault_pause = draw.spread(300 * MILLI, 10_000 * MILLI);
+        self.backoff = Duration::from_millis(500);
+        self.operations *= 2;
+        self
+    }
+
+    /// The same without faults, and with TTLs that are long enough for a hand-over.
+    fn calmed(mut self, draw: &mut Draw) -> Self {
+        self.calm = true;
+        (self.slow, self.ambush, self.most_faults, self.backlog) = (0, 0, 0, 100);
+        (self.in_queue, self.deaf, self.forbidden, self.wake_faults) = (1_000, 0, 0, 0);
+        (self.evictions, self.other_markers) = (false, 0);
+        // Both may let a lock expire, which disturbs the order.
+        (self.transfers, self.jobs) = (0, 0);
+        let longest = draw.spread(16 * self.latency / MILLI + 200, 2_000);
+        self.ttls = [longest / 2, longest * 3 / 4, longest].map(ttl);
+        self
+    }
+
+    /// Whether the nodes are being changed, so that some client has two lists, or not all nodes.
+    pub fn changes_nodes(&self) -> bool {
+        self.quorums.iter().any(|quorum| quorum.is_joint() || quorum.all().len() < self.nodes)
+    }
+
+    /// The parameters of one attempt.
+    pub fn params(&self, client: usize, ttl: Ttl) -> Params {
+        Params {
+            quorum: self.quorums[client],
+            ttl,
+            drift: Drift::default(),
+            min_validity: ttl.duration() / 10,
+            timeouts: self.timeouts(),
+        }
+    }
+
+    /// Fixed in half of the histories, adaptive in the others.
+    pub fn timeouts(&self) -> Timeouts {
+        Timeouts {
+            reply: self.reply_timeout,
+            limit: self.reply_timeout.subsec_nanos().is_multiple_of(2).then(|| 3 * self.reply_timeout),
+        }
+    }
+
+    /// The longest TTL of all tasks.
+    pub fn longest_ttl(&self) -> Ttl {
+        self.ttls[2]
+    }
+
+    /// The state of a client that has not probed a node yet. With one injected bug, its restart delay covers only the
+    /// shortest TTL.
+    pub fn new_memory(&self, node: usize, broken: Option<Bug>) -> Memory {
+        let longest =
+            if broken == Some(Bug::RestartDelayTooShort) { self.ttls[0] } else { self.longest_ttl() };
+        let mut memory = Memory::new(Some(RestartDelay::new(longest, Drift::default())));
+        if self.groups.contains(NodeId::new(node)) {
+            memory.expect_failovers();
+        }
+        memory
+    }
+
+    /// The restart delay, in nanoseconds: the longest TTL × (1 + drift) + 2 ms.
+    pub fn guard(&self) -> u64 {
+        let longest = self.longest_ttl();
+        (longest.duration() + Drift::default().allowance(longest)).as_nanos() as u64
+    }
+
+    /// A node that was silent for this long gets no new requests.
+    pub fn suspect_after(&self) -> u64 {
+        3 * self.reply_timeout.as_nanos() as u64
+    }
+
+    /// A connection whose reply has been outstanding for this long is closed.
+    pub fn close_after(&self) -> u64 {
+        self.timeouts().close_after().as_nanos() as u64
+    }
+}

@@ -1,0 +1,511 @@
+//! One history: a queue of events in true time, drawn from one seed. Faults come first, then a time without faults, in
+//! which all must make progress.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::sync::Arc;
+
+use redquorum::protocol::message::Key;
+use redquorum::protocol::quorum::NodeId;
+use redquorum::protocol::time::Instant;
+
+use super::clock::{Clock, MILLI, TrueTime, draw_clock};
+use super::draw::Draw;
+use super::plan::Plan;
+use super::trace::{Trace, note};
+use crate::features::Features;
+use crate::simulation::checks::counters::{Counters, Seen};
+use crate::simulation::checks::invariants::{self, Finding, Invariant, Violation};
+use crate::simulation::checks::queue_invariants;
+use crate::simulation::checks::queue_witness::QueueWitness;
+use crate::simulation::checks::witness::OwnerWitness;
+use crate::simulation::client::batches::{self, Batch};
+use crate::simulation::client::broadcast::Broadcast;
+use crate::simulation::client::fencing::Fencing;
+use crate::simulation::client::host::Queued;
+use crate::simulation::client::leases::{Client, Tenure};
+use crate::simulation::client::probes::{Probed, Probes};
+use crate::simulation::client::wakeups::Publication;
+use crate::simulation::injection::bugs::Bug;
+use crate::simulation::nodes::groups::Groups;
+use crate::simulation::nodes::network::{Call, Connection, Link};
+use crate::simulation::nodes::server::Server;
+use crate::simulation::nodes::steps;
+use crate::simulation::workload::jobs::{PERIODS, PeriodWitness};
+use crate::simulation::workload::task::Task;
+
+/// An event at a moment.
+#[derive(Clone, Copy, Debug)]
+pub enum Event {
+    /// A request reaches its node.
+    Arrive(usize),
+    /// A node is asked whether it has closed the connections before this one. The query is repeated after `pause`.
+    AskedOfEarlier {
+        connection: usize,
+        pause: u64,
+    },
+    /// A stalled connection flows again.
+    Flow(usize),
+    /// The network cuts a connection.
+    Break(usize),
+    Thaw(usize),
+    Restart(usize),
+    /// A node handles commands normally again.
+    Well(usize),
+    /// A node notices that no client listens on a connection.
+    Deafen(usize),
+    Fault,
+    /// All nodes are flushed.
+    FlushAll,
+    /// A node executes the second of two commands that were sent in one write.
+    SecondCommand(usize),
+    /// A probe reaches its node.
+    ProbeArrives(usize),
+    GroupFault,
+    /// A server of a group is told to follow the current primary.
+    Rejoin(usize),
+    /// A round trip of a confirmation reaches its server.
+    ConfirmationArrives {
+        connection: usize,
+        serial: u32,
+    },
+    /// The time for progress is over.
+    Deadline,
+    // The following events are for a client. They are delayed while the client is paused.
+    /// A reply reaches its client.
+    Answer(usize),
+    /// A client learns that a node has closed the connections before this one.
+    ToldOfEarlier(usize),
+    /// A client learns that its connection is gone.
+    Lost(usize),
+    Watch(usize),
+    Connect(usize),
+    /// A client sends a regular probe.
+    Probe(usize),
+    ProbeAgain(usize),
+    ProbeAnswered(usize),
+    /// A client receives a node's invalidation.
+    ToldOfLoss(usize),
+    /// A client checks whether a connection to a group is due for a confirmation, or should be replaced.
+    ConfirmationTimer(usize),
+    ConfirmationAnswered {
+        connection: usize,
+        serial: u32,
+    },
+    LeaseTimer(usize),
+    CleanupTimer(usize),
+    /// An interrupted fan-out goes on.
+    Drain(usize),
+    /// A wake-up reaches its client.
+    WakeUp(usize),
+    /// A leader is overdue, or a paced request is due.
+    Cohorts(usize),
+    /// A waiter reads its mailbox.
+    Signal(usize),
+    RequestTimer(usize),
+    SlotsProbed(usize),
+    /// A client stops waiting for the replies to a broadcast.
+    BroadcastEnds(usize),
+    /// A holder is told that its lock is about to end.
+    LossAlarm(usize),
+    Task {
+        task: usize,
+        alarm: u32,
+    },
+}
+
+/// The events to come, by time and then in the order of their scheduling.
+#[derive(Debug, Default)]
+struct Events {
+    /// The time in the upper half, and the index in `scheduled` in the lower. Plain numbers keep the heap fast.
+    order: BinaryHeap<Reverse<u128>>,
+    scheduled: Vec<Event>,
+}
+
+impl Events {
+    fn push(&mut self, at: TrueTime, event: Event) {
+        self.order.push(Reverse((u128::from(at) << 64) | self.scheduled.len() as u128));
+        self.scheduled.push(event);
+    }
+
+    fn pop(&mut self) -> Option<(TrueTime, Event)> {
+        let Reverse(next) = self.order.pop()?;
+        Some(((next >> 64) as u64, self.scheduled[next as u64 as usize]))
+    }
+}
+
+/// The latest end of all faults.
+const LONGEST_SAFETY_PHASE: TrueTime = 30_000 * MILLI;
+
+/// A history with more events than this is stuck in a loop.
+const MOST_EVENTS: u64 = 200_000;
+
+/// After the last fault, every task must get its lock within the settling time plus this time, which is for many tasks
+/// that retry in random order.
+const CROWD: TrueTime = 3_000 * MILLI;
+
+/// Like `CROWD`, for tasks that wait in the queue. A hung waiter or a lost wake-up costs one reservation and one poll
+/// interval. If the first waiters of two nodes block each other, one of them gives way after eight claims.
+const LINE: TrueTime = 6_000 * MILLI;
+
+/// The error messages for replies, allocated once.
+#[derive(Debug)]
+pub struct Words {
+    pub lost: Arc<str>,
+    pub refused: Arc<str>,
+    pub failed: Arc<str>,
+}
+
+/// The whole world of a history.
+#[derive(Debug)]
+pub struct World {
+    pub now: TrueTime,
+    queue: Events,
+    pub draw: Draw,
+    pub plan: Plan,
+    pub fencing: Fencing,
+    pub probes: Probes,
+    pub keys: Vec<Key>,
+    /// Each node's first server has the number of the node. The further servers of groups follow.
+    pub servers: Vec<Server>,
+    pub groups: Groups,
+    pub clients: Vec<Client>,
+    pub tasks: Vec<Task>,
+    pub links: Vec<Link>,
+    pub connections: Vec<Connection>,
+    pub calls: Vec<Call>,
+    pub batches: Vec<Batch>,
+    pub tenures: Vec<Tenure>,
+    pub waiters: Vec<Queued>,
+    pub publications: Vec<Publication>,
+    /// What happened in the queues, by key and node.
+    pub queue_records: Vec<QueueWitness>,
+    /// When an idle waiter last polled, for each client, key and node.
+    pub idle_polls: BTreeMap<(usize, usize, usize), Instant>,
+    /// Leases whose holder may act, or believes that it may.
+    pub holders: Vec<usize>,
+    pub owners: Vec<OwnerWitness>,
+    pub broadcasts: Vec<Broadcast>,
+    /// By key: the owner that acquired it last, the periods of its job, and the features that have acted on it.
+    pub last_holders: Vec<Option<usize>>,
+    pub periods: Vec<[PeriodWitness; PERIODS]>,
+    pub features: Vec<Features>,
+    /// Since when a permit has been free while a task waits, and the number of grants until then.
+    pub permit_idle_since: Option<(TrueTime, u64)>,
+    pub healed: bool,
+    pub healed_at: TrueTime,
+    /// When the last task got what it waited for.
+    pub all_in_at: TrueTime,
+    pub operations: u64,
+    pub faults: u64,
+    pub counters: Counters,
+    pub trace: Trace,
+    pub words: Words,
+    pub broken: Option<Bug>,
+    violation: Option<Violation>,
+}
+
+impl World {
+    /// The world that `seed` draws, with an injected bug or none.
+    pub fn new(seed: u64, broken: Option<Bug>, trace: Trace) -> Self {
+        let mut draw = Draw::new(seed);
+        let mut plan = Plan::draw(&mut draw, broken);
+        plan.evictions &= broken.is_none();
+        plan.free_sets = batches::draw_free_sets(seed, broken);
+        if broken == Some(Bug::HeadsNeverGiveWay) {
+            plan.other_markers = 500;
+        }
+        if broken == Some(Bug::StepSkipped) {
+            plan.quorums = steps::draw_skipped(&draw, plan.nodes, plan.clients);
+        }
+        let node = |number| {
+            Server::new(
+                node_clock(&mut draw, broken),
+                number,
+                draw.chance(plan.forbidden),
+                draw.chance(plan.durable),
+            )
+        };
+        let mut servers: Vec<Server> = (0..plan.nodes).map(node).collect();
+        let mut fencing = Fencing::draw(seed, &plan, broken);
+        let probes = Probes::draw(seed, &plan, broken);
+        if fencing.is_on() {
+            servers.iter_mut().for_each(|it| it.clock = it.clock.begun_at(fencing.node_origin()));
+        }
+        let groups = Groups::draw(seed, &plan, &mut servers, broken);
+        let client = |number| {
+            let (in_queue, deaf) = (draw.chance(plan.in_queue), draw.chance(plan.deaf));
+            Client::new(draw_clock(&mut draw), number, in_queue, deaf, plan.quorums[number])
+        };
+        let clients = (0..plan.clients).map(client).collect();
+        let tasks = plan.tasks.iter().enumerate();
+        let tasks = tasks.flat_map(|(client, count)| (0..*count).map(move |_| Task::new(client))).collect();
+        let link = |draw: &mut Draw, node| Link {
+            connection: None,
+            server: node,
+            suspect: false,
+            usable_since: Instant::default(),
+            name: None,
+            other_marker: draw.chance(plan.other_markers),
+            speed: draw.between(300, 1_200),
+            memory: plan.new_memory(node, broken),
+            probed: Probed::default(),
+            left: false,
+        };
+        let links =
+            (0..plan.clients * plan.nodes).map(|number| link(&mut draw, number % plan.nodes)).collect();
+        let mut world = Self {
+            now: 0,
+            queue: Events::default(),
+            keys: plan.keys.clone(),
+            servers,
+            groups,
+            clients,
+            tasks,
+            links,
+            connections: Vec::with_capacity(64),
+            calls: Vec::with_capacity(1_024),
+            batches: Vec::new(),
+            tenures: Vec::with_capacity(128),
+            waiters: Vec::with_capacity(64),
+            publications: Vec::new(),
+            queue_records: vec![QueueWitness::default(); plan.keys.len() * plan.nodes],
+            idle_polls: BTreeMap::new(),
+            holders: Vec::new(),
+            owners: Vec::with_capacity(128),
+            broadcasts: Vec::new(),
+            last_holders: vec![None; plan.keys.len()],
+            periods: vec![Default::default(); plan.keys.len()],
+            features: vec![Features::default(); plan.keys.len()],
+            permit_idle_since: None,
+            healed: false,
+            healed_at: 0,
+            all_in_at: 0,
+            operations: 0,
+            faults: 0,
+            counters: Counters::default(),
+            trace,
+            words: Words { lost: "reset".into(), refused: "READONLY".into(), failed: "ERR in script".into() },
+            broken,
+            violation: None,
+            draw,
+            plan,
+            fencing,
+            probes,
+        };
+        world.begin();
+        world
+    }
+
+    fn begin(&mut self) {
+        note!(self, "{:?}", self.plan);
+        for link in 0..self.links.len() {
+            let (client, node) = (link / self.plan.nodes, NodeId::new(link % self.plan.nodes));
+            if self.plan.quorums[client].all().contains(node) {
+                self.schedule(0, Event::Connect(link));
+            }
+        }
+        if self.plan.changes_nodes() {
+            self.counters.add(Seen::NodesChanged);
+        }
+        for task in 0..self.tasks.len() {
+            self.think(task);
+        }
+        self.begin_probes();
+        self.schedule_group_fault();
+        let first = self.draw.below(2 * self.plan.fault_pause);
+        self.schedule(first, Event::Fault);
+    }
+
+    pub fn schedule(&mut self, at: TrueTime, event: Event) {
+        self.queue.push(at, event);
+    }
+
+    /// Records a checker's violation, if its invariant applies. While a bug is injected, only that bug's invariant
+    /// applies. With `evictions`, the invariants that cannot hold then do not apply.
+    pub fn demand(&mut self, invariant: Invariant, finding: Finding) {
+        let Err(detail) = finding else { return };
+        let excused = self.plan.evictions
+            && matches!(
+                invariant,
+                Invariant::MutualExclusion
+                    | Invariant::TransferIsContinuous
+                    | Invariant::ValidityIsCovered
+                    | Invariant::TokensRise
+                    | Invariant::TokenStandsAtQuorum
+                    | Invariant::JobStartsOnlyIfDue
+            );
+        // A successor may have a key or a queue entry whose deletion was not replicated, and may lack a revocation.
+        let is_lost_in_failover = self.groups.has_failed_over
+            && matches!(
+                invariant,
+                Invariant::SettledStaysClear
+                    | Invariant::CleanupsOutlastTheirKey
+                    | Invariant::HandedOnlyToTheQueue
+                    | Invariant::PlaceIsKept
+                    | Invariant::RevokedIsNotExtended
+            );
+        let counts = self.broken.map_or(!excused && !is_lost_in_failover, |bug| bug.invariant() == invariant);
+        if counts && self.violation.is_none() {
+            note!(self, "VIOLATION of {invariant:?}: {detail}");
+            self.violation = Some(Violation { invariant, at: self.now, detail });
+        }
+    }
+
+    /// Plays the history to its end, or to the first violation.
+    pub fn run(&mut self) -> Option<Violation> {
+        let mut events = 0;
+        while let Some((at, event)) = self.queue.pop() {
+            self.now = at;
+            events += 1;
+            if events > MOST_EVENTS {
+                self.demand(Invariant::Progress, Err(format!("no end after {MOST_EVENTS} events")));
+                break;
+            }
+            self.happen(event);
+            self.see_free_permits();
+            if self.violation.is_some() {
+                return self.violation.take();
+            }
+            let enough = self.operations >= self.plan.operations || self.now >= LONGEST_SAFETY_PHASE;
+            if enough && !self.healed {
+                self.heal();
+                let crowd = if self.plan.in_queue > 0 { LINE } else { CROWD };
+                let still = self.clients.iter().filter_map(|client| client.stood).map(|(until, _)| until);
+                let all_there = still.fold(self.now, TrueTime::max);
+                self.schedule(all_there + self.settling_time() + crowd, Event::Deadline);
+            }
+        }
+        self.end();
+        self.violation.take()
+    }
+
+    fn happen(&mut self, event: Event) {
+        if let Some(client) = self.client_of(event) {
+            let resumes = self.clients[client].paused_until;
+            if self.clients[client].dead {
+                return;
+            }
+            if resumes > self.now {
+                return self.schedule(resumes, event);
+            }
+        }
+        match event {
+            Event::Arrive(call) => self.arrive(call),
+            Event::AskedOfEarlier { connection, pause } => self.asked_of_earlier(connection, pause),
+            Event::Flow(connection) => self.release_stuck(connection, false),
+            Event::Break(connection) => self.break_connection(connection, true),
+            Event::Thaw(server) => self.thaw(server),
+            Event::Restart(server) => self.restart(server),
+            Event::Well(server) => self.servers[server].mood = crate::simulation::nodes::server::Mood::Well,
+            Event::Deafen(connection) => self.unsubscribe(connection),
+            Event::Fault => self.strike(),
+            Event::Deadline => {
+                let finding = invariants::progress(self);
+                self.demand(Invariant::Progress, finding);
+            }
+            Event::Answer(call) => self.answer(call),
+            Event::ToldOfEarlier(connection) => self.told_of_earlier(connection),
+            Event::Lost(connection) => self.lose_connection(connection),
+            Event::Watch(connection) => self.look_at(connection),
+            Event::Connect(link) => self.connect(link),
+            Event::LeaseTimer(tenure) => self.lease_timer(tenure),
+            Event::CleanupTimer(client) => self.drive_cleanup_queue(client),
+            Event::Drain(tenure) => self.drain(tenure),
+            Event::WakeUp(publication) => self.hear(publication),
+            Event::Cohorts(client) => self.cohorts_timer(client),
+            Event::Signal(waiter) => self.drive(self.waiters[waiter].task, |_, _| {}),
+            Event::RequestTimer(task) => self.request_timer(task),
+            Event::SlotsProbed(task) => self.slots_probed(task),
+            Event::LossAlarm(tenure) => self.report_loss(tenure),
+            Event::BroadcastEnds(number) => self.end_broadcast(number),
+            Event::Task { task, alarm } => self.wake(task, alarm),
+            Event::GroupFault => self.strike_group(),
+            Event::Rejoin(server) => self.rejoin(server),
+            Event::ConfirmationTimer(connection) => self.confirmation_timer(connection),
+            Event::ConfirmationArrives { connection, serial } => {
+                self.confirmation_arrives(connection, serial)
+            }
+            Event::ConfirmationAnswered { connection, serial } => {
+                self.confirmation_answered(connection, serial)
+            }
+            Event::FlushAll => self.flush_all(),
+            Event::SecondCommand(call) => self.second_command(call),
+            Event::ProbeArrives(probe) => self.probe_arrives(probe),
+            Event::Probe(link) => self.probe_regularly(link),
+            Event::ProbeAgain(link) => self.probe_again(link),
+            Event::ProbeAnswered(probe) => self.probe_answered(probe),
+            Event::ToldOfLoss(connection) => self.hear_of_loss(connection),
+        }
+    }
+
+    fn client_of(&self, event: Event) -> Option<usize> {
+        match event {
+            Event::Answer(call) => Some(self.connections[self.calls[call].connection].client),
+            Event::Lost(connection)
+            | Event::Watch(connection)
+            | Event::ConfirmationTimer(connection)
+            | Event::ConfirmationAnswered { connection, .. }
+            | Event::ToldOfEarlier(connection)
+            | Event::ToldOfLoss(connection) => Some(self.connections[connection].client),
+            Event::ProbeAnswered(probe) => Some(self.connections[self.probes.connection(probe)].client),
+            Event::Connect(link) | Event::Probe(link) | Event::ProbeAgain(link) => {
+                Some(link / self.plan.nodes)
+            }
+            Event::LeaseTimer(tenure) | Event::Drain(tenure) | Event::LossAlarm(tenure) => {
+                Some(self.tenures[tenure].client)
+            }
+            Event::CleanupTimer(client) | Event::Cohorts(client) => Some(client),
+            Event::WakeUp(number) => Some(self.connections[self.publications[number].connection].client),
+            Event::BroadcastEnds(number) => Some(self.broadcasts[number].client),
+            Event::Signal(waiter) => Some(self.waiters[waiter].client),
+            Event::Task { task, .. } | Event::RequestTimer(task) | Event::SlotsProbed(task) => {
+                Some(self.tasks[task].client)
+            }
+            _ => None,
+        }
+    }
+
+    /// All events are over: every lease and every cleanup has ended.
+    fn end(&mut self) {
+        let finding = invariants::progress(self);
+        self.demand(Invariant::Progress, finding);
+        let finding = invariants::all_cleanups_end(self);
+        self.demand(Invariant::CleanupsAreBounded, finding);
+        let finding = invariants::no_leftovers(self, false);
+        self.demand(Invariant::NoLeftovers, finding);
+        let finding = queue_invariants::no_leftovers_in_queue(self, false);
+        self.demand(Invariant::NoLeftoversInQueue, finding);
+        self.now += self.settling_time();
+        let finding = invariants::no_leftovers(self, true);
+        self.demand(Invariant::NoLeftovers, finding);
+        self.now += queue_invariants::LIFE;
+        let finding = queue_invariants::no_leftovers_in_queue(self, true);
+        self.demand(Invariant::NoLeftoversInQueue, finding);
+        note!(self, "the end");
+    }
+
+    /// One restart delay for nodes that come back late, one for keys that no client can delete, and what groups need.
+    fn settling_time(&self) -> TrueTime {
+        2 * self.plan.guard() + self.groups.settling_time()
+    }
+
+    /// How long after the last fault the last task got its lock, beyond the settling time.
+    pub fn recovery(&self) -> TrueTime {
+        self.all_in_at.saturating_sub(self.healed_at + self.settling_time())
+    }
+
+    /// Grants so far.
+    pub fn grants(&self) -> u64 {
+        self.counters.get(Seen::Granted)
+    }
+}
+
+/// A node's clock, with a rate within the bound unless an injected bug exceeds it.
+fn node_clock(draw: &mut Draw, broken: Option<Bug>) -> Clock {
+    let clock = draw_clock(draw);
+    match broken {
+        Some(Bug::DriftBeyondBound) => Clock::new(clock.origin(), draw.between(1_020_000, 1_100_000)),
+        _ => clock,
+    }
+}

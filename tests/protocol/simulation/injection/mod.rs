@@ -1,0 +1,5 @@
+//! Injected bugs, which show that each invariant can fail.
+
+pub mod bugs;
+pub mod inject;
+pub mod inject_queue;

@@ -1,0 +1,276 @@
+//! Scheduled jobs: the shipped `Job` and `JobRetries` machines, under the real lock.
+
+use std::time::Duration;
+
+use redquorum::protocol::backoff::Backoff;
+use redquorum::protocol::lease::Failure;
+use redquorum::protocol::message::{Operation, Reply};
+use redquorum::protocol::primitives::holder::Occupancy;
+use redquorum::protocol::primitives::job_retries::{Cause, JobRetries};
+use redquorum::protocol::primitives::once::{Batch, Context, End, Job, Params, Step};
+use redquorum::protocol::quorum::NodeSet;
+use redquorum::protocol::request::Target;
+use redquorum::protocol::time::Instant;
+use redquorum::protocol::validity::Ttl;
+use redquorum::protocol::wait_strategy::{Failed, Wait};
+
+use super::task::State;
+use crate::features::Feature;
+use crate::simulation::checks::counters::Seen;
+use crate::simulation::checks::invariants::{Invariant, require};
+use crate::simulation::client::broadcast::Topic;
+use crate::simulation::engine::clock::MILLI;
+use crate::simulation::engine::trace::note;
+use crate::simulation::engine::world::World;
+use crate::simulation::injection::bugs::Bug;
+
+/// The most periods of each key's job.
+pub const PERIODS: usize = 8;
+
+/// Longer than any history.
+const RETENTION: Duration = Duration::from_secs(3_600);
+
+/// One task's run of a job.
+#[derive(Debug)]
+pub struct JobRun {
+    job: Job,
+    retries: JobRetries,
+    key: usize,
+    period: usize,
+    lock: Option<usize>,
+    /// What it does when its task's timer fires.
+    next: Option<Next>,
+}
+
+#[derive(Debug)]
+enum Next {
+    Retry,
+    Send(Batch),
+    EndWork,
+}
+
+/// What happened in one period.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PeriodWitness {
+    starts: u32,
+    has_succeeded: bool,
+    /// Whether a quorum confirmed the success while the lock was valid.
+    is_confirmed: bool,
+}
+
+impl World {
+    pub fn begin_job(&mut self, task: usize) {
+        let key = self.draw_plain_key();
+        // Histories with groups are longer, and some periods must still be due at a failover.
+        let periods = if self.plan.groups.is_empty() { 3 } else { PERIODS };
+        let period = self.draw.below(periods as u64) as usize;
+        note!(self, "task {task} runs period {period} of {}", self.keys[key]);
+        let params = Params {
+            period: vec![period as u8],
+            retention: Ttl::unchecked(RETENTION),
+            max_attempts: self.plan.max_attempts,
+            again: false,
+            runner: task.to_string(),
+            utc_offset: None,
+        };
+        let outages = Wait::AtMost(Duration::from_nanos(self.draw.below(self.plan.guard())));
+        let backoff = Backoff::new(Duration::from_nanos(4 * self.plan.latency), self.plan.backoff);
+        let retries = JobRetries::new(outages, self.client_now(self.tasks[task].client), backoff);
+        let job = Job::new(&self.keys[key], b"", params);
+        self.tasks[task].job = Some(Box::new(JobRun { job, retries, key, period, lock: None, next: None }));
+        self.advance_job(task, Job::handle_connected);
+    }
+
+    fn run_of(&mut self, task: usize) -> &mut JobRun {
+        self.tasks[task].job.as_mut().expect("a job")
+    }
+
+    /// The remaining validity of a job's lock, as its holder sees it.
+    fn job_validity(&mut self, task: usize) -> Duration {
+        if self.broken == Some(Bug::JobRunsWithoutLock) {
+            return self.plan.longest_ttl().duration();
+        }
+        let now = self.client_now(self.tasks[task].client);
+        let until = self.run_of(task).lock.and_then(|tenure| self.tenures[tenure].valid_until);
+        until.unwrap_or_default().since(now)
+    }
+
+    fn period_of(&mut self, task: usize) -> &mut PeriodWitness {
+        let JobRun { key, period, .. } = *self.run_of(task);
+        &mut self.periods[key][period]
+    }
+
+    fn after(&mut self, task: usize, pause: u64, next: Next) {
+        self.run_of(task).next = Some(next);
+        self.wake_after(task, pause);
+    }
+
+    fn advance_job(&mut self, task: usize, handle: impl FnOnce(&mut Job, Context) -> Step) {
+        self.tasks[task].state = State::RunningJob;
+        self.wake_after(task, None);
+        let client = self.tasks[task].client;
+        let ignores_replicas = self.broken == Some(Bug::JobIgnoresReplicas);
+        let context = Context {
+            quorum: self.plan.quorums[client],
+            groups: if ignores_replicas {
+                NodeSet::EMPTY
+            } else {
+                self.plan.groups & self.plan.quorums[client].all()
+            },
+            now: self.client_now(client),
+            wall: self.now / MILLI,
+            validity: self.job_validity(task),
+        };
+        match handle(&mut self.run_of(task).job, context) {
+            Step::Connect => unreachable!("only the first step"),
+            Step::Lock => {
+                if let Some(tenure) = self.run_of(task).lock.take() {
+                    self.counters.add(Seen::JobRelocked);
+                    self.drop_tenure(tenure);
+                }
+                self.lock_for_job(task, true);
+            }
+            Step::Send(batch) => self.after(task, batch.delay.as_nanos() as u64, Next::Send(batch)),
+            Step::Start => self.start_work(task, context.validity),
+            Step::End(end) => self.end_job(task, &end, context.validity),
+        }
+    }
+
+    fn lock_for_job(&mut self, task: usize, is_first: bool) {
+        let key = self.run_of(task).key;
+        let may_wait = is_first && self.draw.chance(300);
+        self.request(task, Target::Lock(self.keys[key].clone()), may_wait);
+    }
+
+    pub fn job_timer(&mut self, task: usize) {
+        match self.run_of(task).next.take() {
+            Some(Next::Retry) => self.lock_for_job(task, false),
+            Some(Next::Send(Batch { calls, until, .. })) => {
+                let calls = calls
+                    .into_iter()
+                    .map(|call| (call.nodes, Operation::Auxiliary { key: call.key, request: call.request }));
+                let topic = Topic::JobBatch { task, cycle: self.tasks[task].cycle, until };
+                self.broadcast(self.tasks[task].client, calls.collect(), topic);
+            }
+            Some(Next::EndWork) => {
+                let succeeds = self.draw.chance(400);
+                self.period_of(task).has_succeeded |= succeeds;
+                let result = succeeds.then_some(()).ok_or_else(String::new);
+                self.advance_job(task, |job, context| job.handle_result(result, context));
+            }
+            None => {}
+        }
+    }
+
+    pub fn job_answered(&mut self, task: usize, replies: &[Vec<Reply>]) {
+        self.advance_job(task, |job, context| job.handle_replies(replies, context));
+    }
+
+    pub fn job_locked(&mut self, task: usize, tenure: usize) {
+        self.run_of(task).lock = Some(tenure);
+        let owner = self.tenures[tenure].lease.owner().to_hex();
+        self.advance_job(task, |job, context| job.handle_lock(Some(&owner), context));
+    }
+
+    /// The job's request for its lock has failed.
+    pub fn job_not_locked(&mut self, task: usize, failed: &Failed) {
+        self.tasks[task].state = State::RunningJob;
+        self.wake_after(task, None);
+        let client = self.tasks[task].client;
+        match failed.failure {
+            _ if failed.is_final() => self.think(task),
+            Failure::Contended => {
+                let key = self.run_of(task).key;
+                self.inspect(
+                    client,
+                    self.keys[key].clone(),
+                    Topic::JobInspection { task, cycle: self.tasks[task].cycle },
+                );
+            }
+            Failure::TooYoung { until } if until != Instant::FAR_FUTURE => {
+                self.retry_job(task, &Cause::Outage(until.since(self.client_now(client))));
+            }
+            _ => self.retry_job(task, &Cause::Outage(Duration::ZERO)),
+        }
+    }
+
+    pub fn job_inspected(&mut self, task: usize, replies: &[Reply]) {
+        let occupancy = Occupancy::of(self.plan.quorums[self.tasks[task].client], replies);
+        self.retry_job(task, &Cause::Contention(occupancy));
+    }
+
+    fn retry_job(&mut self, task: usize, cause: &Cause) {
+        let (random, now) = (self.draw.next(), self.client_now(self.tasks[task].client));
+        match (self.run_of(task).retries.handle_failure(cause, random, now), cause) {
+            (Some(pause), _) => {
+                let is_outage = matches!(cause, Cause::Outage(_));
+                self.counters.add(if is_outage {
+                    Seen::JobRetriedInOutage
+                } else {
+                    Seen::JobRetriedAfterSplit
+                });
+                self.after(task, pause.as_nanos() as u64, Next::Retry);
+            }
+            (None, Cause::Contention(_)) => {
+                let owner = (self.broken == Some(Bug::JobRunsWithoutLock)).then_some(&b"none"[..]);
+                self.advance_job(task, |job, context| job.handle_lock(owner, context));
+            }
+            (None, Cause::Outage(_)) => self.think(task),
+        }
+    }
+
+    /// Checks that a period starts neither after its success nor more often than its limit allows.
+    fn start_work(&mut self, task: usize, validity: Duration) {
+        if validity.is_zero() {
+            return self.think(task);
+        }
+        self.counters.add(Seen::JobStarted);
+        let key = self.run_of(task).key;
+        self.features[key].insert(Feature::Job);
+        self.period_of(task).starts += 1;
+        let period = *self.period_of(task);
+        // The records are not promised to survive data loss together with lost messages, and the lock of a client whose
+        // clock was paused proves nothing.
+        let is_excused = self.fencing.has_lost_data()
+            || self.probes.has_paused_a_clock
+            || self.groups.may_have_lost_records;
+        let is_due =
+            !period.is_confirmed && self.plan.max_attempts.is_none_or(|limit| period.starts <= limit);
+        self.demand(
+            Invariant::JobStartsOnlyIfDue,
+            require(is_due || is_excused, || format!("starts after {period:?}")),
+        );
+        let longest = if self.draw.chance(900) { 8 * self.plan.latency } else { self.plan.guard() };
+        let work = self.draw.below(longest);
+        self.after(task, work, Next::EndWork);
+    }
+
+    fn end_job(&mut self, task: usize, end: &End, validity: Duration) {
+        note!(self, "task {task}'s job ends: {end:?}");
+        match end {
+            End::Finished { recorded } => {
+                self.period_of(task).is_confirmed |= *recorded && !validity.is_zero()
+            }
+            End::AlreadyDone => {
+                self.counters.add(Seen::JobAlreadyDone);
+                let finding = require(self.period_of(task).has_succeeded, || {
+                    "skips a period that has not succeeded".into()
+                });
+                self.demand(Invariant::JobStartsOnlyIfDue, finding);
+            }
+            End::Exhausted { .. } => self.counters.add(Seen::JobExhausted),
+            End::InProgress | End::Unknown(_) | End::StartUnrecorded(_) => {}
+        }
+        match self.tasks[task].job.take().and_then(|run| run.lock) {
+            Some(tenure) => self.release(task, tenure),
+            None => self.think(task),
+        }
+    }
+
+    /// Forgets a task's job, and drops its lock.
+    pub fn drop_job(&mut self, task: usize) {
+        if let Some(tenure) = self.tasks[task].job.take().and_then(|run| run.lock) {
+            self.drop_tenure(tenure);
+        }
+    }
+}

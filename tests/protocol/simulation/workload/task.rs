@@ -1,0 +1,362 @@
+//! The work of users: acquire, hold, extend, release, and give up at any moment. After the last fault, each must get
+//! its lock.
+
+use redquorum::protocol::lease::{Event as LeaseEvent, NotExtended, Released};
+use redquorum::protocol::renewal::{Due, Renewal};
+use redquorum::protocol::request::{Retries, Target};
+
+use super::jobs::JobRun;
+use super::transfers::Parts;
+use crate::features::Feature;
+use crate::simulation::checks::counters::Seen;
+use crate::simulation::checks::witness::RoundKind;
+use crate::simulation::client::acquiring::Acquiring;
+use crate::simulation::client::follow_ups::Extension;
+use crate::simulation::client::leases::Tenure;
+use crate::simulation::engine::clock::TrueTime;
+use crate::simulation::engine::trace::note;
+use crate::simulation::engine::world::{Event, World};
+use crate::simulation::injection::bugs::Bug;
+
+/// The state of a task.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum State {
+    #[default]
+    Thinking,
+    Acquiring,
+    Holding(usize),
+    Releasing {
+        tenure: usize,
+        was_valid: bool,
+    },
+    /// It waits for its writes to be answered, at most until the deadline.
+    Transferring {
+        tenure: usize,
+        deadline: TrueTime,
+    },
+    Resuming(usize),
+    /// Its job is at any step but the acquire and the release.
+    RunningJob,
+    Done,
+}
+
+/// One task of one client.
+#[derive(Debug, Default)]
+pub struct Task {
+    pub client: usize,
+    pub state: State,
+    /// Its current or last request.
+    pub acquiring: Acquiring,
+    pub reads: bool,
+    /// The leases that it holds beside the one that it extends.
+    others: Vec<usize>,
+    extensions_left: u64,
+    /// Its last explicit extension.
+    pub extension: Option<Extension>,
+    /// A lock that it is to resume next.
+    pub parts: Option<Parts>,
+    pub job: Option<Box<JobRun>>,
+    /// The number of pieces of work that it has ended. Replies for an earlier one are ignored.
+    pub cycle: u32,
+    /// Set if its lock is renewed automatically.
+    renewal: Option<Renewal>,
+    /// Since when it is polled again.
+    pub polled_from: TrueTime,
+    /// The generation of its timer. A timer event with an older one is ignored.
+    alarm: u32,
+    /// Whether it has acquired and released a lock after the last fault.
+    pub got_in: bool,
+    /// For injected bugs: the owner of the last attempt, and whether the request is learning of a failed claim.
+    pub last_owner: Option<usize>,
+    pub handles_failed_claim: bool,
+}
+
+impl Task {
+    pub fn new(client: usize) -> Self {
+        Self { client, ..Self::default() }
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.state == State::Done
+    }
+}
+
+impl World {
+    /// Replaces the task's timer with one after this pause, or cancels it.
+    pub fn wake_after(&mut self, task: usize, pause: impl Into<Option<u64>>) {
+        self.tasks[task].alarm += 1;
+        if let Some(pause) = pause.into() {
+            self.schedule(self.now + pause, Event::Task { task, alarm: self.tasks[task].alarm });
+        }
+    }
+
+    pub fn wake(&mut self, task: usize, alarm: u32) {
+        if self.tasks[task].alarm != alarm {
+            return;
+        }
+        match self.tasks[task].state {
+            State::Thinking => self.set_out(task),
+            State::Acquiring => self.drop_request(task),
+            State::Holding(tenure) => self.act_as_holder(task, tenure),
+            State::Transferring { tenure, deadline } => self.transfer(task, tenure, deadline),
+            State::Resuming(tenure) => self.walk_away(tenure),
+            State::RunningJob => self.job_timer(task),
+            State::Releasing { tenure, .. } => {
+                self.counters.add(Seen::ReleaseAbandoned);
+                self.walk_away(tenure);
+            }
+            State::Done => {}
+        }
+    }
+
+    /// The task pauses for a while. After the last fault, it ends once it had its lock.
+    pub fn think(&mut self, task: usize) {
+        self.drop_others(task);
+        self.drop_job(task);
+        self.tasks[task].cycle += 1;
+        if self.healed && self.tasks[task].got_in {
+            self.tasks[task].state = State::Done;
+            self.all_in_at = self.now;
+            return;
+        }
+        self.tasks[task].state = State::Thinking;
+        let pause = self.draw.below(self.plan.think);
+        self.wake_after(task, pause);
+    }
+
+    fn drop_others(&mut self, task: usize) {
+        std::mem::take(&mut self.tasks[task].others).into_iter().for_each(|tenure| self.drop_tenure(tenure));
+    }
+
+    /// An event of a lease reaches its task.
+    pub fn tell_task(&mut self, tenure: usize, event: LeaseEvent) {
+        let Some(task) = self.tenures[tenure].task else { return };
+        match (self.tasks[task].state, event) {
+            (State::Acquiring, _) => self.tell_request(task, tenure, Some(event)),
+            (State::Resuming(_), _) => self.resume_ended(task, tenure, event),
+            (State::Transferring { .. }, _) => {}
+            _ if self.tasks[task].others.contains(&tenure) => {}
+            (_, LeaseEvent::Extended(_)) => {
+                self.counters.add(Seen::Extended);
+                self.keep_on(task, tenure, event);
+            }
+            (_, LeaseEvent::NotExtended(NotExtended::Unconfirmed)) => {
+                self.counters.add(Seen::ExtensionUnconfirmed);
+                if let Some(extension) = &mut self.tasks[task].extension {
+                    extension.has_failed = true;
+                    self.wake_after(task, 0);
+                }
+                self.keep_on(task, tenure, event);
+            }
+            (_, LeaseEvent::NotExtended(why)) => {
+                let lost = why == NotExtended::Lost;
+                self.counters.add(if lost { Seen::ExtensionLost } else { Seen::ExtensionTooLate });
+                self.forget_lease(task);
+            }
+            (state, LeaseEvent::Released(how)) => {
+                self.follow_up_release(
+                    tenure,
+                    how,
+                    matches!(state, State::Releasing { was_valid: true, .. }),
+                );
+                self.released(task, how);
+            }
+            (_, LeaseEvent::Held(_) | LeaseEvent::Failed(_)) => {}
+        }
+    }
+
+    /// The request has succeeded with these leases.
+    pub fn begin_to_hold(&mut self, task: usize, mut leases: Vec<usize>) {
+        let tenure = leases.pop().expect("a lease");
+        self.counters.add(Seen::Granted);
+        let Tenure { ref round, client, .. } = self.tenures[tenure];
+        let readers =
+            self.holders.iter().filter(|holder| self.owners[self.tenures[**holder].owner].is_reader);
+        let seen = [
+            (Seen::HeldWithSilentNode, !(self.plan.quorums[client].all() - round.answered).is_empty()),
+            (Seen::SeveralKeysHeld, !leases.is_empty()),
+            (Seen::TwoReaders, readers.count() > 1),
+        ];
+        seen.into_iter().filter(|(_, happened)| *happened).for_each(|(seen, _)| self.counters.add(seen));
+        // The other leases are not extended, and a lock that expires disturbs the order.
+        let may_extend = !self.healed && (leases.is_empty() || !self.plan.calm);
+        let renews = self.draw.chance(300) && (may_extend || self.healed);
+        let extends = may_extend && (renews || self.draw.chance(250));
+        let extensions = if extends { self.draw.between(1, if renews { 8 } else { 2 }) } else { 0 };
+        let (random, lease) = (self.draw.next() as u32, &self.tenures[tenure].lease);
+        let actor = &mut self.tasks[task];
+        actor.extension = None;
+        actor.renewal = renews.then(|| Renewal::new(lease, lease.longest_ttl(), random));
+        (actor.state, actor.others, actor.extensions_left) = (State::Holding(tenure), leases, extensions);
+        let hold = self.hold_time(task, tenure);
+        self.wake_after(task, hold);
+    }
+
+    /// After the verdict on an extension of a renewed lock: plans the next one, unless the holder is about to release.
+    fn keep_on(&mut self, task: usize, tenure: usize, event: LeaseEvent) {
+        let (random, now) = (self.draw.next() as u32, self.client_now(self.tasks[task].client));
+        let Tenure { lease, view, .. } = &self.tenures[tenure];
+        let Some(renewal) = &mut self.tasks[task].renewal else { return };
+        renewal.handle_event(event, lease, random, now);
+        if view.is_outlived_by(lease, now) {
+            self.counters.add(Seen::ExtendedAfterLoss);
+            self.abandon(tenure);
+        } else if self.tasks[task].extensions_left > 0 {
+            let pause = self.hold_time(task, tenure);
+            self.wake_after(task, pause);
+        }
+    }
+
+    /// The holder is told of the loss of a lock that ends within a round trip.
+    pub fn report_loss(&mut self, tenure: usize) {
+        let soon = std::time::Duration::from_nanos(2 * self.plan.latency);
+        let deadline = self.client_now(self.tenures[tenure].client).after(soon);
+        let holder = &mut self.tenures[tenure];
+        holder.loss_reported |= holder.view.expire_by(deadline).is_some();
+    }
+
+    /// The time until the holder does something again. It is mostly short, and at times up to the end of validity or
+    /// beyond.
+    pub fn hold_time(&mut self, task: usize, tenure: usize) -> u64 {
+        let holder = &self.tenures[tenure];
+        let until = holder.valid_until.map_or(self.now, |until| self.client_when(holder.client, until));
+        let left = until.saturating_sub(self.now);
+        let round_trip = 2 * self.plan.latency;
+        if let (Some(renewal), false) = (self.tasks[task].renewal, self.healed)
+            && let Due::Extension(due) = renewal.due(&holder.lease)
+        {
+            // At times the renewal is so late that it races with the report of the loss.
+            if !self.plan.calm && self.draw.chance(100) {
+                self.schedule(self.now + left.saturating_sub(round_trip), Event::LossAlarm(tenure));
+                return left.saturating_sub(round_trip + self.draw.below(round_trip));
+            }
+            return self.client_when(holder.client, due).saturating_sub(self.now).min(left);
+        }
+        match self.draw.below(100) {
+            _ if self.healed => self.draw.below(round_trip),
+            0..68 => self.draw.below(2 * round_trip),
+            68..80 if !self.plan.calm => self.draw.below(left + 1),
+            // A holder that lets its lock expire counts as hung. So no holder does that while the order is checked.
+            _ if self.plan.calm => self.draw.below(left / 2 + 1),
+            80..91 => left.saturating_sub(self.draw.below(round_trip)),
+            _ => left + self.draw.below(left + 1),
+        }
+    }
+
+    fn act_as_holder(&mut self, task: usize, tenure: usize) {
+        let holder = &self.tenures[tenure];
+        let now = self.client_now(holder.client);
+        let valid = holder.valid_until.is_some_and(|until| now < until);
+        if !valid && self.clients[holder.client].paused_until == self.now {
+            self.counters.add(Seen::PausedBeyondValidity);
+        }
+        if let Some(extension) = self.tasks[task].extension.take().filter(|extension| extension.has_failed) {
+            return self.retry_extension(task, tenure, extension);
+        }
+        if self.tasks[task].extensions_left > 0 {
+            self.tasks[task].extensions_left -= 1;
+            return self.extend(task, tenure);
+        }
+        let is_plain =
+            matches!(self.tasks[task].acquiring.target, Some(Target::Lock(_))) || holder.parts.is_some();
+        if is_plain && !self.healed && !holder.loss_reported && self.draw.chance(self.plan.transfers) {
+            return self.prepare_transfer(task, tenure);
+        }
+        if self.draw.chance(250) && !self.healed {
+            if valid && !self.plan.calm && self.draw.chance(200) {
+                self.hold_at_least(tenure);
+            }
+            return self.walk_away(tenure);
+        }
+        self.release(task, tenure);
+    }
+
+    pub fn release(&mut self, task: usize, tenure: usize) {
+        note!(self, "task {task} releases o{}", self.tenures[tenure].owner);
+        let was_valid = self.tenures[tenure].valid_until > Some(self.client_now(self.tasks[task].client));
+        self.tasks[task].state = State::Releasing { tenure, was_valid };
+        self.note_queues(tenure);
+        let now = self.lease_now(tenure);
+        self.tenures[tenure].lease.release(now);
+        self.grow_impatient(task, 4 * self.plan.latency);
+        self.drain(tenure);
+        self.drop_others(task);
+    }
+
+    /// Gives a lock a minimum hold that outlasts its guard.
+    fn hold_at_least(&mut self, tenure: usize) {
+        self.counters.add(Seen::MinimumHold);
+        let holder = &mut self.tenures[tenure];
+        holder.min_hold = holder.valid_until;
+        self.features[self.owners[holder.owner].key].insert(Feature::MinimumHold);
+        if self.broken != Some(Bug::CloseReleasesMinimumHold) {
+            holder.lease.hold_until(holder.valid_until.unwrap_or_default());
+        }
+        self.owners[holder.owner].nodes.iter_mut().for_each(|node| node.left_to_ttl = true);
+    }
+
+    fn extend(&mut self, task: usize, tenure: usize) {
+        let ttl = self.draw.pick(&self.plan.ttls);
+        let ttl = self.tasks[task].renewal.map_or(ttl, |_| self.tenures[tenure].lease.longest_ttl());
+        note!(self, "task {task} extends o{} by {} ms", self.tenures[tenure].owner, ttl.as_millis());
+        if self.tenures[tenure].round.kind == RoundKind::Extend && !self.tenures[tenure].round.decided {
+            self.counters.add(Seen::ExtensionReplaced);
+        }
+        let record = &mut self.owners[self.tenures[tenure].owner];
+        record.longest_ttl = record.longest_ttl.max(ttl.as_millis());
+        if self.tasks[task].renewal.is_none() {
+            let again = self.hold_time(task, tenure);
+            self.wake_after(task, again);
+        } else if self.tasks[task].extensions_left == 0 {
+            // It releases while its last extension may still be under way.
+            let again = self.draw.below(4 * self.plan.latency);
+            self.wake_after(task, again);
+        } else {
+            // The task goes on after the verdict.
+            self.tasks[task].alarm += 1;
+        }
+        let now = self.lease_now(tenure);
+        // A client checks its leases whenever it suspects data loss, which may be at any moment.
+        let is_check = self.draw.chance(150);
+        let lease = &mut self.tenures[tenure].lease;
+        match &mut self.tasks[task].renewal {
+            Some(renewal) => renewal.extend(lease, now),
+            None if is_check => lease.check(now),
+            None => {
+                lease.extend(ttl, now);
+                self.tasks[task].extension =
+                    Some(Extension { ttl, retries: Retries::default(), has_failed: false });
+            }
+        }
+        self.drain(tenure);
+    }
+
+    fn released(&mut self, task: usize, how: Released) {
+        self.counters.add(match how {
+            Released::Confirmed => Seen::ReleaseConfirmed,
+            Released::Gone => Seen::ReleaseGone,
+            Released::TakenOver => Seen::ReleaseTakenOver,
+            Released::Unconfirmed => Seen::ReleaseUnconfirmed,
+        });
+        self.tasks[task].got_in |= self.healed;
+        self.forget_lease(task);
+    }
+
+    /// Drops a lease without notifying its task.
+    pub fn drop_tenure(&mut self, tenure: usize) {
+        self.tenures[tenure].task = None;
+        self.walk_away(tenure);
+    }
+
+    pub fn walk_away(&mut self, tenure: usize) {
+        self.abandon(tenure);
+        self.drain(tenure);
+        self.tenures[tenure].dropped = self.draw.chance(700);
+    }
+
+    /// A task whose lease was abandoned goes on with its next work.
+    pub fn forget_lease(&mut self, task: usize) {
+        self.tasks[task].last_owner = None;
+        self.think(task);
+    }
+}

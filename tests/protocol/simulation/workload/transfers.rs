@@ -1,0 +1,197 @@
+//! A holder turns its lock into parts, and a task of any client resumes it, as `into_parts` and `resume` do.
+
+use redquorum::protocol::fencing::FencingToken;
+use redquorum::protocol::lease::{Event as LeaseEvent, Failure, Lease, Options, Resumed};
+use redquorum::protocol::message::{Auxiliary, Operation, Reply};
+use redquorum::protocol::quorum::{NodeId, NodeSet};
+use redquorum::protocol::time::Instant;
+use redquorum::protocol::validity::Ttl;
+
+use super::task::State;
+use crate::features::Feature;
+use crate::simulation::checks::counters::Seen;
+use crate::simulation::checks::invariants::{Invariant, require};
+use crate::simulation::client::broadcast::Topic;
+use crate::simulation::client::leases::Tenure;
+use crate::simulation::engine::clock::TrueTime;
+use crate::simulation::engine::trace::note;
+use crate::simulation::engine::world::World;
+use crate::simulation::injection::bugs::Bug;
+
+/// A lock in transfer, like `LockParts`.
+#[derive(Clone, Copy, Debug)]
+pub struct Parts {
+    owner: usize,
+    longest_ttl: Ttl,
+    is_portable: bool,
+    may_be_rewritten: bool,
+    has_uncounted_key: bool,
+    token: Option<FencingToken>,
+    /// The end of its validity. Only a receiver on the same machine can read it.
+    until: TrueTime,
+    /// The node on which the giver could not remove its queue entry.
+    queue_entry: Option<NodeId>,
+}
+
+impl World {
+    /// Tries to make the lease portable: removes its queue entry, and waits for the replies to its writes.
+    pub fn prepare_transfer(&mut self, task: usize, tenure: usize) {
+        let timeout = self.plan.reply_timeout.as_nanos() as u64;
+        self.tasks[task].state = State::Transferring { tenure, deadline: self.now + timeout };
+        let Tenure { client, ref lease, .. } = self.tenures[tenure];
+        let Some(node) = lease.queue_entry() else { return self.wake_after(task, 0) };
+        let request = Auxiliary::LeaveQueue { owner: lease.owner(), client: self.clients[client].id };
+        let operation = Operation::Auxiliary { key: lease.key().clone(), request };
+        self.broadcast(client, vec![(NodeSet::from_iter([node]), operation)], Topic::QueueEntry(tenure));
+        self.wake_after(task, 2 * timeout);
+    }
+
+    pub fn left_queue(&mut self, tenure: usize, replies: &[Reply]) {
+        let Some(task) = self.tenures[tenure].task else { return };
+        if !matches!(self.tasks[task].state, State::Transferring { tenure: own, .. } if own == tenure) {
+            return;
+        }
+        if replies.iter().any(Reply::is_granted) {
+            self.counters.add(Seen::LeftQueueForTransfer);
+            self.tenures[tenure].lease.handle_left_queue();
+        }
+        self.wake_after(task, 0);
+    }
+
+    /// Ends the lease without a release, once its writes are answered or the deadline has passed.
+    pub fn transfer(&mut self, task: usize, tenure: usize, deadline: TrueTime) {
+        let Tenure { client, owner, ref lease, .. } = self.tenures[tenure];
+        if !lease.is_answered() && self.now < deadline {
+            return self.wake_after(task, self.plan.latency.min(deadline - self.now));
+        }
+        let validity = lease.validity().filter(|validity| validity.holds_at(self.client_now(client)));
+        let Some(validity) = validity.filter(|_| !self.is_excused(client)) else {
+            return self.walk_away(tenure);
+        };
+        let parts = Parts {
+            owner,
+            longest_ttl: lease.longest_ttl(),
+            is_portable: lease.is_portable() || self.broken == Some(Bug::WritesInFlightIgnored),
+            may_be_rewritten: lease.may_be_rewritten(),
+            has_uncounted_key: lease.has_uncounted_key(),
+            token: lease.fencing_token(),
+            until: self.client_when(client, validity.until()),
+            queue_entry: lease.queue_entry(),
+        };
+        note!(self, "task {task} transfers {parts:?}");
+        self.owners[owner].is_transferred = true;
+        self.leave_to_ttl(tenure);
+        self.drain(tenure);
+        self.forget_lease(task);
+        self.send_parts(parts);
+    }
+
+    fn leave_to_ttl(&mut self, tenure: usize) {
+        let holder = &mut self.tenures[tenure];
+        holder.lease.transfer();
+        (holder.task, holder.dropped) = (None, true);
+        self.owners[holder.owner].nodes.iter_mut().for_each(|node| node.left_to_ttl = true);
+    }
+
+    /// Gives the parts to an idle task, mostly soon. They are lost if there is none.
+    fn send_parts(&mut self, parts: Parts) {
+        let is_idle =
+            |task: &usize| self.tasks[*task].state == State::Thinking && self.tasks[*task].parts.is_none();
+        let idle: Vec<_> = (0..self.tasks.len()).filter(is_idle).collect();
+        if !idle.is_empty() && !self.healed {
+            let task = self.draw.pick(&idle);
+            let longest = if self.draw.chance(800) { 4 * self.plan.latency } else { self.plan.guard() };
+            let delay = self.draw.below(longest);
+            self.tasks[task].parts = Some(parts);
+            self.wake_after(task, delay);
+        }
+    }
+
+    pub fn resume(&mut self, task: usize, parts: Parts) {
+        let Parts { owner, longest_ttl, is_portable, may_be_rewritten, has_uncounted_key, token, .. } = parts;
+        let client = self.tasks[task].client;
+        let now = self.client_now(client);
+        let before = match self.draw.chance(500) {
+            true => self.clients[client].clock.at(parts.until),
+            false if is_portable => Instant::FAR_FUTURE,
+            false => return self.think(task),
+        };
+        if now >= before {
+            return self.think(task);
+        }
+        note!(self, "c{client} task {task} resumes o{owner} before {before:?}");
+        let (key, ttl) = (self.owners[owner].key, self.draw.pick(&self.plan.ttls));
+        let options = Options {
+            queues: self.queues(client, key),
+            contended: self.clients[client].contended_keys.contains(&self.keys[key]),
+            fence: token.map(|token| self.fencing.carry(token)),
+            ..Options::default()
+        };
+        let resumed = Resumed {
+            longest_ttl,
+            before,
+            has_write_in_flight: !is_portable,
+            may_be_rewritten: may_be_rewritten && !is_portable,
+            has_uncounted_key,
+        };
+        let params = self.plan.params(client, ttl);
+        let lease =
+            Lease::resume(params, self.keys[key].clone(), self.owners[owner].owner, resumed, options, now);
+        self.witness_resume(client, parts, ttl);
+        let tenure = self.tenures.len();
+        let mut holder = Tenure::new(lease, client, task, owner, ttl.as_millis(), self.now);
+        holder.parts = Some(parts);
+        self.tenures.push(holder);
+        self.tasks[task].state = State::Resuming(tenure);
+        self.grow_impatient(task, 4 * self.plan.latency);
+        self.drain(tenure);
+    }
+
+    /// The receiver takes over the owner's keys on the nodes that it knows.
+    fn witness_resume(&mut self, client: usize, parts: Parts, ttl: Ttl) {
+        let now = self.client_now(client);
+        let record = &mut self.owners[parts.owner];
+        record.client = client;
+        record.longest_ttl = record.longest_ttl.max(ttl.max(parts.longest_ttl).as_millis());
+        for (index, node) in record.nodes.iter_mut().enumerate() {
+            // A queue entry may get a reservation at any time. That expires by itself.
+            let has_entry = parts.queue_entry == Some(NodeId::new(index));
+            node.written = self.plan.quorums[client].all().contains(NodeId::new(index));
+            node.left_to_ttl = has_entry || !node.written;
+            node.effective_late |= has_entry;
+            (node.last_sent, node.last_granted) = (now, now);
+        }
+    }
+
+    pub fn resume_ended(&mut self, task: usize, tenure: usize, event: LeaseEvent) {
+        match (event, self.tenures[tenure].parts) {
+            (LeaseEvent::Held(_), Some(parts)) => {
+                self.counters.add(if parts.is_portable { Seen::Resumed } else { Seen::ResumedInDoubt });
+                self.features[self.owners[parts.owner].key].insert(Feature::Transfer);
+                self.begin_to_hold(task, vec![tenure]);
+            }
+            (LeaseEvent::Failed(Failure::Unavailable), Some(parts)) => {
+                self.counters.add(Seen::ResumeUnconfirmed);
+                self.leave_to_ttl(tenure);
+                self.forget_lease(task);
+                if self.draw.chance(700) {
+                    self.send_parts(parts);
+                }
+            }
+            _ => {
+                self.counters.add(Seen::ResumeRefused);
+                self.abandon(tenure);
+            }
+        }
+    }
+
+    /// Checks that nobody else has held a resumed lock's key since its acquire.
+    pub fn see_continuity(&mut self, tenure: usize) {
+        let Tenure { owner, client, .. } = self.tenures[tenure];
+        let last = self.last_holders[self.owners[owner].key];
+        let finding = require(last == Some(owner) || self.is_excused(client), || {
+            format!("o{owner} is resumed, and o{last:?} held the lock in between")
+        });
+        self.demand(Invariant::TransferIsContinuous, finding);
+    }
+}
