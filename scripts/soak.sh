@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The long tests. Every step runs, and the summary lists each. `scripts/soak.sh storm loom` runs only the named steps.
+# The long tests. Every step runs, and the summary lists each. `scripts/soak.sh torture loom` runs only the named steps.
 #
 #   PERCENT   the share of each step's duration or number of rounds, from 1 to 100 (default)
 #   PROFILE   cargo's profile: release (default), or dev to reuse the build of `make test`
@@ -45,10 +45,10 @@ cargo_test() {
 tests() { cargo_test --profile "$profile" --workspace --all-features "$@"; }
 protocol_tests() { cargo_test --profile simulation --package redquorum-protocol-tests -- "$@"; }
 
-# A storm needs about a minute to inject every kind of fault.
-step_storm() { REDQUORUM_STORM_SECONDS=$(scaled 3600 90) tests --test torture -- --ignored long_torture_run; }
-step_reconfiguration() { REDQUORUM_STORM_SECONDS=$(scaled 600 90) tests --test torture -- --ignored nodes_change; }
-step_sentinel() { REDQUORUM_STORM_SECONDS=$(scaled 600 30) tests --test torture -- --ignored sentinel_group; }
+# A torture run needs about a minute to inject every kind of fault.
+step_torture() { REDQUORUM_TORTURE_SECONDS=$(scaled 3600 90) tests --test torture -- --ignored long_torture_run; }
+step_reconfiguration() { REDQUORUM_TORTURE_SECONDS=$(scaled 600 90) tests --test torture -- --ignored nodes_change; }
+step_sentinel() { REDQUORUM_TORTURE_SECONDS=$(scaled 600 30) tests --test torture -- --ignored sentinel_group; }
 step_failover() { tests --test servers -- --ignored failover::; }
 step_simulation() { REDQUORUM_SEEDS=$(scaled 1000000 20000) protocol_tests simulation::every_invariant; }
 step_checker() { protocol_tests --ignored checker:: groups::; }
@@ -85,11 +85,11 @@ step_repeats() {
 }
 step_config_files() { REDQUORUM_FUZZ=$(scaled 1000000 20000) tests --bin redquorum -- any_file; }
 step_containers() {
-    REDQUORUM_STORM_SECONDS=$(scaled 60 30) scripts/compose-test.sh \
+    REDQUORUM_TORTURE_SECONDS=$(scaled 60 30) scripts/compose-test.sh \
         "cargo test --locked --profile $profile --workspace --all-features --test torture -- --ignored containers --nocapture"
 }
 
-[ $# != 0 ] || set -- storm reconfiguration sentinel failover drills simulation checker loom cli servers no_scripts signals \
+[ $# != 0 ] || set -- torture reconfiguration sentinel failover drills simulation checker loom cli servers no_scripts signals \
     hostile lua memory repeats config_files containers
 need_test_programs >/dev/null
 export REDQUORUM_SKIP_LOG=$PWD/target/soak-skipped.txt

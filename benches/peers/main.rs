@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use harness::{Server, top};
 use redquorum_bench::baseline::{Baseline, RESPONSE_TIMEOUT};
-use redquorum_bench::contention::{self, HOLD, LINE, PROCESSES, RETRY, Retrying, Shift, TASKS, WORKER};
+use redquorum_bench::contention::{self, HOLD, QUEUED, PROCESSES, RETRY, Retrying, Shift, TASKS, WORKER};
 use redquorum_bench::measure::{self, Entrant, interleave};
 use redquorum_bench::nodes::{self, N, Nodes};
 use redquorum_bench::ours::{How, Ours};
@@ -88,7 +88,7 @@ fn compare(arguments: Vec<String>) -> Result<(), Box<dyn Error>> {
     drop(tokio);
     step("contention");
     let clients =
-        [LINE, RETRY, RSLOCK, RSLOCK_DEFAULT, REDLOCK, DISTRIBUTED_LOCK].map(|who| (who, PROCESSES, TASKS));
+        [QUEUED, RETRY, RSLOCK, RSLOCK_DEFAULT, REDLOCK, DISTRIBUTED_LOCK].map(|who| (who, PROCESSES, TASKS));
     let run = Run {
         machine,
         rounds: settings.rounds,

@@ -11,7 +11,7 @@ use plotters::element::DashedPathElement;
 use plotters::prelude::*;
 use plotters::style::FontTransform;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
-use redquorum_bench::contention::{LINE, RETRY};
+use redquorum_bench::contention::{QUEUED, RETRY};
 use redquorum_bench::nodes::N;
 use redquorum_bench::results::{BASELINE, Contention, HEALTHY, OURS, RUNTIMES, Row};
 use redquorum_bench::table::{count, tick, time};
@@ -126,7 +126,7 @@ struct Style {
 
 fn style(who: &str) -> Style {
     let (colour, dashes) = match who {
-        LINE => (RGBColor(0, 114, 178), None),
+        QUEUED => (RGBColor(0, 114, 178), None),
         BASELINE => (RGBColor(90, 90, 90), Some((7, 4))),
         RETRY => (RGBColor(86, 180, 233), Some((3, 3))),
         "rslock" | RSLOCK => (RGBColor(213, 94, 0), None),

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 use redquorum_bench::goal::Goal::{self, AtMost};
 use redquorum_bench::nodes::N;
 use redquorum_bench::settings::Settings;
@@ -67,7 +67,7 @@ fn measure(cli: &Path, runs: usize) -> crate::Outcome {
         .stdout(Stdio::piped())
         .spawn()?;
     read_until(delay.stdout.as_mut(), "ready")?;
-    let cluster = Cluster::start_with(N, |_| {
+    let cluster = ServerSet::start_with(N, |_| {
         Server::builder().args(["--bind", "127.0.0.1", LOCAL, "--protected-mode", "no"])
     });
     let urls: Vec<_> = cluster.iter().map(|server| format!("redis://{REMOTE}:{}", server.port())).collect();

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use harness::Cluster;
+use harness::ServerSet;
 use redquorum::Redlock;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 pub async fn run(settings: &Settings) -> crate::Outcome {
     let mut table = Table::new(["waiters", "seconds", "ratio", "peak MB above idle", "ratio"]);
     let redlock = |urls| Redlock::builder().nodes(urls).wait_forever().build();
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let redlock = redlock(cluster.urls()).await?;
     let (idle, fewer, mut first) = (peak_megabytes(), if settings.quick { 200 } else { 2_000 }, None);
     for waiters in [fewer, 10 * fewer] {

@@ -2,13 +2,13 @@
 
 use std::process::Command;
 
-use harness::Cluster;
+use harness::ServerSet;
 use redquorum_bench::nodes::N;
 use redquorum_bench::settings::Settings;
 
 /// Builds the CLI, unless `REDQUORUM_CLI` names it.
 pub fn run(settings: &Settings) -> crate::Outcome {
-    let cluster = Cluster::start(N);
+    let cluster = ServerSet::start(N);
     let mut cli = std::env::var_os("REDQUORUM_CLI").map(Command::new).unwrap_or_else(|| {
         let mut cargo = Command::new(env!("CARGO"));
         cargo.args(["run", "--quiet", "--release", "--package", "redquorum-cli", "--"]);

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::thread::{scope, sleep};
 use std::time::Duration;
 
-use harness::{Cluster, Mode, Proxy};
+use harness::{Mode, Proxy, ServerSet};
 use rand::seq::IndexedRandom as _;
 use redquorum_bench::nodes::N;
 use redquorum_bench::settings::Settings;
@@ -50,7 +50,7 @@ fn is_finished(processes: &[Process]) -> bool {
 }
 
 pub fn run(settings: &Settings) -> crate::Outcome {
-    let (cli, cluster) = (build_cli()?, Cluster::start(N));
+    let (cli, cluster) = (build_cli()?, ServerSet::start(N));
     let distant = Proxy::start(&cluster[0]);
     distant.requests(Mode::Delay(Duration::from_millis(30)));
     distant.replies(Mode::Delay(Duration::from_millis(30)));

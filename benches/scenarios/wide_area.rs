@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use harness::{Cluster, Mode, Proxy, eventually};
+use harness::{Mode, Proxy, ServerSet, eventually};
 use redquorum::{Health, Redlock};
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
@@ -14,7 +14,7 @@ const fn ms(millis: u64) -> Duration {
 
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(settings: &Settings) -> crate::Outcome {
-    let (cluster, rounds) = (Cluster::start(5), if settings.quick { 2 } else { 20 });
+    let (cluster, rounds) = (ServerSet::start(5), if settings.quick { 2 } else { 20 });
     let mut table =
         Table::new(["round trip, 30 % jitter", "TTL", "free locks refused", "renewed locks lost"]);
     for trip in [1, 10, 30, 70, 150, 300].map(ms) {
@@ -55,7 +55,7 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
 }
 
 async fn connect(
-    cluster: &Cluster,
+    cluster: &ServerSet,
     links: [Mode; 5],
     ttl: Duration,
 ) -> Result<(Redlock, Vec<Proxy>), redquorum::BuildError> {

@@ -25,7 +25,7 @@ pub const TASKS: usize = 2;
 pub const HOLD: Duration = Duration::from_millis(1);
 
 /// This library, with waiting in the queue.
-pub const LINE: &str = OURS;
+pub const QUEUED: &str = OURS;
 /// This library's rounds without its queue: between them, it pauses like a client that has no queue.
 pub const RETRY: &str = "redquorum, retrying";
 
@@ -231,7 +231,7 @@ pub fn worker(
     let runtime = crate::measure::runtime("current-thread");
     let notes = runtime.block_on(async {
         match who.as_str() {
-            LINE => {
+            QUEUED => {
                 let ours = Ours::connect(&urls, How::Plain).await.map_err(|error| error.to_string())?;
                 let notes = shift.work(ours.clone()).await;
                 ours.close().await;

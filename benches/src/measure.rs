@@ -24,7 +24,7 @@ use crate::results::{Latency, RUNTIMES, Round, Row, median};
 use crate::settings::{Settings, step};
 
 /// How much longer than its time a client may take before it is given up: far more than any timeout of a peer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const MAX_OVERRUN: Duration = Duration::from_secs(3);
 
 /// Three digits of nanoseconds, up to a minute.
 const LONGEST_NANOS: u64 = 60_000_000_000;
@@ -147,7 +147,7 @@ async fn section<L: Locker>(locker: L, tasks: usize, time: Duration) -> Section 
             samples.push(done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())));
         }
     };
-    let stuck = tokio::time::timeout(time + PATIENCE, all).await.is_err();
+    let stuck = tokio::time::timeout(time + MAX_OVERRUN, all).await.is_err();
     let (elapsed, processor) = (started.elapsed(), processor_time().saturating_sub(processor));
     set.abort_all();
     let mut section = Section {

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
-use harness::{Cluster, Server, ServerBuilder, server_binary};
+use harness::{Server, ServerBuilder, ServerSet, server_binary};
 
 /// The number of nodes in most scenarios.
 pub const N: usize = 5;
@@ -13,7 +13,7 @@ pub const MOST: usize = 7;
 
 /// The state of the nodes.
 pub struct Nodes {
-    healthy: Cluster,
+    healthy: ServerSet,
     frozen: Server,
     dead: Server,
 }
@@ -28,7 +28,7 @@ impl Nodes {
     /// Starts servers of another kind.
     pub fn start_with(server: impl Fn() -> ServerBuilder) -> Self {
         Self {
-            healthy: Cluster::start_with(MOST, |_| server()),
+            healthy: ServerSet::start_with(MOST, |_| server()),
             frozen: server().start(),
             dead: server().start(),
         }

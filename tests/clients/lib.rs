@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use redquorum::{IntoNode, LockGuard, NodeVote, Outcome, Redlock, RedlockBuilder, Report};
 
-use harness::{Cluster, Server, eventually, poll_pause};
+use harness::{Poller, Server, ServerSet, eventually};
 
 /// The reply timeout of [`fixed_timeout`] clients: enough for a healthy server on a busy machine, short against every TTL here.
 pub const REPLY: Duration = Duration::from_millis(200);
@@ -113,14 +113,13 @@ pub async fn held_on_all(redlock: &Redlock, key: &str) -> LockGuard {
 
 /// Waits until this number of clients wait in the queue for a key, over all nodes.
 pub async fn until_waiting(redlock: &Redlock, key: &str, count: u32) {
-    let started = Instant::now();
+    let mut poller = Poller::new(Duration::from_secs(60));
     loop {
         let found = redlock.inspect(key).await.expect("a key");
         if found.waiting() == count {
             return;
         }
-        assert!(started.elapsed() < Duration::from_secs(60), "not {count} wait: {found}");
-        tokio::time::sleep(poll_pause(started)).await;
+        assert!(poller.again().await, "not {count} wait: {found}");
     }
 }
 
@@ -134,16 +133,29 @@ pub fn all_count(votes: &[NodeVote]) -> bool {
     votes.iter().all(|vote| *vote == NodeVote::Counts)
 }
 
+/// Waits until the nodes' votes are as wanted, by what the client knows of them.
+pub async fn until_status(
+    redlock: &Redlock,
+    within: Duration,
+    what: &str,
+    wanted: impl Fn(&[NodeVote]) -> bool,
+) {
+    let now = || redlock.nodes().iter().map(|node| node.vote).collect::<Vec<_>>();
+    let mut poller = Poller::new(within);
+    while !wanted(&now()) {
+        assert!(poller.again().await, "not within {within:?}: {what}, but {:?}", now());
+    }
+}
+
 /// Waits until the outcomes of a complete round satisfy `wanted`, and returns how long that took.
 pub async fn until_votes(redlock: &Redlock, mut wanted: impl FnMut(&[Outcome]) -> bool) -> Duration {
-    let started = Instant::now();
+    let mut poller = Poller::new(SOON);
     loop {
         let seen = votes(redlock).await;
         if wanted(&seen) {
-            return started.elapsed();
+            return poller.elapsed();
         }
-        assert!(started.elapsed() < SOON, "not within {SOON:?}, the nodes answer {seen:?}");
-        tokio::time::sleep(poll_pause(started)).await;
+        assert!(poller.again().await, "not within {SOON:?}, the nodes answer {seen:?}");
     }
 }
 
@@ -192,13 +204,12 @@ pub async fn timed<T>(future: impl IntoFuture<Output = T>) -> (T, Duration) {
 
 /// Retries until the lock is acquired, and also returns how long that took.
 pub async fn acquired(redlock: &Redlock, key: &str, within: Duration) -> (LockGuard, Duration) {
-    let started = Instant::now();
+    let mut poller = Poller::new(within);
     loop {
         match redlock.try_acquire(key).await {
-            Ok(guard) => return (guard, started.elapsed()),
-            Err(error) => assert!(started.elapsed() < within, "not within {within:?}: {error}"),
+            Ok(guard) => return (guard, poller.elapsed()),
+            Err(error) => assert!(poller.again().await, "not within {within:?}: {error}"),
         }
-        tokio::time::sleep(poll_pause(started)).await;
     }
 }
 
@@ -208,7 +219,7 @@ pub fn lock_keys(server: &Server) -> Vec<String> {
 }
 
 /// How many locks the servers hold together.
-pub fn keys_left(cluster: &Cluster) -> usize {
+pub fn keys_left(cluster: &ServerSet) -> usize {
     cluster.iter().map(|server| lock_keys(server).len()).sum()
 }
 
@@ -231,7 +242,7 @@ pub fn scripts(server: &Server) -> u64 {
 }
 
 /// The value that a majority of the servers has under a key, if there is one.
-pub fn quorum_value(cluster: &Cluster, key: &str) -> Option<String> {
+pub fn quorum_value(cluster: &ServerSet, key: &str) -> Option<String> {
     let values = cluster.values(key);
     let needed = values.len() / 2 + 1;
     let same = |value: &String| values.iter().flatten().filter(|other| *other == value).count();

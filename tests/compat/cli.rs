@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::process::Output;
 
-use harness::{Cluster, Group, Port};
+use harness::{Group, Port, ServerSet};
 use regex::Regex;
 use serde_json::Value;
 
@@ -46,7 +46,7 @@ fn released_flags_are_accepted() {
 #[test]
 #[ignore = "make compat"]
 fn released_configuration_files_are_accepted() {
-    let (cluster, file) = (Cluster::start(3), tempfile::NamedTempFile::new().expect("a file"));
+    let (cluster, file) = (ServerSet::start(3), tempfile::NamedTempFile::new().expect("a file"));
     let next_nodes = format!("next-nodes = {:?}", &cluster.urls()[..2]);
     for (release, keys) in [
         (FIRST, &["no-restart-guard = true"][..]),
@@ -188,14 +188,14 @@ fn compare_with(release: &str, more: &[(&str, i32)]) {
         (&unreachable, 69),
     ];
     let [old, new] = [release, CURRENT].map(|version| {
-        let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().expect("a folder"));
+        let (cluster, folder) = (ServerSet::start(1), tempfile::tempdir().expect("a folder"));
         cluster[0].command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
         cluster[0].command(&["CONFIG", "SET", "maxmemory", "1gb"]);
         cluster[0].command(&["SET", "taken", "another", "EX", "50"]);
         let config = format!("nodes = {:?}\nno-restart-delay = true\nttl = '60s'", cluster.urls());
         std::fs::write(folder.path().join("config"), config).expect("written");
         // Some fields of `bench` are null with a single node.
-        let three = Cluster::start(3);
+        let three = ServerSet::start(3);
         std::fs::write(folder.path().join("three"), format!("nodes = {:?}", three.urls())).expect("written");
         let mut found = BTreeSet::new();
         for &(arguments, code) in cases.iter().chain(more) {

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 /// The size of the log at which contenders stop, after some 400 turns.
 const FULL: u64 = 16_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let [nodes, command, kind, file] = &arguments[..] else { panic!("expected four arguments") };
     let builder = redquorum::Redlock::builder().nodes(nodes.split(',')).without_restart_delay();
-    let builder = builder.ttl(PATIENCE).connect_timeout(PATIENCE).reply_timeout(Duration::from_secs(2));
+    let builder = builder.ttl(TIMEOUT).connect_timeout(TIMEOUT).reply_timeout(Duration::from_secs(2));
     let redlock = builder.build().await.expect("a quorum");
     let lock = async || {
-        let request = redlock.lock("job").wait(PATIENCE);
+        let request = redlock.lock("job").wait(TIMEOUT);
         if kind == "fenced" { request.fenced() } else { request }.await.expect("acquired")
     };
     let token = |guard: &redquorum::LockGuard| guard.fencing_token().map_or(0, |token| token.as_u64());
@@ -30,7 +30,7 @@ async fn main() {
             let parts = serde_json::from_slice(&std::fs::read(file).expect("read")).expect("parts");
             let mut guard = redlock.resume(parts).await.expect("resumed");
             println!("{}", token(&guard));
-            guard.extend(PATIENCE).await.expect("extended");
+            guard.extend(TIMEOUT).await.expect("extended");
             guard.release().await.expect("released");
         }
         // Each turn writes one line in two halves, so overlapping holders garble the log.
@@ -50,5 +50,5 @@ async fn main() {
         }
         other => panic!("unknown command {other}"),
     }
-    redlock.close(PATIENCE).await;
+    redlock.close(TIMEOUT).await;
 }

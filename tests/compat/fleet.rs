@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::process::Command;
 
-use harness::Cluster;
+use harness::ServerSet;
 use tempfile::NamedTempFile;
 
 use crate::{CURRENT, FIRST, FOURTH, SECOND, THIRD, program, redquorum, stdout};
 
 const COUNTER: &str = "{job}:redquorum:fence";
 
-fn client(version: &str, cluster: &Cluster, command: &str, kind: &str, file: &Path) -> Command {
+fn client(version: &str, cluster: &ServerSet, command: &str, kind: &str, file: &Path) -> Command {
     let mut client = Command::new(program(version, "compat-client"));
     client.args([&cluster.urls().join(","), command, kind]).arg(file);
     client
@@ -22,7 +22,7 @@ async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
     let later =
         [SECOND, THIRD, FOURTH].into_iter().flat_map(|release| [(release, "plain"), (release, "fenced")]);
     for (release, kind) in later.chain([(FIRST, "plain")]) {
-        let (cluster, log) = (Cluster::start(5), NamedTempFile::new().expect("a file"));
+        let (cluster, log) = (ServerSet::start(5), NamedTempFile::new().expect("a file"));
         let redlock = clients::client(cluster.urls()).await;
         let gate = clients::held_on_all(&redlock, "job").await;
         let start =
@@ -55,7 +55,7 @@ fn lock_parts_can_be_resumed_by_another_version() {
     {
         // The first release cannot read the counters of later ones.
         for kind in ["plain", "fenced"].into_iter().filter(|kind| (to, *kind) != (FIRST, "fenced")) {
-            let (cluster, parts) = (Cluster::start(5), NamedTempFile::new().expect("a file"));
+            let (cluster, parts) = (ServerSet::start(5), NamedTempFile::new().expect("a file"));
             let token = stdout(&mut client(from, &cluster, "export", kind, parts.path()));
             assert!(clients::quorum_value(&cluster, "job").is_some());
 
@@ -69,7 +69,7 @@ fn lock_parts_can_be_resumed_by_another_version() {
 #[ignore = "make compat"]
 fn fencing_tokens_increase_across_versions() {
     for release in [FIRST, SECOND, THIRD, FOURTH] {
-        let cluster = Cluster::start(5);
+        let cluster = ServerSet::start(5);
         let run = |version| -> u64 {
             let flag =
                 if [FIRST, CURRENT].contains(&version) { "--no-restart-guard" } else { "--no-restart-delay" };

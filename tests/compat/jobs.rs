@@ -1,6 +1,6 @@
 //! The attempt and history records of scheduled jobs, between the current version and the first release that has them.
 
-use harness::Cluster;
+use harness::ServerSet;
 use serde_json::Value;
 
 use crate::{CURRENT, FOURTH, redquorum, stdout};
@@ -9,7 +9,7 @@ use crate::{CURRENT, FOURTH, redquorum, stdout};
 #[ignore = "make compat"]
 fn job_attempts_and_history_are_shared_across_versions() {
     for [one, other] in [[FOURTH, CURRENT], [CURRENT, FOURTH]] {
-        let cluster = Cluster::start(3);
+        let cluster = ServerSet::start(3);
         let cli = |version| {
             let mut command = redquorum(version);
             command.env("REDQUORUM_NODES", cluster.urls().join(","));

@@ -8,11 +8,11 @@ use std::time::Duration;
 use redquorum::{Guard, LockRequest, Once, Redlock};
 
 const KEY: &str = "pool:slot:0";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `None` if another client holds the lock.
 async fn take(request: LockRequest<impl Guard>, waits: bool) -> Option<Box<dyn Any>> {
-    match if waits { request.wait(PATIENCE) } else { request.without_waiting() }.await {
+    match if waits { request.wait(TIMEOUT) } else { request.without_waiting() }.await {
         Ok(guard) => Some(Box::new(guard)),
         Err(error) if error.is_contention() => None,
         Err(error) => panic!("{error:#}"),
@@ -22,7 +22,7 @@ async fn take(request: LockRequest<impl Guard>, waits: bool) -> Option<Box<dyn A
 #[tokio::main(worker_threads = 1)]
 async fn main() {
     let nodes = std::env::args().nth(1).expect("the nodes");
-    let builder = Redlock::builder().nodes(nodes.split(',')).ttl(PATIENCE).connect_timeout(PATIENCE);
+    let builder = Redlock::builder().nodes(nodes.split(',')).ttl(TIMEOUT).connect_timeout(TIMEOUT);
     let redlock = builder.reply_timeout(Duration::from_secs(5)).build().await.expect("a quorum");
     let mut guards = Vec::new();
     for line in std::io::stdin().lines() {
@@ -45,7 +45,7 @@ async fn main() {
             ("release", _) => guards.pop().map(|_| "released".to_owned()).expect("a guard"),
             ("leader", _) => redlock.election(KEY).leader().await.expect("a quorum").expect("a leader").value,
             ("once", period) => {
-                let job = redlock.lock(KEY).once(period, 10 * PATIENCE, async |_| Ok::<_, ()>(())).await;
+                let job = redlock.lock(KEY).once(period, 10 * TIMEOUT, async |_| Ok::<_, ()>(())).await;
                 if matches!(job.expect("a quorum"), Once::AlreadyDone) { "done" } else { "ran" }.to_owned()
             }
             ("list", _) => {

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use clients::{SOON, until_waiting};
-use harness::{Cluster, eventually};
+use harness::{ServerSet, eventually};
 
 use crate::{CURRENT, FOURTH, THIRD, program};
 
@@ -19,7 +19,7 @@ struct Peer {
 }
 
 impl Peer {
-    fn start(version: &'static str, cluster: &Cluster) -> Self {
+    fn start(version: &'static str, cluster: &ServerSet) -> Self {
         let mut command = Command::new(program(version, "compat-peer"));
         command.arg(cluster.urls().join(",")).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().expect("started");
@@ -49,11 +49,11 @@ impl Drop for Peer {
 }
 
 /// Servers of each of these numbers with a peer of each version, in both orders.
-fn fleets(sizes: &[usize]) -> impl Iterator<Item = (Cluster, Peer, Peer)> {
+fn fleets(sizes: &[usize]) -> impl Iterator<Item = (ServerSet, Peer, Peer)> {
     sizes.iter().flat_map(|nodes| {
         [(THIRD, CURRENT), (CURRENT, THIRD), (FOURTH, CURRENT), (CURRENT, FOURTH)].into_iter().map(
             |(one, other)| {
-                let cluster = Cluster::start(*nodes);
+                let cluster = ServerSet::start(*nodes);
                 let peers = (Peer::start(one, &cluster), Peer::start(other, &cluster));
                 (cluster, peers.0, peers.1)
             },
@@ -62,7 +62,7 @@ fn fleets(sizes: &[usize]) -> impl Iterator<Item = (Cluster, Peer, Peer)> {
 }
 
 /// Waits until no lock is left, on any key: a dropped guard releases in the background.
-async fn until_free(cluster: &Cluster) {
+async fn until_free(cluster: &ServerSet) {
     let is_lock = |key: &String| !key.contains("redquorum:") || key.ends_with(":gate");
     eventually(SOON, "no lock is left", || !cluster.iter().any(|server| server.keys().iter().any(is_lock)))
         .await;

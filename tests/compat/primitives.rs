@@ -6,7 +6,7 @@ mod python;
 use std::time::Duration;
 
 use clients::{SOON, TTL};
-use harness::Cluster;
+use harness::ServerSet;
 use redquorum::{Guard, LockRequest};
 use tempfile::TempDir;
 
@@ -43,7 +43,7 @@ impl Rival {
         }
     }
 
-    async fn takes_turns_with(&mut self, request: LockRequest<impl Guard>, cluster: &Cluster) {
+    async fn takes_turns_with(&mut self, request: LockRequest<impl Guard>, cluster: &ServerSet) {
         assert!(self.can("acquire").await);
         assert!(request.clone().without_waiting().await.unwrap_err().is_contention());
         let waiter = tokio::spawn(request.into_future());
@@ -55,7 +55,7 @@ impl Rival {
         cluster.no_key(KEY, SOON).await;
     }
 
-    async fn meets_every_primitive(mut self, cluster: &Cluster) {
+    async fn meets_every_primitive(mut self, cluster: &ServerSet) {
         let redlock = clients::client(cluster.urls()).await;
         self.takes_turns_with(redlock.lock_all(["a", KEY, "z"]), cluster).await;
         self.takes_turns_with(redlock.semaphore("pool", 1).acquire(), cluster).await;
@@ -73,7 +73,7 @@ impl Rival {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
 async fn locks_of_the_second_version_exclude_every_primitive_on_the_same_key() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     Rival::Release { nodes: cluster.urls().join(","), folder: TempDir::new().unwrap() }
         .meets_every_primitive(&cluster)
         .await;
@@ -82,7 +82,7 @@ async fn locks_of_the_second_version_exclude_every_primitive_on_the_same_key() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
 async fn redis_py_locks_exclude_every_primitive_on_the_same_key() {
-    let (cluster, packages) = (Cluster::start(1), python::packages().expect("run scripts/languages.sh"));
+    let (cluster, packages) = (ServerSet::start(1), python::packages().expect("run scripts/languages.sh"));
     Rival::RedisPy(Python::start(&packages, "lock", KEY, TTL, &cluster.urls()).await)
         .meets_every_primitive(&cluster)
         .await;

@@ -97,7 +97,7 @@ fn run_readme_program(nodes: &str, meanwhile: impl Fn()) {
 #[test]
 #[ignore = "make compat"]
 fn the_readme_program_runs_on_real_servers() {
-    let cluster = harness::Cluster::just_started(5);
+    let cluster = harness::ServerSet::just_started(5);
     run_readme_program(&cluster.urls().join(","), || cluster.command(&["CLIENT", "KILL", "TYPE", "pubsub"]));
 }
 

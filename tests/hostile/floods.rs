@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use clients::{SOON, connected, ms};
-use harness::{Cluster, Server, eventually};
+use harness::{Server, ServerSet, eventually};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use redis::Value;
@@ -14,7 +14,7 @@ use super::{MEMORY, for_so_long, patient};
 
 const PREFIX: &str = "app:";
 
-async fn client(cluster: &Cluster) -> Redlock {
+async fn client(cluster: &ServerSet) -> Redlock {
     connected(patient(cluster.urls()).prefix(PREFIX)).await
 }
 
@@ -32,7 +32,7 @@ fn digits(random: &mut StdRng) -> String {
     (0..32).map(|_| char::from(b"0123456789ABCDEF"[random.random_range(0..16)])).collect()
 }
 
-fn scripts_and_deletes(cluster: &Cluster) -> u64 {
+fn scripts_and_deletes(cluster: &ServerSet) -> u64 {
     let commands = ["eval", "evalsha", "del", "delex", "delifeq"];
     cluster.iter().flat_map(|server| commands.map(|command| server.commandstats(command))).sum()
 }
@@ -41,7 +41,7 @@ fn scripts_and_deletes(cluster: &Cluster) -> u64 {
 /// at all.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forged_wake_ups_delete_no_keys() {
-    let cluster = Cluster::with_prefix(3, PREFIX);
+    let cluster = ServerSet::with_prefix(3, PREFIX);
     let redlock = client(&cluster).await;
     let mut random = StdRng::seed_from_u64(19);
     let keys = ["other:session:42", "app:work", "other", "app:redquorum:node-of-another", "{x}y"];
@@ -85,7 +85,7 @@ async fn forged_wake_ups_delete_no_keys() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_wake_ups_does_not_affect_held_locks() {
     let _alone = MEMORY.lock().await;
-    let cluster = Cluster::with_prefix(3, PREFIX);
+    let cluster = ServerSet::with_prefix(3, PREFIX);
     let redlock = client(&cluster).await;
     eventually(SOON, "it listens", || cluster.iter().all(|server| channels(server).len() == 1)).await;
     let mut held = Vec::new();
@@ -99,7 +99,7 @@ async fn a_flood_of_wake_ups_does_not_affect_held_locks() {
         async move { redlock.lock("held1").wait_forever().await.map(drop) }
     });
     let connections =
-        |cluster: &Cluster| -> u64 { cluster.iter().map(Server::total_connections_received).sum() };
+        |cluster: &ServerSet| -> u64 { cluster.iter().map(Server::total_connections_received).sum() };
     let (before, connected, made) =
         (clients::resident(), connections(&cluster), scripts_and_deletes(&cluster));
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 
 use clients::{REPLY, SLACK, SOON, connected, ms, resident};
-use harness::{Cluster, ReplyFramer, Server, eventually};
+use harness::{ReplyFramer, Server, ServerSet, eventually};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use redquorum::{AcquireError, IntoNode, Redlock, RedlockBuilder};
@@ -317,7 +317,7 @@ fn traps() -> Vec<(&'static str, Vec<u8>)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_malicious_node_costs_at_most_one_vote() {
     panics();
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let liar = Liar::start(&cluster[0], 1).await;
     let urls = [liar.url.clone(), cluster[1].url(), cluster[2].url()];
     for share in [0.1, 0.5, 1.0] {
@@ -340,7 +340,7 @@ async fn one_malicious_node_costs_at_most_one_vote() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_recovers_after_all_nodes_misbehave() {
     panics();
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let mut liars = Vec::new();
     for (node, server) in cluster.iter().enumerate() {
         liars.push(Liar::start(server, 100 + node as u64).await);
@@ -383,7 +383,7 @@ static MEMORY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 async fn crafted_replies_are_handled_or_close_the_connection() {
     let _alone = MEMORY.lock().await;
     panics();
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let liar = Liar::start(&cluster[0], 7).await;
     let before = resident();
     for (name, bytes) in traps() {
@@ -411,7 +411,7 @@ async fn crafted_replies_are_handled_or_close_the_connection() {
 async fn a_connection_with_out_of_sync_replies_is_closed() {
     for slip in [Vec::new(), b":7\r\n:7\r\n".to_vec()] {
         let lost = slip.is_empty();
-        let cluster = Cluster::start(1);
+        let cluster = ServerSet::start(1);
         let liar = Liar::start(&cluster[0], 8).await;
         let redlock = connected(builder([liar.url.clone()])).await;
         let before = cluster[0].total_connections_received();
@@ -468,7 +468,7 @@ async fn a_connection_with_out_of_sync_replies_is_closed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_endless_reply_times_out_and_is_freed() {
     let _alone = MEMORY.lock().await;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let liar = Liar::start(&cluster[0], 9).await;
     let urls = [liar.url.clone(), cluster[1].url(), cluster[2].url()];
     let redlock = connected(patient(urls)).await;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clients::{SOON, connected, ms, resident};
-use harness::{Cluster, eventually};
+use harness::{ServerSet, eventually};
 use redquorum::Health;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -58,7 +58,7 @@ async fn streaming(begin: &'static [u8], again: &'static [u8]) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn endless_streams_use_bounded_memory() {
     let _alone = MEMORY.lock().await;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for (what, begin, again) in STREAMS {
         let (mut urls, before, mut most) = (cluster.urls(), resident(), 0);
         for _ in 0..2 {
@@ -88,7 +88,7 @@ async fn endless_streams_use_bounded_memory() {
 /// overlong string is truncated instead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_oversized_reply_closes_the_connection_with_a_reason() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let liar = Liar::start(&cluster[0], 21).await;
     for place in [0, 3, 40] {
         let redlock = builder([liar.url.clone()]).build().await.expect("a client");
@@ -111,7 +111,7 @@ async fn an_oversized_reply_closes_the_connection_with_a_reason() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_oversized_value_counts_as_a_holder() {
     let _alone = MEMORY.lock().await;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for (length, ended) in [("20000000", 0), ("50000000", 2)] {
         // A timeout would end a connection too, and copying the value takes a busy server long.
         let builder = patient(cluster.urls()).ttl(3 * SOON).max_ttl(3 * SOON).reply_timeout(SOON / 2);

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 
 /// Enough even on a very busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A mock server that withholds its replies to a set and all later commands until the test resumes it. It
 /// then refuses the set, as servers before 7.0 refuse `SET … NX GET`.
@@ -43,7 +43,7 @@ impl Refusing {
     async fn has(&mut self, count: usize, command: &str) {
         let has_come =
             self.came.wait_for(|came| came.iter().filter(|name| *name == command).count() >= count);
-        let in_time = tokio::time::timeout(PATIENCE, has_come).await;
+        let in_time = tokio::time::timeout(TIMEOUT, has_come).await;
         in_time.unwrap_or_else(|_| panic!("no {command} came")).expect("the server is there");
     }
 }
@@ -121,7 +121,7 @@ async fn a_refused_set_is_not_retried_after_its_release() {
     server.has(1, "EVALSHA").await;
 
     server.goes_on.send(true).expect("the server is there");
-    redlock.close(PATIENCE).await;
+    redlock.close(TIMEOUT).await;
 
     let came = server.came.borrow().clone();
     let sets = came.iter().filter(|name| *name == "SET").count();

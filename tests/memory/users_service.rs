@@ -17,7 +17,7 @@ mod service {
     use redquorum::{LockGuard, Redlock, WithLockError};
 
     /// The longest time that a customer may have to wait.
-    const PATIENCE: Duration = Duration::from_secs(2);
+    const MAX_WAIT: Duration = Duration::from_secs(2);
 
     pub struct Invoices {
         redlock: Redlock,
@@ -48,7 +48,7 @@ mod service {
 
         /// Prints an invoice under the next number.
         pub async fn number(&self) -> Result<u64, NotNumbered> {
-            let request = self.redlock.lock("invoices").wait(PATIENCE);
+            let request = self.redlock.lock("invoices").wait(MAX_WAIT);
             request.with(async |guard| self.print(guard).await).await.map_err(|error| match error {
                 WithLockError::Acquire(error) if error.is_contention() => NotNumbered::Busy,
                 WithLockError::Lost { .. } => NotNumbered::Interrupted,

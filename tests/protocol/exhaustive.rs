@@ -25,7 +25,7 @@ fn reply(outcome: usize) -> Reply {
 
 /// What is known of one node's vote at some point of a round.
 #[derive(Clone, Copy, PartialEq)]
-enum Known {
+enum VoteState {
     Yes,
     NotYes,
     Open,
@@ -33,12 +33,12 @@ enum Known {
 
 /// The definition: a round is reached when every way the open votes could turn out has a majority of yes in each list,
 /// out of reach when none has, and pending in between.
-fn verdict_by_definition(known: &[Known], lists: &[&[usize]]) -> Verdict {
+fn verdict_by_definition(known: &[VoteState], lists: &[&[usize]]) -> Verdict {
     let has_majority = |case: usize| {
         let yes = |node: &&usize| match known[**node] {
-            Known::Yes => true,
-            Known::NotYes => false,
-            Known::Open => case & (1 << **node) != 0,
+            VoteState::Yes => true,
+            VoteState::NotYes => false,
+            VoteState::Open => case & (1 << **node) != 0,
         };
         lists.iter().all(|list| 2 * list.iter().filter(yes).count() > list.len())
     };
@@ -54,7 +54,7 @@ fn verdict_by_definition(known: &[Known], lists: &[&[usize]]) -> Verdict {
 
 /// The verdict by definition for every combination of votes, indexed by the nodes' states as base-3 digits.
 fn verdicts(nodes: usize, lists: &[&[usize]]) -> Vec<Verdict> {
-    let states = [Known::Yes, Known::NotYes, Known::Open];
+    let states = [VoteState::Yes, VoteState::NotYes, VoteState::Open];
     (0..3_usize.pow(nodes as u32))
         .map(|code| {
             let known: Vec<_> = (0..nodes).map(|node| states[code / 3_usize.pow(node as u32) % 3]).collect();
@@ -63,7 +63,7 @@ fn verdicts(nodes: usize, lists: &[&[usize]]) -> Vec<Verdict> {
         .collect()
 }
 
-fn look_up(verdicts: &[Verdict], known: &[Known]) -> Verdict {
+fn look_up(verdicts: &[Verdict], known: &[VoteState]) -> Verdict {
     verdicts[known.iter().rev().fold(0, |code, known| code * 3 + *known as usize)]
 }
 
@@ -84,13 +84,16 @@ fn for_each_order(count: usize, mut visit: impl FnMut(&[usize])) {
 
 /// The effect of an arrival. The number `nodes` is the timeout, after which a silent node is not a yes. A node replies
 /// once.
-fn learn(known: &mut [Known], votes: &[usize], arrival: usize) {
+fn learn(known: &mut [VoteState], votes: &[usize], arrival: usize) {
     match known.get_mut(arrival) {
-        Some(open @ Known::Open) => *open = if votes[arrival] == 0 { Known::Yes } else { Known::NotYes },
-        Some(_) => {}
-        None => {
-            known.iter_mut().filter(|known| **known == Known::Open).for_each(|open| *open = Known::NotYes)
+        Some(open @ VoteState::Open) => {
+            *open = if votes[arrival] == 0 { VoteState::Yes } else { VoteState::NotYes }
         }
+        Some(_) => {}
+        None => known
+            .iter_mut()
+            .filter(|known| **known == VoteState::Open)
+            .for_each(|open| *open = VoteState::NotYes),
     }
 }
 
@@ -98,7 +101,7 @@ fn learn(known: &mut [Known], votes: &[usize], arrival: usize) {
 fn play(quorum: Quorum, verdicts: &[Verdict], votes: &[usize], order: &[usize]) {
     let nodes = votes.len();
     let mut round = Round::new(quorum, Instant::default());
-    let mut known = [Known::Open; 5];
+    let mut known = [VoteState::Open; 5];
     let mut expected = Verdict::Pending;
     let mut deferrable = 0;
 

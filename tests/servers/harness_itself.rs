@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::{Cluster, Mode, Proxy, ReplyFramer, Server, eventually};
+use harness::{Mode, Proxy, ReplyFramer, Server, ServerSet, eventually};
 use redis::{RedisError, RedisResult};
 
 /// Longer than any step here takes on a busy machine: it bounds a failing test, not a passing one.
@@ -81,7 +81,7 @@ fn is_timeout<T>(answer: &RedisResult<T>) -> bool {
 
 #[test]
 fn servers_of_a_cluster_are_independent() {
-    let cluster = Cluster::just_started(5);
+    let cluster = ServerSet::just_started(5);
 
     for (i, url) in cluster.urls().iter().enumerate() {
         set(&mut connect(url), &format!("key-{i}")).expect("set");
@@ -161,7 +161,7 @@ fn a_server_answers_on_its_unix_socket() {
 
 #[test]
 fn data_survives_a_restart_only_with_persistence() {
-    let cluster = Cluster::start_with(2, |i| {
+    let cluster = ServerSet::start_with(2, |i| {
         if i == 0 { Server::builder().just_started() } else { Server::builder().aof() }
     });
     let (forgetful, durable) = (&cluster[0], &cluster[1]);
@@ -291,7 +291,7 @@ async fn servers_die_with_the_test_process() {
 #[test]
 #[ignore = "the child process of another test"]
 fn child_process_holds_servers_until_killed() {
-    let cluster = Cluster::just_started(2);
+    let cluster = ServerSet::just_started(2);
     cluster[1].freeze();
     for server in cluster.iter() {
         println!("\nport={}", server.port());
@@ -302,7 +302,7 @@ fn child_process_holds_servers_until_killed() {
 /// `no_key` waits for the last node. If a key stays, the error names it.
 #[tokio::test]
 async fn no_key_helper_waits_for_deletion_and_shows_leftover_values() {
-    let cluster = Cluster::just_started(3);
+    let cluster = ServerSet::just_started(3);
     cluster[2].command(&["SET", "key", "owner", "PX", "100"]);
     cluster[0].kill9();
 

@@ -1,7 +1,6 @@
 //! The public API on real servers, with faults injected into the servers and the network.
 
 mod clocks;
-mod compatibility;
 mod connections;
 mod contention;
 mod failover;
@@ -13,3 +12,4 @@ mod node_lists;
 mod observability;
 mod resources;
 mod security;
+mod server_kinds;

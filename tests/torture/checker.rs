@@ -310,13 +310,13 @@ fn healing(requests: &[Request], faults: &[Fault], lives: &Lives, lists: Lists<'
 }
 
 /// The acquisitions per second while no fault has an effect: what this machine can do. `None` without such a second.
-pub fn calm_rate(requests: &[Request], faults: &[Fault], storm: Range<Nanos>) -> Option<f64> {
+pub fn calm_rate(requests: &[Request], faults: &[Fault], torture: Range<Nanos>) -> Option<f64> {
     let second = 1_000 * MS;
     let is_calm = |start: &Nanos| {
         faults.iter().all(|fault| start + second <= fault.from || fault.to + GUARD + NOTICE <= *start)
     };
     // The clients start during the first second.
-    let starts = (1..(storm.end - storm.start) / second).map(|index| storm.start + index * second);
+    let starts = (1..(torture.end - torture.start) / second).map(|index| torture.start + index * second);
     let calm: Vec<_> = starts.filter(is_calm).collect();
     let is_counted = |at: &Nanos| calm.iter().any(|start| (*start..start + second).contains(at));
     let grants = requests.iter().map(granted).filter(is_counted).count();

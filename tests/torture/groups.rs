@@ -1,7 +1,7 @@
-//! The storm's clients on Sentinel groups that fail over again and again.
+//! The run's clients on Sentinel groups that fail over again and again.
 //!
 //! Two clients ask the Sentinels. The others have plain addresses: one behind a proxy that leads to the old primary
-//! until the fault is over, and one behind a proxy that switches at once. `REDQUORUM_STORM_CONFIRM=0` turns
+//! until the fault is over, and one behind a proxy that switches at once. `REDQUORUM_TORTURE_CONFIRM=0` turns
 //! confirmation off, and the checker should then find two holders.
 
 use std::fs::File;
@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::checker::{Lives, check};
-use super::storm::CLIENTS;
+use super::run::CLIENTS;
 use super::{TTL, history, ms, seconds, settings};
 
 /// Long enough for a new term to grant locks while the old primary is still in use.
@@ -83,12 +83,12 @@ fn torture(nodes: usize, length: Duration) {
     // The groups fail independently, so at times a majority of them does.
     let until = Instant::now() + length;
     let faults: usize = thread::scope(|scope| {
-        let storms = groups.iter().zip(&proxies).zip(0_u64..).map(|((group, proxies), index)| {
+        let tortures = groups.iter().zip(&proxies).zip(0_u64..).map(|((group, proxies), index)| {
             scope.spawn(move || {
                 fail_repeatedly(group, proxies, StdRng::seed_from_u64(u64::wrapping_add(seed, index)), until)
             })
         });
-        storms.collect::<Vec<_>>().into_iter().map(|storm| storm.join().expect("no panic")).sum()
+        tortures.collect::<Vec<_>>().into_iter().map(|torture| torture.join().expect("no panic")).sum()
     });
     let calm_from = super::time::Time::of(folder.path()).now();
     thread::sleep(5 * TTL);

@@ -1,4 +1,4 @@
-//! The notes of a storm: one line for each event, written by the clients and by the storm that makes the faults.
+//! The notes of a run: one line for each event, written by the clients and by the process that makes the faults.
 //!
 //! A line is written in one piece and never buffered, so that a client killed with SIGKILL leaves all its notes.
 
@@ -96,7 +96,7 @@ pub struct Request {
 
 #[derive(Clone, Debug)]
 pub enum End {
-    /// The client was killed before the end, or the storm was over.
+    /// The client was killed before the end, or the run was over.
     Open,
     Failed {
         at: Nanos,

@@ -13,9 +13,9 @@ mod node_status;
 mod nodes;
 mod probed_faults;
 mod reconfiguration;
+mod run;
 mod servers;
 mod settings;
-mod storm;
 mod time;
 mod worker;
 
@@ -26,8 +26,8 @@ use checker::{Findings, calm_rate, check};
 use features::{Feature, Meetings};
 use history::{Kind, Request};
 use nodes::Nodes;
+use run::RunRecord;
 use settings::seconds;
-use storm::Aftermath;
 
 /// The longest TTL of all clients. A node that was wiped does not vote for about as long.
 const TTL: Duration = Duration::from_secs(2);
@@ -42,14 +42,14 @@ const fn ms(millis: u64) -> Duration {
 /// panic.
 #[test]
 fn invariants_hold_in_a_short_torture_run() {
-    storm(Nodes::servers(), Duration::from_secs(22), "short");
+    torture(Nodes::servers(), Duration::from_secs(22), "short");
 }
 
 /// The same for an hour, with checks that need a long time.
 #[test]
 #[ignore = "an hour"]
 fn invariants_hold_in_a_long_torture_run() {
-    storm(Nodes::servers(), seconds(3_600), "long");
+    torture(Nodes::servers(), seconds(3_600), "long");
 }
 
 /// The same on the five nodes of docker-compose.yml, which are paused, killed and cut off their network.
@@ -58,17 +58,17 @@ fn invariants_hold_in_a_long_torture_run() {
 #[ignore = "needs the nodes of docker-compose.yml"]
 fn invariants_hold_on_containers() {
     let project = std::env::var("REDQUORUM_PROJECT").expect("REDQUORUM_PROJECT names the project that is up");
-    storm(Nodes::containers(&project), seconds(60), "containers");
+    torture(Nodes::containers(&project), seconds(60), "containers");
 }
 
 /// The same while all clients change their nodes.
 #[test]
 #[ignore = "ten minutes"]
 fn invariants_hold_while_nodes_change() {
-    storm(Nodes::servers(), seconds(600), "changing");
+    torture(Nodes::servers(), seconds(600), "changing");
 }
 
-/// Not a test, but the program of each client of a storm, which runs it in a process of its own.
+/// Not a test, but the program of each client of a run, which runs it in a process of its own.
 #[test]
 #[ignore = "the child process of another test"]
 fn child_process_runs_a_torture_client() {
@@ -83,9 +83,9 @@ fn child_process_runs_a_torture_client() {
     runtime.block_on(worker::run(nodes, &folder));
 }
 
-/// Only a long storm on an otherwise idle machine says something about rates.
-fn storm(nodes: Nodes, length: Duration, name: &str) {
-    // In less time, chance does not bring every kind of fault. A shortened long storm is run and judged as a short one.
+/// Only a long run on an otherwise idle machine says something about rates.
+fn torture(nodes: Nodes, length: Duration, name: &str) {
+    // In less time, chance does not bring every kind of fault. A shortened long run is run and judged as a short one.
     let has_time = length >= Duration::from_secs(600);
     let (long, changing) = (name == "long" && has_time, name == "changing");
     settings::validate(if changing { &["KINDS", "HASTY"] } else { &["KINDS"] });
@@ -95,24 +95,24 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
     if name == "short" {
         std::fs::write(folder.path().join(worker::PACED), "").expect("a file");
     }
-    // A short storm begins with the faults that are rarest by chance. A long one has all of them sooner or later.
-    let mut planned = storm::plan(&nodes, changing);
+    // A short run begins with the faults that are rarest by chance. A long one has all of them sooner or later.
+    let mut planned = run::plan(&nodes, changing);
     let first: Vec<_> = Kind::NOTICED.into_iter().filter(|kind| !long && planned.contains(kind)).collect();
     if !(long || changing && has_time) && settings::text("KINDS").is_none() {
         planned.clone_from(&first);
     }
     let batches_sets = nodes.have_multi_set();
-    let aftermath = storm::blow(nodes, length, seed, &first, changing, folder.path());
+    let record = run::execute(nodes, length, seed, &first, changing, folder.path());
     let requests = history::read(folder.path());
     let findings = check(
         &requests,
-        &aftermath.faults,
-        &aftermath.lives,
+        &record.faults,
+        &record.lives,
         if changing { &reconfiguration::LISTS } else { &[&[0, 1, 2, 3, 4]] },
     );
 
     let mut figures =
-        figures(&aftermath, &requests, &findings, &history::meetings(folder.path()), &planned, length, long);
+        figures(&record, &requests, &findings, &history::meetings(folder.path()), &planned, length, long);
     let processes: std::collections::BTreeSet<_> = requests.iter().map(|request| request.process).collect();
     let remarks =
         processes.into_iter().flat_map(|process| history::remarks(folder.path(), process, 0, u64::MAX));
@@ -124,20 +124,20 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
         println!("{:<60} {:>24}   {}{mark}", figure.what, figure.value, figure.bar);
     }
     for kind in Kind::ALL {
-        let (times, held) = aftermath.count(kind, &requests);
+        let (times, held) = record.count(kind, &requests);
         println!("    {:<50} {times:>6} times, {held:>6} locks held when they came", kind.name());
     }
     for request in &findings.available.1 {
-        explain("late", request, &aftermath, folder.path());
+        explain("late", request, &record, folder.path());
     }
     if let Some((_, request)) = findings.healing.last() {
         let times: Vec<_> = findings.healing.iter().map(|(nanos, _)| nanos / 1_000_000).collect();
         println!("recoveries in ms: {times:?}");
-        explain("slowest recovery", request, &aftermath, folder.path());
+        explain("slowest recovery", request, &record, folder.path());
     }
 
     let mut broken = findings.broken();
-    broken.extend(aftermath.failed.iter().cloned());
+    broken.extend(record.failed.iter().cloned());
     broken.extend(
         figures
             .iter()
@@ -157,7 +157,7 @@ fn storm(nodes: Nodes, length: Duration, name: &str) {
 }
 
 /// Prints what happened around a slow request.
-fn explain(what: &str, request: &Request, aftermath: &Aftermath, folder: &std::path::Path) {
+fn explain(what: &str, request: &Request, record: &RunRecord, folder: &std::path::Path) {
     const BEFORE: u64 = 4_000_000_000;
     let ago = |at: u64| (at as f64 - request.asked as f64) / 1e9;
     let ended = match &request.end {
@@ -165,9 +165,9 @@ fn explain(what: &str, request: &Request, aftermath: &Aftermath, folder: &std::p
         history::End::Failed { at, why } => format!("{why} {:.3} s later", ago(*at)),
         history::End::Open => "without an end".to_owned(),
     };
-    println!("{what}: {} at {:.3} s, {ended}", request.key, (request.asked - aftermath.from) as f64 / 1e9);
+    println!("{what}: {} at {:.3} s, {ended}", request.key, (request.asked - record.from) as f64 / 1e9);
     let (from, to) = (request.asked.saturating_sub(BEFORE), request.asked + BEFORE / 2);
-    for fault in aftermath.faults.iter().filter(|fault| fault.to >= from && fault.from <= to) {
+    for fault in record.faults.iter().filter(|fault| fault.to >= from && fault.from <= to) {
         println!(
             "    {:+.3} to {:+.3} s: {:?} {:?}",
             ago(fault.from),
@@ -202,7 +202,7 @@ impl Limits {
     const SHARED_MACHINE: Self = Self { rate: 10.0, availability: 98.0, recovery: ms(3_000), pairs: 40 };
 }
 
-/// The percentage of its rate without faults that a long storm must reach overall.
+/// The percentage of its rate without faults that a long run must reach overall.
 const LEAST_SHARE: f64 = 70.0;
 
 /// A measured value and its requirement.
@@ -215,7 +215,7 @@ struct Figure {
 
 /// The requirements, and the measured figures.
 fn figures(
-    aftermath: &Aftermath,
+    record: &RunRecord,
     requests: &[Request],
     findings: &Findings,
     meetings: &Meetings,
@@ -232,22 +232,22 @@ fn figures(
         ("two valid holds of one lock at a time", findings.overlaps.len()),
         ("tokens that do not rise", findings.inversions.len()),
         ("overtaken in the queue while all was well", findings.overtakings.len()),
-        ("keys left on the servers", aftermath.leftovers.len()),
-        ("clients that failed or panicked", aftermath.failed.len()),
+        ("keys left on the servers", record.leftovers.len()),
+        ("clients that failed or panicked", record.failed.len()),
     ] {
         let (value, bar, met) = none(found);
         figure(what, value, bar, met);
     }
-    let faults = aftermath.faults.len();
+    let faults = record.faults.len();
     figure("faults", faults.to_string(), "400 in an hour", faults as f64 >= 400.0 * hours);
     // A fault that never came proves nothing, nor does one that came only while no lock was held.
     let missing = planned.iter().filter(|kind| {
-        let (times, held) = aftermath.count(**kind, requests);
+        let (times, held) = record.count(**kind, requests);
         times == 0 || (long && held == 0)
     });
     let (value, bar, met) = none(missing.count());
     figure("planned kinds of fault that came never, or to no lock", value, bar, met);
-    if let Some(steps) = aftermath.steps {
+    if let Some(steps) = record.steps {
         let enough = steps >= reconfiguration::expected(length);
         figure(
             "steps of a change of nodes that all clients took",
@@ -293,7 +293,7 @@ fn figures(
             && !(long && planned.contains(&Kind::Frozen) && findings.healing.is_empty()),
     );
     // Clients with different lists wait in different queues.
-    if aftermath.steps.is_none() {
+    if record.steps.is_none() {
         let pairs = findings.in_order;
         figure(
             "pairs of waiters checked for their order",
@@ -312,8 +312,8 @@ fn figures(
         apart == 0 || !long,
     );
     if long {
-        let storm = aftermath.from..aftermath.from + length.as_nanos() as u64;
-        let calm = calm_rate(requests, &aftermath.faults, storm).unwrap_or(f64::NAN);
+        let torture = record.from..record.from + length.as_nanos() as u64;
+        let calm = calm_rate(requests, &record.faults, torture).unwrap_or(f64::NAN);
         let share = 100.0 * rate / calm;
         figure(
             "acquisitions, as a share of the rate without faults",
@@ -321,7 +321,7 @@ fn figures(
             &format!("{LEAST_SHARE} %"),
             share >= LEAST_SHARE,
         );
-        let growth = growth(&aftermath.memory);
+        let growth = growth(&record.memory);
         figure(
             "growth of a client's memory, second quarter to last",
             format!("{:.1} MiB", growth / 1_048_576.0),
@@ -332,7 +332,7 @@ fn figures(
     figures
 }
 
-/// No fault of a storm changes the bytes of a reply, so a client must understand each one.
+/// No fault of a run changes the bytes of a reply, so a client must understand each one.
 fn misread_replies(remarks: &[String]) -> Figure {
     let count = remarks.iter().filter(|what| what.contains("out of sync")).count();
     let what = "connections given up for a reply that was not understood";

@@ -1,7 +1,7 @@
-//! What each client knows of its nodes. Each writes it down every 50 ms, for the storm that makes the faults.
+//! What each client knows of its nodes. Each writes it down every 50 ms, for the process that makes the faults.
 //!
 //! Some faults are noticed only by clients that knew the node before, and docs/safety.md promises no more. So before such a
-//! fault, the storm reads what the clients know. After it, it waits until they have noticed the fault. The checks of the
+//! fault, the run reads what the clients know. After it, it waits until they have noticed the fault. The checks of the
 //! laws do not use this.
 
 use std::fmt::Write;
@@ -15,13 +15,13 @@ use super::time::{Nanos, Time};
 
 /// What a client knows of one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Known {
+pub struct NodeView {
     /// The time since which the client has been connected, with a look that is recent enough to count. Zero if it is not
     /// connected.
     pub since: Nanos,
     /// Whether the node's grants count.
     pub counts: bool,
-    /// When the node was last in a restart delay, even while silent. That may be over before the storm reads it.
+    /// When the node was last in a restart delay, even while silent. That may be over before the run reads it.
     pub barred: Nanos,
     /// The id of the server's run. Empty until the client has seen one.
     pub run: String,
@@ -31,7 +31,7 @@ pub struct Known {
 pub struct Notebook {
     file: PathBuf,
     time: Time,
-    /// [`Known::since`] and [`Known::barred`] of each node.
+    /// [`NodeView::since`] and [`NodeView::barred`] of each node.
     since: Vec<(Nanos, Nanos)>,
 }
 
@@ -73,7 +73,7 @@ impl Notebook {
 }
 
 /// What the client in this process wrote last, and when. `None` until it has written.
-pub fn read(folder: &Path, process: u32) -> Option<(Nanos, Vec<Known>)> {
+pub fn read(folder: &Path, process: u32) -> Option<(Nanos, Vec<NodeView>)> {
     let text = fs::read_to_string(file(folder, process)).ok()?;
     let mut lines = text.lines();
     let at = lines.next()?.parse().expect("a time");
@@ -82,7 +82,7 @@ pub fn read(folder: &Path, process: u32) -> Option<(Nanos, Vec<Known>)> {
             panic!("{line:?}")
         };
         let (since, counts) = (since.parse().expect("a time"), counts == "true");
-        Known { since, counts, barred: barred.parse().expect("a time"), run: run.to_owned() }
+        NodeView { since, counts, barred: barred.parse().expect("a time"), run: run.to_owned() }
     };
     Some((at, lines.map(known).collect()))
 }

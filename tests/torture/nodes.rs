@@ -1,4 +1,4 @@
-//! The nodes of a storm: five server processes of this machine, or the five containers of docker-compose.yml.
+//! The nodes of a run: five server processes of this machine, or the five containers of docker-compose.yml.
 //!
 //! Some faults are made on processes only: they are wiped, filled, kept from saving, put back to an older state, replaced,
 //! and have their clocks set. Only containers are cut off their network. All other faults are made on both, and both stand
@@ -16,7 +16,7 @@ use harness::Proxy;
 pub const NODES: usize = 5;
 
 /// A server that writes to a busy disk before it answers may take seconds.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// See the module.
 pub enum Nodes {
@@ -173,8 +173,8 @@ impl Container {
 /// The answer of a node. Empty if it does not answer.
 fn ask<T: redis::FromRedisValue>(url: &str, command: &[&str]) -> Option<T> {
     let client = redis::Client::open(url).expect("an address");
-    let mut connection = client.get_connection_with_timeout(PATIENCE).ok()?;
-    connection.set_read_timeout(Some(PATIENCE)).ok()?;
+    let mut connection = client.get_connection_with_timeout(TIMEOUT).ok()?;
+    connection.set_read_timeout(Some(TIMEOUT)).ok()?;
     let (name, arguments) = command.split_first().expect("a command");
     redis::cmd(name).arg(arguments).query(&mut connection).ok()
 }

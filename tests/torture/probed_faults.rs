@@ -1,6 +1,6 @@
 //! Faults that clients have to notice by looks at their nodes: lost memory, a server in the place of another, wrong clocks.
 //!
-//! docs/safety.md says which faults are not noticed. This storm leaves them out, as the simulation does:
+//! docs/safety.md says which faults are not noticed. This run leaves them out, as the simulation does:
 //!
 //! | left out | how |
 //! | --- | --- |
@@ -19,10 +19,10 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rustix::process::Signal;
 
 use super::history::{self, Fault, Kind, Target};
-use super::node_status::{self, Known};
+use super::node_status::{self, NodeView};
 use super::nodes::{NODES, Nodes};
+use super::run::{CLIENTS, Torture, signal};
 use super::servers::{DURABLE, Servers};
-use super::storm::{CLIENTS, Storm, signal};
 use super::time::Nanos;
 use super::worker::REST;
 use super::{TTL, ms};
@@ -48,8 +48,8 @@ fn nanos(duration: Duration) -> Nanos {
     duration.as_nanos() as Nanos
 }
 
-impl Storm {
-    /// As [`Storm::hit`].
+impl Torture {
+    /// As [`Torture::hit`].
     pub fn hit_noticed(&mut self, kind: Kind) -> Option<usize> {
         match kind {
             Kind::FlushedAll => self.flush_all(),
@@ -156,8 +156,8 @@ impl Storm {
         for back in [false, true] {
             let away = if nodes.len() == 1 { self.cut_off_two(nodes[0]) } else { Vec::new() };
             let from = self.time.now();
-            let links = |storm: &Self, act: fn(&Proxy)| {
-                storm.proxies.iter().for_each(|row| nodes.iter().for_each(|node| act(&row[*node])));
+            let links = |torture: &Self, act: fn(&Proxy)| {
+                torture.proxies.iter().for_each(|row| nodes.iter().for_each(|node| act(&row[*node])));
             };
             links(self, Proxy::refuse);
             links(self, Proxy::reset);
@@ -249,12 +249,12 @@ impl Storm {
     // Waiting for what the clients know.
 
     /// Waits until each client has noted, from now on, that it knows this. A client that does not has failed.
-    fn until_all(&mut self, what: &str, wanted: impl Fn(&[Known]) -> bool) {
+    fn until_all(&mut self, what: &str, wanted: impl Fn(&[NodeView]) -> bool) {
         self.until_all_at(what, |_, known| wanted(known));
     }
 
     /// The same, with the time of each client's note.
-    fn until_all_at(&mut self, what: &str, wanted: impl Fn(Nanos, &[Known]) -> bool) {
+    fn until_all_at(&mut self, what: &str, wanted: impl Fn(Nanos, &[NodeView]) -> bool) {
         let (asked, began, rest) = (self.time.now(), Instant::now(), self.folder.join(REST));
         for (place, client) in self.clients.iter().enumerate() {
             loop {

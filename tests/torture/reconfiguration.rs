@@ -1,7 +1,7 @@
-//! A change of nodes in a storm: all clients go from three nodes over five to three others, and back, again and again.
+//! A change of nodes in a run: all clients go from three nodes over five to three others, and back, again and again.
 //!
-//! The storm names the step in a file, and waits until every client has taken it. A client that is started again begins
-//! with this step. With `REDQUORUM_STORM_HASTY=1`, the storm does not wait, and the checker should find broken laws.
+//! The run names the step in a file, and waits until every client has taken it. A client that is started again begins
+//! with this step. With `REDQUORUM_TORTURE_HASTY=1`, the run does not wait, and the checker should find broken laws.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use std::time::Duration;
 use redquorum::{ChangeError, Redlock};
 
 use super::history::Pen;
-use super::storm::CLIENTS;
+use super::run::CLIENTS;
 use super::{TTL, ms};
 
 /// The lists, as places in the row of all nodes.
@@ -50,7 +50,7 @@ fn taken(folder: &Path, place: usize) -> PathBuf {
     folder.join(format!("step{place}"))
 }
 
-/// Takes the steps with a client, until the storm is over. It begins with `step`.
+/// Takes the steps with a client, until the run is over. It begins with `step`.
 pub async fn follow(
     redlock: Redlock,
     nodes: Vec<String>,
@@ -119,7 +119,7 @@ impl Changes {
     }
 }
 
-/// The least number of steps in a storm of this length: a whole change there and back takes eight.
+/// The least number of steps in a run of this length: a whole change there and back takes eight.
 pub fn expected(length: Duration) -> usize {
     (length.as_secs() / 30) as usize
 }

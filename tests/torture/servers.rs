@@ -1,4 +1,4 @@
-//! The server processes of a storm, with a spare one that takes the place of another, and the faults of these processes.
+//! The server processes of a run, with a spare one that takes the place of another, and the faults of these processes.
 //!
 //! Each has a clock of its own, if libfaketime is installed and the server starts with it. The clock shows the true time,
 //! plus the error of its node's clock.
@@ -6,15 +6,14 @@
 use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use super::history::Kind;
 use super::ms;
 use super::nodes::NODES;
-use harness::{Cluster, Server, faketime, poll_pause, set_clock};
+use harness::{Poller, Server, ServerSet, faketime, set_clock};
 
 /// This number of servers keep every write: the first ones. The spare does as well.
 pub const DURABLE: usize = 2;
@@ -66,7 +65,7 @@ impl Servers {
             };
             if place < DURABLE || place == NODES { server.aof() } else { server }
         };
-        let servers = Cluster::start_with(NODES + 1, build).into_servers().into_iter();
+        let servers = ServerSet::start_with(NODES + 1, build).into_servers().into_iter();
         let mut nodes: Vec<_> = servers
             .enumerate()
             .map(|(place, server)| Place { server, clock: clock(place), wrong: 0.0 })
@@ -97,7 +96,10 @@ impl Servers {
     /// Copies the data of a durable node. If the node has just lost its data, waits until a client has marked it again.
     pub fn back_up(&self, node: usize) {
         let server = &self.nodes[node].server;
-        assert!(within(ms(15_000), || server.exists(MARKER)), "no client has written the node's marker");
+        assert!(
+            Poller::new(ms(15_000)).block_until(|| server.exists(MARKER)),
+            "no client has written the node's marker"
+        );
         server.back_up(&self.copies[node]);
     }
 
@@ -123,7 +125,7 @@ impl Servers {
                 && is("persistence", "aof_last_bgrewrite_status", "ok")
                 && replica.get(MARKER) == primary.get(MARKER)
         };
-        if !within(ms(20_000), in_step) {
+        if !Poller::new(ms(20_000)).block_until(in_step) {
             replica.command(&["REPLICAOF", "NO", "ONE"]);
             return false;
         }
@@ -171,7 +173,7 @@ impl Servers {
     fn until_shown(&self, node: usize) {
         let wanted = self.missed.as_secs_f64() + self.nodes[node].wrong;
         assert!(
-            within(ms(5_000), || (self.ahead(node) - wanted).abs() < 1.0),
+            Poller::new(ms(5_000)).block_until(|| (self.ahead(node) - wanted).abs() < 1.0),
             "the clock of a server is ahead by {} s instead of {wanted} s",
             self.ahead(node)
         );
@@ -239,19 +241,7 @@ fn finish(kind: Kind, server: &Server) {
 /// Waits until no save is under way.
 fn saved(server: &Server) {
     let is_idle = || server.info("persistence", "rdb_bgsave_in_progress").is_none_or(|saves| saves == "0");
-    assert!(within(ms(60_000), is_idle), "the server's background save does not end");
-}
-
-/// Polls `condition`, and returns whether it held before `limit` had passed.
-fn within(limit: Duration, condition: impl Fn() -> bool) -> bool {
-    let started = Instant::now();
-    while !condition() {
-        if started.elapsed() > limit {
-            return false;
-        }
-        thread::sleep(poll_pause(started));
-    }
-    true
+    assert!(Poller::new(ms(60_000)).block_until(is_idle), "the server's background save does not end");
 }
 
 /// The file that a server would save to.

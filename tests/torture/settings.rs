@@ -1,11 +1,11 @@
-//! The `REDQUORUM_STORM_*` environment variables, which docs/testing.md lists.
+//! The `REDQUORUM_TORTURE_*` environment variables, which docs/testing.md lists.
 
 use std::env;
 use std::num::NonZeroU32;
 use std::str::FromStr;
 use std::time::Duration;
 
-const PREFIX: &str = "REDQUORUM_STORM_";
+const PREFIX: &str = "REDQUORUM_TORTURE_";
 
 /// The settings that every run reads.
 const COMMON: [&str; 3] = ["SECONDS", "SEED", "UNGUARDED"];

@@ -1,4 +1,4 @@
-//! The true time, for all processes of a storm.
+//! The true time, for all processes of a run.
 //!
 //! All clients run on one machine. Its clock may stand still together with them, as in a virtual machine that is paused. The
 //! clocks of the servers, which libfaketime moves, go on meanwhile, and so does the true time. It is this machine's clock
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Nanoseconds on the clock that all processes of this storm share. It goes on in suspend and standstills.
+/// Nanoseconds on the clock that all processes of this run share. It goes on in suspend and standstills.
 pub type Nanos = u64;
 
 /// The file, and the clock that it corrects.
@@ -31,7 +31,7 @@ struct Standstill {
 }
 
 impl Time {
-    /// The time of the storm in this folder.
+    /// The time of the run in this folder.
     pub fn of(folder: &Path) -> Self {
         let file =
             File::options().read(true).write(true).create(true).truncate(false).open(folder.join("time"));

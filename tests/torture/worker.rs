@@ -26,7 +26,7 @@ pub const REST: &str = "rest";
 /// on a shared machine some server gets too little and hangs, which is a fault that the checker does not know of.
 pub const PACED: &str = "paced";
 
-/// Runs until a file says that the storm is over.
+/// Runs until a file says that the run is over.
 pub async fn run(nodes: Vec<String>, folder: &Path) {
     let step = reconfiguration::asked(folder);
     let (present, next) = match step {
@@ -41,7 +41,7 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
         .reply_timeout(REPLY_TIMEOUT)
         .always_batch_sets()
         .lazy();
-    // The restart delay is on, since nodes forget in a storm. It can be switched off, to show that the checker then finds
+    // The restart delay is on, since nodes forget in a run. It can be switched off, to show that the checker then finds
     // violations.
     let builder = if super::settings::is_on("UNGUARDED") { builder.without_restart_delay() } else { builder };
     let redlock = builder.build().await.expect("a client");

@@ -8,7 +8,7 @@ pub mod worker;
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use harness::{Cluster, Mode, Proxy};
+use harness::{Mode, Proxy, ServerSet};
 use redquorum::Redlock;
 use redquorum_bench::nodes::N;
 use redquorum_bench::table::Table;
@@ -31,9 +31,9 @@ const fn ms(millis: u64) -> Duration {
 
 /// Runs a scenario on new servers.
 fn report<G: Into<String>>(
-    scenario: impl AsyncFnOnce(&Cluster) -> Fallible<Vec<Figure<G>>>,
+    scenario: impl AsyncFnOnce(&ServerSet) -> Fallible<Vec<Figure<G>>>,
 ) -> crate::Outcome {
-    let cluster = Cluster::start(N);
+    let cluster = ServerSet::start(N);
     let mut table = Table::new(["measure", "result", "goal"]);
     for (measure, result, goal) in tokio::runtime::Runtime::new()?.block_on(scenario(&cluster))? {
         table.push([measure.to_owned(), result, goal.into()]);
@@ -47,7 +47,7 @@ async fn connect(urls: Vec<String>) -> Fallible<Redlock> {
 }
 
 /// A client at this round trip, which lasts as long as its proxies.
-async fn distant(cluster: &Cluster, round_trip: Duration) -> Fallible<(Redlock, Vec<Proxy>)> {
+async fn distant(cluster: &ServerSet, round_trip: Duration) -> Fallible<(Redlock, Vec<Proxy>)> {
     let proxies = cluster.proxies();
     let redlock = connect(proxies.iter().map(Proxy::url).collect()).await?;
     for proxy in &proxies {

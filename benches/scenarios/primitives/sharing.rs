@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use harness::Cluster;
+use harness::ServerSet;
 use redquorum::Redlock;
 use redquorum_bench::settings::Settings;
 use tokio::time::sleep;
@@ -80,7 +80,7 @@ pub fn rw_lock(settings: &Settings) -> crate::Outcome {
     })
 }
 
-async fn clients(cluster: &Cluster) -> Fallible<Vec<Redlock>> {
+async fn clients(cluster: &ServerSet) -> Fallible<Vec<Redlock>> {
     try_join_all((0..4).map(|_| connect(cluster.urls()))).await
 }
 

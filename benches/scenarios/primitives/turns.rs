@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use harness::{Cluster, Proxy};
+use harness::{Proxy, ServerSet};
 use redquorum::{Guard, LockRequest, Redlock};
 use redquorum_bench::goal::Goal::{self, AtLeast, AtMost};
 use redquorum_bench::settings::Settings;
@@ -137,7 +137,7 @@ async fn readers_enter(clients: &[&Redlock]) -> Fallible<Duration> {
 }
 
 /// The commands that the busiest node executes in a second, including those of scripts, while one client's tasks wait.
-async fn idle_commands(cluster: &Cluster, time: Duration) -> Fallible<f64> {
+async fn idle_commands(cluster: &ServerSet, time: Duration) -> Fallible<f64> {
     let holder = Redlock::builder().nodes(cluster.urls()).ttl(Duration::from_secs(60)).build().await?;
     let mut held = Vec::new();
     for _ in 0..256 {

@@ -4,7 +4,7 @@ use std::process::Stdio;
 use std::time::Instant;
 
 use futures::future::try_join_all;
-use harness::Cluster;
+use harness::ServerSet;
 use redquorum::{AcquireError, Redlock};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::process::{Child, Command};
@@ -15,7 +15,7 @@ use super::{Fallible, SHORT_TTL, connect, ms};
 /// The first argument of such a process.
 pub const NAME: &str = "primitives-worker";
 
-pub(super) fn spawn(cluster: &Cluster, role: &str, number: u64) -> Fallible<Child> {
+pub(super) fn spawn(cluster: &ServerSet, role: &str, number: u64) -> Fallible<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args([NAME, role, &number.to_string()]).args(cluster.urls());
     Ok(command.stdout(Stdio::piped()).kill_on_drop(true).spawn()?)
@@ -23,7 +23,7 @@ pub(super) fn spawn(cluster: &Cluster, role: &str, number: u64) -> Fallible<Chil
 
 /// Runs this many processes, and returns their lines in sorted order.
 pub(super) async fn gather(
-    cluster: &Cluster,
+    cluster: &ServerSet,
     processes: usize,
     role: &str,
     number: u64,

@@ -7,7 +7,7 @@ use regex::Regex;
 use serde_json::Value;
 
 use crate::support::*;
-use harness::{Cluster, Mode, Proxy, Server};
+use harness::{Mode, Proxy, Server, ServerSet};
 
 #[track_caller]
 fn number(value: &Value) -> f64 {
@@ -34,7 +34,7 @@ fn load_result(output: &std::process::Output, expected: i32) -> Value {
 /// A benchmark measures each node, the quorum, contention and one slow node, and leaves nothing behind.
 #[test]
 fn bench_measures_every_phase_and_leaves_no_keys() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let page = scratch.path("bench.html");
     let args = ["--json", "bench", "--count", "40", "--contenders", "2", "--slow", "30ms", "--html"];
     let output = run_to_end(cli(&cluster, &[&args[..], &[page.to_str().expect("a path")]].concat()));
@@ -73,7 +73,7 @@ fn bench_measures_every_phase_and_leaves_no_keys() {
 /// measured.
 #[test]
 fn bench_limits_the_time_it_spends_measuring_a_slow_node() {
-    let cluster = Cluster::start(2);
+    let cluster = ServerSet::start(2);
 
     let output = run_to_end(cli(&cluster, &["bench", "--count", "300", "--contenders", "2"]));
 
@@ -90,8 +90,8 @@ fn bench_limits_the_time_it_spends_measuring_a_slow_node() {
 /// not voting.
 #[test]
 fn bench_reports_slow_and_unreachable_nodes() {
-    let cluster = Cluster::start(3);
-    let bench = |cluster: &Cluster, slow: &str| {
+    let cluster = ServerSet::start(3);
+    let bench = |cluster: &ServerSet, slow: &str| {
         let args = ["bench", "--count", "10", "--contenders", "2", "--slow", slow];
         let output = run_to_end(cli(cluster, &args));
         assert_eq!(code(&output), 0, "{output:?}");
@@ -112,7 +112,7 @@ fn bench_reports_slow_and_unreachable_nodes() {
 
 #[test]
 fn an_unwritable_html_file_is_refused_before_measuring() {
-    let cluster = Cluster::just_started(1);
+    let cluster = ServerSet::just_started(1);
     let output = run_to_end(cli(&cluster, &["bench", "--html", "/nonexistent/bench.html"]));
     assert!(code(&output) == 71 && err(&output).contains("bench.html"), "{output:?}");
     assert!(!cluster[0].exists("redquorum:node"), "it connected");
@@ -121,7 +121,7 @@ fn an_unwritable_html_file_is_refused_before_measuring() {
 /// The node that is slowed is one that the quorum needs, and the prediction uses the next one.
 #[test]
 fn what_if_predicts_latency_without_each_node() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let proxies = cluster.proxies();
     proxies[1].replies(Mode::Delay(Duration::from_millis(100)));
     proxies[2].replies(Mode::Delay(Duration::from_millis(300)));
@@ -147,7 +147,7 @@ fn what_if_predicts_latency_without_each_node() {
 /// A closed loop would send one request into each stall. Here every request that was due during it waits.
 #[test]
 fn fixed_rate_latency_includes_the_stall_of_a_frozen_majority() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     // Few enough in flight that the stall also holds back requests, whose wait must count.
     let mut bench = spawn(cli(&cluster, &words("--json bench --rate 200 --duration 3s --in-flight 10")));
     while !bench.ends_within(Duration::from_millis(500)) {
@@ -166,7 +166,7 @@ fn fixed_rate_latency_includes_the_stall_of_a_frozen_majority() {
 /// Each rate has its figures in the text, in JSON, on the page and in the CSV file.
 #[test]
 fn several_rates_appear_in_text_json_html_and_csv() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let bench = |line: &str| {
         let mut command = cli(&cluster, &words(line));
         command.current_dir(scratch.dir());
@@ -204,7 +204,7 @@ fn several_rates_appear_in_text_json_html_and_csv() {
 
 #[test]
 fn failures_are_counted_by_kind_and_make_the_rate_unsustained() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let bench = spawn(cli(&cluster, &words("--json bench --rate 50 --duration 5s --wait 0")));
     eventually("it measures", || cluster[0].commandstats("set") > 20);
     cluster.command(&["CONFIG", "SET", "maxmemory", "1"]);
@@ -221,7 +221,7 @@ fn failures_are_counted_by_kind_and_make_the_rate_unsustained() {
 
 #[test]
 fn a_very_short_benchmark_reports_no_more_than_the_requested_rate() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
 
     let bench = spawn(cli_with(&cluster.urls(), &words("--json bench --rate 1 --duration 100ms")));
 
@@ -231,7 +231,7 @@ fn a_very_short_benchmark_reports_no_more_than_the_requested_rate() {
 
 #[test]
 fn the_last_request_of_a_schedule_waits_for_a_slow_node() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     proxies[2].replies(Mode::Delay(Duration::from_millis(100)));
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
@@ -245,7 +245,7 @@ fn the_last_request_of_a_schedule_waits_for_a_slow_node() {
 /// With requests in flight on every node.
 #[test]
 fn ctrl_c_reports_what_was_measured_and_leaves_no_key() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(Duration::from_millis(100))));
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
@@ -264,7 +264,7 @@ fn ctrl_c_reports_what_was_measured_and_leaves_no_key() {
 fn ctrl_c_during_an_outage_reports_pending_latency_and_suggests_no_ttl() {
     // With room for one request, the others wait before they start.
     for room in [1000, 1] {
-        let cluster = Cluster::start(3);
+        let cluster = ServerSet::start(3);
         let line = format!("--json bench --rate 50 --duration 1h --wait 1m --in-flight {room}");
         let bench = spawn(cli(&cluster, &words(&line)));
         eventually("it measures", || cluster[0].commandstats("set") > 20);
@@ -282,7 +282,7 @@ fn ctrl_c_during_an_outage_reports_pending_latency_and_suggests_no_ttl() {
 
 #[test]
 fn what_if_reports_how_many_requests_it_excludes() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let assert_says = |bench: Running, pattern: &str| {
         let shown = out(&bench.end()).replace('\n', " ");
         assert!(Regex::new(pattern).expect("a pattern").is_match(&shown), "{shown}");

@@ -1,13 +1,13 @@
 //! Flags, environment variables and the configuration file.
 
 use crate::support::*;
-use harness::Cluster;
+use harness::ServerSet;
 
 /// Flags override the environment, which overrides a file. An error in a file names the file and line, but
 /// shows no contents.
 #[test]
 fn nodes_come_from_flags_environment_or_a_file() {
-    let (cluster, scratch) = (Cluster::start(1), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     let url = cluster[0].url();
     let file = scratch.path("config.toml");
     let with_file = |text: &str| {

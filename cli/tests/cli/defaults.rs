@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use harness::{Cluster, Mode, Proxy, Server};
+use harness::{Mode, Proxy, Server, ServerSet};
 
 use crate::support::{Scratch, cli_with, code, eventually, run_to_end, spawn};
 
@@ -41,7 +41,7 @@ fn run_each_kind(urls: &[String], disturb: impl FnOnce()) {
 
 #[test]
 fn defaults_work_on_new_servers_and_after_a_reconnect() {
-    let cluster = Cluster::just_started(5);
+    let cluster = ServerSet::just_started(5);
     run_each_kind(&cluster.urls(), || cluster.command(&["CLIENT", "KILL", "TYPE", "pubsub"]));
     // Servers report their uptime in whole seconds, so a new process may find them too young for a little longer.
     let uptime = |server: &Server| server.info("server", "uptime_in_seconds")?.parse::<u64>().ok();
@@ -61,7 +61,7 @@ fn defaults_work_on_new_servers_and_after_a_reconnect() {
 /// The commands outlast a TTL after a minority has restarted, and new ones start after all nodes have.
 #[test]
 fn defaults_work_after_a_restart() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     run_each_kind(&cluster.urls(), || {
         // A lock may start on a bare majority. Its first extension writes it to the other nodes.
         let locks = |server: &Server| {
@@ -83,7 +83,7 @@ fn defaults_work_after_a_restart() {
 
 #[test]
 fn defaults_work_on_a_slow_link() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let proxies = cluster.proxies();
     proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(Duration::from_millis(100))));
     run_each_kind(&proxies.iter().map(Proxy::url).collect::<Vec<_>>(), || {});

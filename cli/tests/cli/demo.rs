@@ -3,7 +3,7 @@
 use std::process::Output;
 use std::time::Duration;
 
-use harness::{Cluster, Server, server_where};
+use harness::{Server, ServerSet, server_where};
 use nix::sys::signal::Signal;
 
 use crate::support::{cli_without_nodes, run_to_end, spawn};
@@ -57,7 +57,7 @@ fn demo_passes_in_memory() {
 /// The same on real servers, with faults made by the demo's own proxies.
 #[test]
 fn demo_passes_on_real_servers() {
-    let cluster = Cluster::just_started(5);
+    let cluster = ServerSet::just_started(5);
     assert_all_well(&demo(&cluster.urls()));
     for server in cluster.iter() {
         assert_eq!(server.keys(), [""; 0], "the demo leaves nothing behind");
@@ -70,7 +70,7 @@ fn demo_skips_steps_that_need_denied_scripts() {
     let Some(program) = server_where(|version| version.at_least((8, 4), (8, 1))) else {
         return harness::skip("needs Redis 8.4 or Valkey 8.1");
     };
-    let cluster = Cluster::start_with(3, |_| Server::builder().binary(&program).just_started());
+    let cluster = ServerSet::start_with(3, |_| Server::builder().binary(&program).just_started());
     for denying in [1, 3] {
         for server in cluster.iter().take(denying) {
             server.command(&["ACL", "SETUSER", "default", "-@scripting"]);

@@ -10,15 +10,15 @@ use serde_json::Value;
 
 use crate::doctor_fixes::pasted;
 use crate::support::*;
-use harness::{Cluster, Mode, Server, ServerBuilder};
+use harness::{Mode, Server, ServerBuilder, ServerSet};
 
 /// A server configured as `docs/operations.md` recommends.
 pub fn good() -> ServerBuilder {
     Server::builder().aof().args(["--aof-load-truncated", "no"])
 }
 
-fn good_set() -> Cluster {
-    Cluster::start_with(3, |_| good())
+fn good_set() -> ServerSet {
+    ServerSet::start_with(3, |_| good())
 }
 
 /// Runs `doctor`, and returns its exit code, the names of its findings, and its JSON output.
@@ -151,7 +151,7 @@ fn twenty_healthy_setups_have_no_findings() {
     for set in 0..harness::soak_size::<usize>(20).max(2) {
         let is_mixed = set % 2 == 1;
         let program = |node: usize| programs[(set / 2 + if is_mixed { node } else { 0 }) % programs.len()];
-        let cluster = Cluster::start_with(if set % 3 == 0 { 5 } else { 3 }, |node| {
+        let cluster = ServerSet::start_with(if set % 3 == 0 { 5 } else { 3 }, |node| {
             let server = good().binary(program(node).1);
             if set % 4 < 2 { server.config_file() } else { server }
         });
@@ -318,7 +318,7 @@ fn invalid_node_lists_are_reported() {
 /// A total outage is a danger, whatever its cause. A node that can never vote is not reported as voting soon.
 #[test]
 fn total_outages_are_reported_as_a_danger() {
-    let clustered = Cluster::start_with(3, |_| good().args(["--cluster-enabled", "yes"]));
+    let clustered = ServerSet::start_with(3, |_| good().args(["--cluster-enabled", "yes"]));
     for args in [&[][..], &[]] {
         let (code, found, value) = diagnose(&clustered.urls(), args);
         assert!(code == 2 && found.contains("no-majority") && found.contains("cluster"), "{value:#}");
@@ -438,7 +438,7 @@ fn findings_are_deduplicated_and_can_be_ignored() {
 /// A node without persistence, and one that has just lost its data.
 #[test]
 fn missing_persistence_and_recent_data_loss_are_reported() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     assert_found(&cluster.urls(), &[], 1, &["no-append-only-file"]);
     cluster.iter().for_each(Server::restart);
     assert_found(&cluster.urls(), &[], 2, &["no-append-only-file", "too-young", "no-majority"]);
@@ -455,7 +455,7 @@ fn finding<'a>(value: &'a Value, fault: &str) -> &'a Value {
 /// lost data.
 #[test]
 fn nodes_in_their_restart_delay_form_no_quorum() {
-    let cluster = Cluster::start_with(3, |_| good().just_started());
+    let cluster = ServerSet::start_with(3, |_| good().just_started());
     let (code, found, value) = diagnose(&cluster.urls(), &[]);
     assert_eq!(code, 2, "{value:#}");
     assert_eq!(found, BTreeSet::from(["too-young", "no-majority"].map(str::to_owned)), "{value:#}");
@@ -674,7 +674,7 @@ fn shifted(bytes: &[u8], off: f64) -> Vec<u8> {
 /// In a change of nodes, the doctor names the clients that have not taken its step.
 #[test]
 fn clients_at_other_reconfiguration_steps_are_reported() {
-    let cluster = Cluster::start_with(4, |_| good());
+    let cluster = ServerSet::start_with(4, |_| good());
     let (old, new) = (cluster.urls()[..3].to_vec(), cluster.urls()[1..].to_vec());
     let held = |lists: [&[String]; 2]| {
         let mut command = cli_without_nodes(&[
@@ -712,7 +712,7 @@ fn clients_at_other_reconfiguration_steps_are_reported() {
 /// Invariant: the summary counts only the checks that ran.
 #[test]
 fn the_summary_counts_only_checks_that_were_completed() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for (flags, expected) in [
         (&["--only", "versions-differ"][..], 1),
         (&["--only", "versions-differ,one-node"], 2),
@@ -733,7 +733,7 @@ fn tls_to_a_plain_port_gets_advice_to_change_the_scheme() {
     if !cfg!(feature = "tls") {
         return harness::skip("no TLS here");
     }
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let urls = [cluster[0].url().replace("redis://", "rediss://")];
     let (_, _, value) = diagnose(&urls, &["--only", "unreachable"]);
     let finding = &value["findings"][0];
@@ -743,15 +743,16 @@ fn tls_to_a_plain_port_gets_advice_to_change_the_scheme() {
 /// The check before the last step of a change of nodes must not pass on servers that hide their clients.
 #[test]
 fn a_check_that_cannot_be_made_does_not_pass() {
-    let gate = |cluster: &Cluster| {
+    let gate = |cluster: &ServerSet| {
         let urls = cluster.urls();
         diagnose(&urls[..3], &["--next-nodes", &urls[1..].join(","), "--only", "step-open,step-skipped"])
     };
-    let (code, _, value) = gate(&Cluster::start_with(4, |_| good().args(["--rename-command", "CLIENT", ""])));
+    let (code, _, value) =
+        gate(&ServerSet::start_with(4, |_| good().args(["--rename-command", "CLIENT", ""])));
     assert_eq!((code, &value["looked_for"]), (1, &0.into()), "{value:#}");
     assert!(finding(&value, "unchecked")["what"].to_string().contains("CLIENT LIST"), "{value:#}");
 
-    let cluster = Cluster::start(4);
+    let cluster = ServerSet::start(4);
     cluster[0].kill9();
     assert_eq!(gate(&cluster).0, 0, "a dead node can be replaced: a minority hides no client");
     assert_found(&cluster.urls(), &["--only", "eviction"], 1, &["unchecked"]);
@@ -761,14 +762,14 @@ fn a_check_that_cannot_be_made_does_not_pass() {
 
 #[test]
 fn an_unavailable_config_command_is_only_a_note() {
-    let cluster = Cluster::start_with(3, |_| good().args(["--rename-command", "CONFIG", ""]));
+    let cluster = ServerSet::start_with(3, |_| good().args(["--rename-command", "CONFIG", ""]));
     assert_found(&cluster.urls(), &[], 0, &["limited-access"]);
     assert_found(&cluster.urls(), &["--only", "fsync"], 1, &["unchecked"]);
 }
 
 #[test]
 fn a_sharded_cluster_is_reported() {
-    let shards = Cluster::start_with(2, |_| good().args(["--cluster-enabled", "yes"]));
+    let shards = ServerSet::start_with(2, |_| good().args(["--cluster-enabled", "yes"]));
     for (shard, slots) in shards.iter().zip([0..8_192, 8_192..16_384]) {
         let slots: Vec<_> = slots.map(|slot: u16| slot.to_string()).collect();
         shard.command(

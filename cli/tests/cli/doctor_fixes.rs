@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::doctor::{diagnose, good};
 use crate::support::*;
 use crate::terminal::Terminal;
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 
 /// Pastes a finding's commands into an interactive shell, and returns the output.
 #[track_caller]
@@ -97,7 +97,7 @@ const PLANTS: [Plant; 15] = [
 
 /// Three nodes, one of which has the fault, and their URLs.
 struct Planted {
-    cluster: Cluster,
+    cluster: ServerSet,
     urls: Vec<String>,
     /// Idle connections, if those are the fault.
     _clients: Vec<TcpStream>,
@@ -106,7 +106,7 @@ struct Planted {
 impl Planted {
     fn new(plant: &Plant, with_file: bool) -> Self {
         let server = |_| if with_file { good().config_file() } else { good() };
-        let cluster = Cluster::start_with(3, server);
+        let cluster = ServerSet::start_with(3, server);
         let mut urls = cluster.urls();
         if let Some(user) = plant.user {
             let permissions =
@@ -193,7 +193,7 @@ fn suggested_commands_work_in_every_shell() {
 /// password, and does not read the next line as one.
 #[test]
 fn each_pasted_command_prompts_for_its_own_password() {
-    let cluster = Cluster::start_with(3, |_| good());
+    let cluster = ServerSet::start_with(3, |_| good());
     cluster[1].command(&["ACL", "SETUSER", USER, "reset", "on", ">s3cret", "~*", "&*", "+@all"]);
     // The fix for this sets two settings, the second of which is checked below.
     cluster[1].command(&["CONFIG", "SET", "appendfsync", "everysec"]);
@@ -231,7 +231,7 @@ fn suggested_commands_work_over_tls() {
         return harness::skip("no TLS here");
     }
     let (cluster, encrypted, scratch) =
-        (Cluster::start_with(2, |_| good()), good().tls().start(), Scratch::new());
+        (ServerSet::start_with(2, |_| good()), good().tls().start(), Scratch::new());
     let file = scratch.path("our roots.pem");
     std::fs::copy(encrypted.ca(), &file).expect("a file");
     let urls = [cluster[0].url(), cluster[1].url(), encrypted.url()];
@@ -250,7 +250,7 @@ fn suggested_commands_work_over_tls() {
 /// For a server without `CONFIG`, `doctor` advises editing its configuration and restarting it.
 #[test]
 fn a_server_without_config_gets_advice_instead_of_commands() {
-    let cluster = Cluster::start_with(3, |_| {
+    let cluster = ServerSet::start_with(3, |_| {
         good().args(["--maxmemory-policy", "allkeys-lru", "--rename-command", "CONFIG", ""])
     });
     let (_, found, value) = diagnose(&cluster.urls(), &[]);

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use regex::Regex;
 
 use crate::support::*;
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 
 const PAGE: &str = include_str!("../../../docs/cli.md");
 const JOBS: &str = include_str!("../../../docs/jobs.md");
@@ -65,16 +65,16 @@ fn assert_alike(printed: &str, page: &str) {
 
 /// Five nodes, and a home whose configuration names them.
 struct Home {
-    cluster: Cluster,
+    cluster: ServerSet,
     scratch: Scratch,
 }
 
 impl Home {
     fn new() -> Self {
-        Self::with(Cluster::start(5))
+        Self::with(ServerSet::start(5))
     }
 
-    fn with(cluster: Cluster) -> Self {
+    fn with(cluster: ServerSet) -> Self {
         let home = Self { cluster, scratch: Scratch::new() };
         let nodes = home.cluster.urls().join("\", \"");
         home.write(
@@ -150,14 +150,14 @@ fn status_output_matches_the_manual() {
 
 #[test]
 fn output_of_the_nodes_subcommand_matches_the_manual() {
-    let home = Home::with(Cluster::just_started(5));
+    let home = Home::with(ServerSet::just_started(5));
     let (calls, printed) = console("redquorum nodes");
     assert_alike(&out(&home.shell(&calls)), &printed);
 }
 
 #[test]
 fn doctor_output_matches_the_manual() {
-    let home = Home::with(Cluster::start_with(5, |_| {
+    let home = Home::with(ServerSet::start_with(5, |_| {
         Server::builder().config_file().aof().args(["--aof-load-truncated", "no"])
     }));
     for (node, name, value) in

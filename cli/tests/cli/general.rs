@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use crate::support::*;
 use crate::terminal::Terminal;
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 
 const COMMANDS: &[&str] = &[
     "schema",
@@ -183,7 +183,7 @@ fn usage_errors_show_the_same_usage_as_help() {
 /// top.
 #[test]
 fn help_lists_the_config_sources_that_errors_refer_to() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let twice = format!("{0},{0}", cluster[0].url());
     for url in [twice.as_str(), "redis://[bad"] {
         let mut command = cli_without_nodes(&["nodes"]);
@@ -206,7 +206,7 @@ fn help_lists_the_config_sources_that_errors_refer_to() {
 
 #[test]
 fn a_wrong_password_fails_without_waiting() {
-    let cluster = Cluster::start_with(3, |_| Server::builder().args(["--requirepass", "s3cret"]));
+    let cluster = ServerSet::start_with(3, |_| Server::builder().args(["--requirepass", "s3cret"]));
     for password in [None, Some("wrong")] {
         let mut urls: Vec<_> = cluster.iter().map(|server| server.url_with(None, password, 0)).collect();
         urls[0] = cluster[0].url_with(None, Some("s3cret"), 0);
@@ -254,7 +254,7 @@ fn passwords_never_appear_in_output() {
 /// Invariant: no name or path can inject a line or a terminal escape sequence into the CLI's output.
 #[test]
 fn control_characters_in_names_and_paths_are_escaped() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let odd = "job\x1b[31m\nFORGED\u{202e}";
     for args in [
         &["-v", "run", odd, "--", "true"][..],
@@ -275,7 +275,7 @@ fn control_characters_in_names_and_paths_are_escaped() {
 /// Pipes get colours only on request, and a closed pipe causes no panic.
 #[test]
 fn pipes_get_plain_text() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     assert!(!out(&run_to_end(cli(&cluster, &["nodes"]))).contains('\x1b'));
     assert!(out(&run_to_end(cli(&cluster, &["--color", "always", "nodes"]))).contains('\x1b'));
     let logged = err(&run_to_end(cli(&cluster, &["-vv", "nodes"])));
@@ -297,7 +297,7 @@ fn pipes_get_plain_text() {
 /// Nothing is wider than 80 columns, with addresses and errors of usual length.
 #[test]
 fn subcommand_output_fits_into_80_columns() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     cluster[2].kill9();
     let holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
     eventually("the lock is held", || cluster[0].exists("job") && cluster[1].exists("job"));
@@ -313,7 +313,7 @@ fn subcommand_output_fits_into_80_columns() {
 /// Prometheus metrics for the nodes and for a finished run. `nodes --check` prints nothing on success.
 #[test]
 fn metrics_are_written_in_prometheus_format() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let file = scratch.path("redquorum.prom");
     let path = file.to_str().expect("a path");
     let has = |line: &str| scratch.read("redquorum.prom").lines().any(|found| found.starts_with(line));
@@ -391,7 +391,7 @@ fn usage_errors_show_values_that_cannot_be_passwords() {
 
 #[test]
 fn flock_flags_are_accepted_or_get_a_hint() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     cluster[0].command(&["SET", "müller", "somebody"]);
     for (args, expected, text) in [
         (&["--nonblock", "müller", "--", "true"][..], 75, "redquorum: lock \"müller\" is held"),
@@ -408,7 +408,7 @@ fn flock_flags_are_accepted_or_get_a_hint() {
 
 #[test]
 fn the_metrics_file_has_no_control_characters() {
-    let (cluster, scratch) = (Cluster::start(1), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     let path = scratch.path("metrics");
     run_to_end(cli(&cluster, &["run", "--metrics", path.to_str().expect("a path"), "ü\x1b\r", "--", "true"]));
     assert!(scratch.read("metrics").contains(r#"{key="ü\\u{1b}\\r"}"#), "{}", scratch.read("metrics"));

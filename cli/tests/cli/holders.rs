@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use harness::Cluster;
+use harness::ServerSet;
 use nix::sys::signal::Signal;
 
 use crate::primitives::{call, holding, json};
@@ -24,7 +24,7 @@ fn paste(printed: &str) {
 
 #[test]
 fn holder_metadata_survives_extensions() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let parts = scratch.path("parts").display().to_string();
     call(&cluster, &format!("acquire --ttl 1m --reason नमस्ते deploy --parts {parts}"), 0);
     let before = json(&cluster, "status deploy");
@@ -39,7 +39,7 @@ fn holder_metadata_survives_extensions() {
 
 #[test]
 fn the_owner_of_a_revoked_lock_can_release_it() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let parts = scratch.path("parts").display().to_string();
     call(&cluster, &format!("acquire --ttl 30m deploy --parts {parts}"), 0);
     call(&cluster, "revoke deploy", 0);
@@ -57,7 +57,7 @@ fn the_owner_of_a_revoked_lock_can_release_it() {
 
 #[test]
 fn revoke_prints_commands_that_delete_only_the_dead_holder() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for (flags, code, risk) in [("job", 0, "two holders"), ("--shared job", 64, "beside any reader")] {
         holding(&cluster, &format!("--ttl 30m {flags}")).signal(Signal::SIGKILL);
         let printed = out(&call(&cluster, "revoke job", code));
@@ -73,7 +73,7 @@ fn revoke_prints_commands_that_delete_only_the_dead_holder() {
 
 #[test]
 fn list_has_one_line_for_each_lock_in_a_pipe() {
-    let (cluster, key) = (Cluster::start(3), "k".repeat(59));
+    let (cluster, key) = (ServerSet::start(3), "k".repeat(59));
     let _holder = holding(&cluster, &format!("--reason {} {key}", "why".repeat(30)));
     let listed = out(&call(&cluster, "list", 0));
     assert!(listed.lines().count() == 2 && listed.contains(&key), "{listed}");
@@ -91,7 +91,7 @@ fn the_short_help_of_run_fits_a_screen() {
 
 #[test]
 fn a_semaphore_is_shown_by_its_name() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let holders = [(); 2].map(|()| holding(&cluster, "--permits 2 pool"));
     let waiter = spawn(cli(&cluster, &["run", "--permits", "2", "pool", "--", "true"]));
     eventually("one waits", || json(&cluster, "status pool")["waiting"] == 1);
@@ -115,7 +115,7 @@ fn a_semaphore_is_shown_by_its_name() {
 
 #[test]
 fn a_permit_seen_on_too_few_nodes_is_shown_as_unknown() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for node in &cluster[..2] {
         node.command(&["SET", "pool:slot:0", &"F".repeat(32), "EX", "600"]);
     }
@@ -133,7 +133,7 @@ fn a_permit_seen_on_too_few_nodes_is_shown_as_unknown() {
 #[test]
 fn permits_are_found_on_nodes_that_forbid_exists() {
     for forbidding in [3, 2] {
-        let cluster = Cluster::start(3);
+        let cluster = ServerSet::start(3);
         for node in &cluster[..2] {
             node.command(&["SET", "pool:slot:200", &"F".repeat(32), "EX", "600"]);
         }
@@ -149,7 +149,7 @@ fn permits_are_found_on_nodes_that_forbid_exists() {
 
 #[test]
 fn unreadable_permits_are_not_reported_as_free() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     cluster.command(&["ACL", "SETUSER", "default", "resetkeys", "~pool", "~{pool}*", "~redquorum:*"]);
 
     call(&cluster, "status --free pool", 69);
@@ -158,7 +158,7 @@ fn unreadable_permits_are_not_reported_as_free() {
 
 #[test]
 fn watch_shows_the_permits_of_a_semaphore() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let Some(terminal) = crate::terminal::Terminal::open(cli(&cluster, &["watch", "pool"])) else {
         return harness::skip("needs tmux");
     };
@@ -169,7 +169,7 @@ fn watch_shows_the_permits_of_a_semaphore() {
 
 #[test]
 fn sharing_a_name_between_lock_and_semaphore_causes_a_warning() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for (first, second) in [("k", "--permits 1 k"), ("--permits 9 k", "k")] {
         let holder = holding(&cluster, first);
         assert!(
@@ -181,7 +181,7 @@ fn sharing_a_name_between_lock_and_semaphore_causes_a_warning() {
 
 #[test]
 fn status_shows_a_writer_that_waits_for_readers() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     // A writer has the gate, and has not reached the key's queue yet.
     cluster.command(&["SET", "app:{app:data}:redquorum:gate", &"F".repeat(32), "EX", "600"]);
     assert!(
@@ -194,7 +194,7 @@ fn status_shows_a_writer_that_waits_for_readers() {
 
 #[test]
 fn a_partly_acquired_multi_key_lock_is_shown_as_waiting() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let holder = holding(&cluster, "b");
     let script = "echo started >&2; exec sleep 600";
     let mut both = spawn(cli(&cluster, &["run", "a", "--also", "b", "--", "sh", "-c", script]));
@@ -211,7 +211,7 @@ fn a_partly_acquired_multi_key_lock_is_shown_as_waiting() {
 
 #[test]
 fn nested_calls_that_would_deadlock_fail_at_once() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let run = |flags: &str| format!("{} run --pass-nodes {flags} --", env!("CARGO_BIN_EXE_redquorum"));
     let nested = |outer: &str, inner: &str, code| {
         let refused = err(&call(&cluster, &format!("run --pass-nodes {outer} -- {inner} true"), code));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use harness::{Cluster, Mode, Proxy};
+use harness::{Mode, Proxy, ServerSet};
 use nix::sys::signal::Signal;
 
 use crate::primitives::{call, holding, json, stop};
@@ -12,7 +12,7 @@ use crate::support::*;
 const DONE: &str = "{job}:31:redquorum:done";
 
 /// A job whose command has started, and exits with 0 on a stop signal.
-fn graceful(cluster: &Cluster, flags: &[&str]) -> Running {
+fn graceful(cluster: &ServerSet, flags: &[&str]) -> Running {
     let script = "trap 'exit 0' TERM INT HUP; echo started >&2; while :; do sleep 0.05; done";
     let mut running =
         spawn(cli(cluster, &[&["--json", "run"], flags, &["job", "--", "sh", "-c", script]].concat()));
@@ -22,7 +22,7 @@ fn graceful(cluster: &Cluster, flags: &[&str]) -> Running {
 
 #[test]
 fn a_signalled_job_is_not_marked_done_without_trust_exit_code() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
         let running = graceful(&cluster, &["--once", "1"]);
         running.signal(signal);
@@ -42,7 +42,7 @@ fn a_signalled_job_is_not_marked_done_without_trust_exit_code() {
 
 #[test]
 fn quiet_flag_does_not_hide_the_rerun_warning() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let running = holding(&cluster, "-q --once 1 job");
     running.signal(Signal::SIGTERM);
     let stopped = running.end();
@@ -61,7 +61,7 @@ fn quiet_flag_does_not_hide_the_rerun_warning() {
 
 #[test]
 fn a_signal_before_the_command_starts_is_reported_despite_an_attempt_limit() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let _holder = holding(&cluster, "job");
     let mut waiter = spawn(cli(&cluster, &["run", "--once", "1", "--attempts", "1", "job", "--", "true"]));
     waiter.wait_for_stderr("waiting");
@@ -72,7 +72,7 @@ fn a_signal_before_the_command_starts_is_reported_despite_an_attempt_limit() {
 
 #[test]
 fn exhausted_attempts_are_an_error_even_while_the_lock_is_held() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     call(&cluster, "run --once 1 --attempts 1 job -- false", 1);
     let _holder = holding(&cluster, "--once 2 job");
     call(&cluster, "run --once 1 --attempts 1 --nonblock -E 0 job -- true", 79);
@@ -80,7 +80,7 @@ fn exhausted_attempts_are_an_error_even_while_the_lock_is_held() {
 
 #[test]
 fn rerunning_with_the_again_flag_does_not_shorten_the_retention() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     call(&cluster, "run --once 1 --retention 90d job -- true", 0);
     call(&cluster, "run --once 1 --again job -- true", 0);
     for key in [DONE, "{job}:31:redquorum:attempts", "{job}:redquorum:history"] {
@@ -90,7 +90,7 @@ fn rerunning_with_the_again_flag_does_not_shorten_the_retention() {
 
 #[test]
 fn a_crashed_attempt_counts_until_the_again_flag_is_used() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let crashing = holding(&cluster, "--ttl 3s --once 1 --attempts 1 job");
     eventually("it is shown", || out(&call(&cluster, "status job", 0)).contains("running"));
     crashing.signal(Signal::SIGKILL);
@@ -109,7 +109,7 @@ fn a_crashed_attempt_counts_until_the_again_flag_is_used() {
 
 #[test]
 fn jobs_need_scripts_only_with_an_attempt_limit() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     if !cluster[0].version().at_least((7, 0), (7, 2)) {
         return harness::skip_version("needs PEXPIRE GT (Redis 7.0) to lock without PTTL");
     }
@@ -121,7 +121,7 @@ fn jobs_need_scripts_only_with_an_attempt_limit() {
 
 #[test]
 fn status_and_skipped_runs_report_when_and_where_a_job_ran() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     call(&cluster, "run --once mon --reason \x1b[2J job -- true", 0);
     call(&cluster, "run --once tue job -- false", 1);
     call(&cluster, "run --once wed job -- /no/such/program", 127);
@@ -141,7 +141,7 @@ fn status_and_skipped_runs_report_when_and_where_a_job_ran() {
 
 #[test]
 fn periods_of_the_every_flag_use_the_local_time_zone() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let run = |zone: &str, unit: &str| {
         let mut command =
             cli(&cluster, &["run", "--every", unit, unit, "--", "printenv", "REDQUORUM_PERIOD"]);
@@ -161,7 +161,7 @@ fn periods_of_the_every_flag_use_the_local_time_zone() {
 
 #[test]
 fn flags_that_would_lose_or_repeat_runs_are_refused() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     for (flags, said) in [
         (&["--once", "$(date -u +%F)"][..], "was not expanded"),
         (&["--once", "1", "--retention", "1M"], "`m` for minutes, or `month`"),
@@ -184,7 +184,7 @@ fn flags_that_would_lose_or_repeat_runs_are_refused() {
 
 #[test]
 fn job_records_reach_a_slow_node_before_the_process_exits() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let distant = Proxy::start(&cluster[2]);
     distant.requests(Mode::Delay(Duration::from_millis(60)));
     distant.replies(Mode::Delay(Duration::from_millis(60)));
@@ -200,7 +200,7 @@ fn job_records_reach_a_slow_node_before_the_process_exits() {
 
 #[test]
 fn a_success_record_from_an_older_version_is_honoured_and_keeps_its_ttl() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     cluster[0].command(&["SET", DONE, "1", "EX", "600"]);
     call(&cluster, "run --once 1 --attempts 1 job -- false", 0);
     eventually("it is repaired", || cluster.iter().all(|node| node.exists(DONE)));
@@ -209,7 +209,7 @@ fn a_success_record_from_an_older_version_is_honoured_and_keeps_its_ttl() {
 
 #[test]
 fn hold_at_least_prints_a_nonblock_hint_if_it_had_to_wait() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let holder = holding(&cluster, "job");
     let mut waiter = spawn(cli(&cluster, &["run", "--hold-at-least", "1s", "job", "--", "true"]));
     waiter.wait_for_stderr("waiting");
@@ -222,7 +222,7 @@ fn hold_at_least_prints_a_nonblock_hint_if_it_had_to_wait() {
 
 #[test]
 fn settings_that_would_silently_repeat_a_job_cause_a_warning() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     assert!(err(&call(&cluster, "run -q --once 1 --retention 7 job -- true", 0)).contains("means 7 seconds"));
     assert!(
         err(&call(&cluster, "run -q --once 2\r job -- true", 0)).contains("\"2\\r\" has surrounding space")
@@ -232,7 +232,7 @@ fn settings_that_would_silently_repeat_a_job_cause_a_warning() {
 
 #[test]
 fn a_period_id_that_names_a_month_is_retained_for_three_months() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     call(&cluster, "run --once 2026-12 job -- true", 0);
     let record = cluster[0].keys().into_iter().find(|key| key.ends_with("done"));
     assert!(cluster[0].pttl(record.unwrap()) > Some(Duration::from_secs(92 * 86_400)));
@@ -240,14 +240,14 @@ fn a_period_id_that_names_a_month_is_retained_for_three_months() {
 
 #[test]
 fn the_eviction_warning_names_job_records() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     cluster.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
     assert!(err(&call(&cluster, "run --once 1 job -- true", 0)).contains("job records"));
 }
 
 #[test]
 fn a_failed_attempt_reports_whether_it_will_be_retried() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let first = err(&call(&cluster, "run -q --once 1 --attempts 3 job -- false", 1));
     assert!(first.contains("attempt 1 of 3") && first.contains("tries again"), "{first}");
     let second = call(&cluster, "--json run --once 1 --attempts 3 --max-hold 100ms job -- sleep 60", 124);
@@ -260,7 +260,7 @@ fn a_failed_attempt_reports_whether_it_will_be_retried() {
 
 #[test]
 fn status_reports_whether_the_latest_period_succeeded() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let check =
         |limit, expected| out(&call(&cluster, &format!("status --succeeded-within {limit} job"), expected));
     assert!(check("1h", 80).contains("no finished period"));

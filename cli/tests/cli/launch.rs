@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use nix::sys::signal::Signal;
 
 use crate::support::*;
-use harness::Cluster;
+use harness::ServerSet;
 
 /// The TTL of the locks in these tests.
 const TTL: Duration = Duration::from_secs(2);
@@ -49,7 +49,7 @@ impl Slow {
     }
 
     /// Starts `run` with this executable as its command.
-    fn run(&self, cluster: &Cluster) -> Running {
+    fn run(&self, cluster: &ServerSet) -> Running {
         let program = self.scratch.path("slow");
         let args = ["run", "--ttl", "2s", "job", "--", program.to_str().expect("a path")];
         let running = spawn(cli(cluster, &args));
@@ -76,7 +76,7 @@ impl Drop for Slow {
 
 #[test]
 fn the_lock_is_renewed_while_a_slow_executable_loads() {
-    let (cluster, Some(mut slow)) = (Cluster::start(3), Slow::new()) else { return };
+    let (cluster, Some(mut slow)) = (ServerSet::start(3), Slow::new()) else { return };
     let running = slow.run(&cluster);
 
     sleep(2 * TTL);
@@ -89,7 +89,7 @@ fn the_lock_is_renewed_while_a_slow_executable_loads() {
 
 #[test]
 fn a_slowly_loading_executable_does_not_run_after_redquorum_is_killed() {
-    let (cluster, Some(mut slow)) = (Cluster::start(3), Slow::new()) else { return };
+    let (cluster, Some(mut slow)) = (ServerSet::start(3), Slow::new()) else { return };
     let running = slow.run(&cluster);
     // It loads from the first milliseconds on.
     sleep(TTL / 4);
@@ -107,7 +107,7 @@ fn a_slowly_loading_executable_does_not_run_after_redquorum_is_killed() {
 /// start after the lock has expired.
 #[test]
 fn a_command_does_not_start_after_its_lock_has_expired() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     // With a standard error that is full and not read, the CLI waits for 10 ms at that point.
     let (_reader, full) = std::io::pipe().expect("a pipe");
     let mut filling = Command::new("timeout");

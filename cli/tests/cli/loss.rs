@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use nix::sys::signal::{Signal, kill};
 
 use crate::support::*;
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 
 /// The TTL of the locks in these tests. With less, a busy machine would lose locks by itself.
 const TTL: Duration = Duration::from_secs(5);
@@ -60,7 +60,7 @@ fn expiries(servers: &[Server]) -> Vec<Option<Duration>> {
 
 /// The time at which the key expires on a quorum. Read right after an extension, so that the next one is not
 /// due soon.
-fn fresh_expiry(cluster: &Cluster) -> Duration {
+fn fresh_expiry(cluster: &ServerSet) -> Duration {
     let needed = cluster.len() / 2 + 1;
     let newest = |known: &[Option<Duration>]| {
         let mut known: Vec<_> = known.iter().copied().flatten().collect();
@@ -82,7 +82,7 @@ fn fresh_expiry(cluster: &Cluster) -> Duration {
 /// Causes one loss, optionally after killing the watchdog. Returns how long before the end of validity the
 /// last process logged the time.
 fn lose(loss: Loss, watchdog_too: bool) -> Duration {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let dir = scratch.dir().to_str().expect("a path").to_owned();
     let mut running =
         spawn(cli(&cluster, &["--json", "run", "--ttl", "5s", "job", "--", "bash", "-c", DEAF, &dir]));
@@ -185,7 +185,7 @@ fn no_process_outlives_the_lock_in_200_runs() {
 /// A command that handles the stop signal has until shortly before the end of validity to exit.
 #[test]
 fn the_stop_signal_precedes_sigkill() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let trace = scratch.path("trace");
     // Not HUP: it is ignored if the tests run under `nohup`.
     let script = "trap 'echo asked >> $0; exit 0' USR1; echo up >> $0; while :; do sleep 0.01; done";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::doctor::{diagnose, good};
 use crate::support::*;
-use harness::{Cluster, Mode, Proxy};
+use harness::{Mode, Proxy, ServerSet};
 
 /// Sets the round trip of each proxy, and returns their addresses.
 fn at_distance(proxies: &[Proxy], millis: u64) -> Vec<String> {
@@ -17,7 +17,7 @@ fn at_distance(proxies: &[Proxy], millis: u64) -> Vec<String> {
 
 #[test]
 fn a_short_ttl_works_with_70_ms_latency() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let output = run_to_end(cli_with(
         &at_distance(&proxies, 70),
@@ -29,7 +29,7 @@ fn a_short_ttl_works_with_70_ms_latency() {
 
 #[test]
 fn a_job_survives_replies_that_slow_to_250_ms() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     // Longer than the default TTL.
     let mut running =
@@ -42,7 +42,7 @@ fn a_job_survives_replies_that_slow_to_250_ms() {
 
 #[test]
 fn a_node_with_180_ms_latency_connects() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxy = [Proxy::start(&cluster[2])];
     let urls = [&cluster.urls()[..2], &at_distance(&proxy, 180)].concat();
     let shown = out(&run_to_end(cli_with(&urls, &["nodes"])));
@@ -55,7 +55,7 @@ fn a_node_with_180_ms_latency_connects() {
 
 #[test]
 fn every_command_works_with_300_ms_latency() {
-    let (cluster, scratch) = (Cluster::start_with(3, |_| good()), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start_with(3, |_| good()), Scratch::new());
     let proxies = cluster.proxies();
     let urls = at_distance(&proxies, 300);
     for call in [
@@ -78,7 +78,7 @@ fn every_command_works_with_300_ms_latency() {
 /// The timeouts are so long here that a command which waited for the node would not end.
 #[test]
 fn a_hung_node_is_not_waited_for() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     cluster[0].freeze();
     for call in ["acquire job -p parts", "status job", "release -p parts", "nodes --check"] {
         let mut command = cli(&cluster, &["--connect-timeout", "10m", "--reply-timeout", "10m"]);

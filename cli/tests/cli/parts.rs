@@ -7,17 +7,17 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use crate::support::*;
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 
 /// The steps of a pipeline: separate processes that share a parts file.
 struct Steps {
-    cluster: Cluster,
+    cluster: ServerSet,
     scratch: Scratch,
 }
 
 impl Steps {
     fn new() -> Self {
-        Self { cluster: Cluster::start(3), scratch: Scratch::new() }
+        Self { cluster: ServerSet::start(3), scratch: Scratch::new() }
     }
 
     fn file(&self) -> String {
@@ -173,7 +173,7 @@ fn acquire_releases_the_lock_if_no_parts_file_is_written() {
 /// A lock whose file is damaged cannot be released. The error says that it expires by itself.
 #[test]
 fn a_damaged_parts_file_error_explains_that_the_lock_expires() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let path = scratch.path("parts");
     let file = path.to_str().expect("a path");
     assert_eq!(code(&run_to_end(cli(&cluster, &["acquire", "job", "--parts", file]))), 0);

@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use harness::Cluster;
+use harness::ServerSet;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -11,21 +11,21 @@ use crate::support::*;
 
 /// Runs the CLI with these words, and checks its exit code.
 #[track_caller]
-pub fn call(cluster: &Cluster, words: &str, expected: i32) -> Output {
+pub fn call(cluster: &ServerSet, words: &str, expected: i32) -> Output {
     let output = run_to_end(cli(cluster, &words.split(' ').collect::<Vec<_>>()));
     assert_eq!(code(&output), expected, "{words}: {output:?}");
     output
 }
 
 #[track_caller]
-pub fn json(cluster: &Cluster, words: &str) -> Value {
+pub fn json(cluster: &ServerSet, words: &str) -> Value {
     let value = serde_json::from_str(&out(&call(cluster, &format!("--json {words}"), 0))).unwrap();
     assert_as(words.split(' ').next().unwrap(), &value);
     value
 }
 
 /// A `run` whose command has started.
-pub fn holding(cluster: &Cluster, flags: &str) -> Running {
+pub fn holding(cluster: &ServerSet, flags: &str) -> Running {
     let command = ["--", "sh", "-c", "echo slot=$REDQUORUM_SLOT started >&2; exec sleep 600", "hunter2"];
     let mut running =
         spawn(cli(cluster, &["run"].into_iter().chain(flags.split(' ')).chain(command).collect::<Vec<_>>()));
@@ -40,7 +40,7 @@ pub fn stop(running: Running) -> Output {
 
 #[test]
 fn multiple_keys_are_acquired_and_lost_together() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let holder = holding(&cluster, "b --also c");
     assert!(err(&call(&cluster, "run --wait 0 a --also c -- true", 75)).contains("\"c\" is held"));
     assert_eq!(cluster.values("a"), [None, None, None]);
@@ -65,7 +65,7 @@ fn multiple_keys_are_acquired_and_lost_together() {
 
 #[test]
 fn permits_limit_concurrency_and_assign_slots() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let holders = [(); 2].map(|()| holding(&cluster, "--permits 2 pool"));
     assert!(err(&call(&cluster, "run --permits 2 --wait 0 pool -- true", 75)).contains("2 of 2 are in use"));
     let said = holders.map(|holder| err(&stop(holder))).concat();
@@ -74,7 +74,7 @@ fn permits_limit_concurrency_and_assign_slots() {
 
 #[test]
 fn readers_share_until_a_writer_waits() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let readers = [(); 2].map(|()| holding(&cluster, "--shared data"));
     assert!(out(&call(&cluster, "status data", 0)).contains("held by 2 readers"));
     call(&cluster, "run --wait 0 data -- true", 75);
@@ -89,7 +89,7 @@ fn readers_share_until_a_writer_waits() {
 
 #[test]
 fn once_flag_skips_the_command_only_after_a_success() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let running = holding(&cluster, "--once monday job");
     assert!(err(&call(&cluster, "run --once monday --wait 0 job -- true", 75)).contains("in progress (pid"));
     stop(running);
@@ -104,7 +104,7 @@ fn once_flag_skips_the_command_only_after_a_success() {
 
 #[test]
 fn hold_at_least_keeps_the_lock_after_the_process_exits() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     call(&cluster, "run --ttl 2m --hold-at-least 1m job -- true", 0);
     call(&cluster, "run --wait 0 job -- true", 75);
     call(&cluster, "run --hold-at-least 10ms other -- sleep 0.1", 0);
@@ -113,7 +113,7 @@ fn hold_at_least_keeps_the_lock_after_the_process_exits() {
 
 #[test]
 fn the_holder_is_shown_escaped_and_without_its_arguments() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let holder = holding(&cluster, "--prefix app: --reason a\x1b[2J\nb job");
     for (words, code) in [("status job", 0), ("list", 0), ("run --wait 0 job -- true", 75), ("revoke job", 0)]
     {
@@ -129,7 +129,7 @@ fn the_holder_is_shown_escaped_and_without_its_arguments() {
 
 #[test]
 fn watch_shows_readers_and_long_metadata() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let Some(terminal) = crate::terminal::Terminal::open(cli(&cluster, &["watch", "data", "job"])) else {
         return harness::skip("needs tmux");
     };
@@ -142,7 +142,7 @@ fn watch_shows_readers_and_long_metadata() {
 
 #[test]
 fn list_and_revoke_report_as_json() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     assert_eq!(out(&call(&cluster, "list", 0)), "no locks are held\n");
     call(&cluster, "revoke job", 76);
     let _holder = holding(&cluster, "--ttl 1m job");
@@ -165,7 +165,7 @@ fn list_and_revoke_report_as_json() {
 
 #[test]
 fn invalid_flags_are_usage_errors() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let long = format!("--reason {}", "x".repeat(401));
     let many: Vec<_> = (0..256).map(|key| format!("--also={key}")).collect();
     for flags in [
@@ -185,7 +185,7 @@ fn invalid_flags_are_usage_errors() {
 
 #[test]
 fn list_names_the_nodes_that_it_could_not_scan() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     assert_eq!(err(&call(&cluster, "list", 0)), "");
     cluster[1].kill9();
     cluster[3].command(&["ACL", "SETUSER", "default", "-scan"]);
@@ -200,7 +200,7 @@ fn list_names_the_nodes_that_it_could_not_scan() {
 
 #[test]
 fn run_warns_about_a_wrong_password_on_one_node() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let mut urls = cluster.urls();
     urls[2] = urls[2].replace("://", "://app:hunter2@");
     let mut running =
@@ -226,6 +226,6 @@ fn a_contention_error_on_kvrocks_says_that_readers_hold_the_lock() {
 
 #[test]
 fn a_zero_probe_interval_is_not_described_as_a_timeout() {
-    let message = err(&call(&Cluster::start(1), "--probe-interval 0 list", 64));
+    let message = err(&call(&ServerSet::start(1), "--probe-interval 0 list", 64));
     assert!(message.contains("interval is zero: it must be a positive duration"), "{message}");
 }

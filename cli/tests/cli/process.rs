@@ -8,10 +8,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::support::*;
-use harness::Cluster;
+use harness::ServerSet;
 
 /// The CLI as PID 1 of a container; `None` if this user cannot create one.
-fn first_process(cluster: &Cluster, args: &[&str]) -> Option<Command> {
+fn first_process(cluster: &ServerSet, args: &[&str]) -> Option<Command> {
     contained(&cli(cluster, args))
 }
 
@@ -60,7 +60,7 @@ fn keeps_term(pid: Pid) -> bool {
 /// Invariant: a container exits on a termination signal at any stage: before the lock is acquired, once it
 /// is, and while the command runs.
 fn the_first_process_ends(runs: u64) {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
 
     for run in 0..runs {
         let Some(command) = first_process(&cluster, &["run", "job", "--", "sleep", "20"]) else { return };
@@ -94,7 +94,7 @@ fn pid_1_of_a_container_exits_on_a_signal_in_500_runs() {
 /// Invariant: when the lock is lost, the CLI does not kill an orphan that entered the container from outside.
 #[test]
 fn an_unrelated_orphan_is_not_killed() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let script = "trap '' TERM; echo up > $0; while :; do sleep 0.1; done";
     let trace = scratch.path("up");
     let args = ["run", "--ttl", "4s", "job", "--", "sh", "-c", script, trace.to_str().expect("a path")];
@@ -128,7 +128,7 @@ fn an_unrelated_orphan_is_not_killed() {
 #[test]
 fn a_reused_pid_is_neither_signalled_nor_awaited() {
     let runs = std::env::var("REDQUORUM_STRANGERS").unwrap_or("8".to_owned());
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let number = scratch.path("number");
     let mut inner = cli(&cluster, &["run", "--wait-for-all", "job", "--", "sh", "-c"]);
     inner.arg("echo $$ > $0; (setsid sleep 0.3 >/dev/null 2>&1 &)").arg(&number);
@@ -164,7 +164,7 @@ fn a_reused_pid_is_neither_signalled_nor_awaited() {
 #[cfg(target_os = "linux")]
 #[test]
 fn the_watchdog_is_respawned_after_the_executable_is_replaced() {
-    let (cluster, scratch) = (Cluster::start(1), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     let [old, new] = ["redquorum", "new"].map(|name| scratch.path(name));
     for path in [&old, &new] {
         std::fs::copy(env!("CARGO_BIN_EXE_redquorum"), path).expect("a copy");
@@ -189,7 +189,7 @@ fn the_watchdog_is_respawned_after_the_executable_is_replaced() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_watchdog_that_is_killed_early_is_replaced() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     cluster[0].command(&["SET", "job", "another"]);
     let running = spawn(cli(&cluster, &["run", "--wait", "forever", "job", "--", "sleep", "60"]));
     eventually("there is a guardian", || watchdog(running.pid()).is_some());
@@ -210,7 +210,7 @@ fn a_watchdog_that_is_killed_early_is_replaced() {
 /// lock.
 #[test]
 fn file_descriptor_exhaustion_is_an_error() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let mut refused = 0;
     for files in (4..40).step_by(2) {
         for args in [
@@ -246,7 +246,7 @@ fn file_descriptor_exhaustion_is_an_error() {
 /// Invariant: running out of threads or processes is an error too.
 #[test]
 fn thread_exhaustion_is_an_error() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     // The limit does not apply to root.
     let other = ["--reuid=65534", "--regid=65534", "--clear-groups"];
     let program = env!("CARGO_BIN_EXE_redquorum");

@@ -8,11 +8,11 @@ use nix::sys::signal::Signal;
 
 use crate::support::*;
 use crate::terminal::Terminal;
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 
 #[test]
 fn environment_streams_and_exit_code_pass_through() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let script =
         "cat; echo $REDQUORUM_KEY $REDQUORUM_TTL_MS $REDQUORUM_FENCING_TOKEN; echo oops >&2; exit 42";
     let mut command = cli(&cluster, &["run", "--fenced", "--ttl", "5s", "job", "--", "sh", "-c", script]);
@@ -35,7 +35,7 @@ fn environment_streams_and_exit_code_pass_through() {
 
 #[test]
 fn an_inherited_fencing_token_is_not_passed_to_the_command() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let mut command = cli(&cluster, &["run", "job", "--", "sh", "-c", "echo [$REDQUORUM_FENCING_TOKEN]"]);
     command.env("REDQUORUM_FENCING_TOKEN", "4711");
     assert_eq!(out(&run_to_end(command)), "[]\n");
@@ -44,7 +44,7 @@ fn an_inherited_fencing_token_is_not_passed_to_the_command() {
 /// Covers a signal, a missing or non-executable command, a held lock, no quorum, a usage error, and no nodes.
 #[test]
 fn each_outcome_has_its_exit_code() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let run = |args: &[&str]| run_to_end(cli(&cluster, &[&["run"], args].concat()));
 
     assert_eq!(code(&run(&["job", "--", "true"])), 0);
@@ -85,7 +85,7 @@ fn each_outcome_has_its_exit_code() {
 /// A fresh node may have lost its memory: with the restart delay on, it does not vote, and the error says what to do.
 #[test]
 fn nodes_in_their_restart_delay_form_no_quorum() {
-    let cluster = Cluster::just_started(1);
+    let cluster = ServerSet::just_started(1);
     let mut command = cli_without_nodes(&[
         "--reply-timeout",
         "5s",
@@ -107,7 +107,7 @@ fn nodes_in_their_restart_delay_form_no_quorum() {
 /// A signal to the CLI reaches the command's whole process group, and the CLI exits with the command's code.
 #[test]
 fn signals_reach_the_whole_process_group() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let script = "trap 'echo command >> $0; wait; exit 7' USR1; \
                   sh -c 'trap \"echo child >> $0; exit\" USR1; echo up >> $0; while :; do sleep 0.01; done' $0 & \
                   while :; do sleep 0.01; done";
@@ -126,7 +126,7 @@ fn signals_reach_the_whole_process_group() {
 /// The command does not run, and the waiter leaves the queue.
 #[test]
 fn ctrl_c_while_waiting_ends_the_wait() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let mut holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
     eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
     let waiter = spawn(cli(&cluster, &["--json", "run", "--wait", "forever", "job", "--", "true"]));
@@ -147,7 +147,7 @@ fn ctrl_c_while_waiting_ends_the_wait() {
 /// The command handles Ctrl-C itself, and the lock is released after it exits.
 #[test]
 fn ctrl_c_while_holding_ends_the_command() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let script = "trap 'echo cleaned >> $0; exit 5' INT; echo up >> $0; while :; do sleep 0.01; done";
     let trace = scratch.path("trace");
     let running =
@@ -167,7 +167,7 @@ fn ctrl_c_while_holding_ends_the_command() {
 /// waits for the lock.
 #[test]
 fn ctrl_c_also_ends_the_calling_script() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     for is_held in [false, true] {
         let scratch = Scratch::new();
         let holder = is_held.then(|| spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"])));
@@ -195,7 +195,7 @@ fn ctrl_c_also_ends_the_calling_script() {
 
 #[test]
 fn ctrl_c_while_releasing_keeps_the_exit_code() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let (go, trace) = (scratch.path("go"), scratch.path("trace"));
     let script = "echo up >> $1; while [ -e $1 -a ! -e $0 ]; do sleep 0.01; done; echo ending >> $1; exit 3";
     let args = [go.to_str().expect("a path"), trace.to_str().expect("a path")];
@@ -229,7 +229,7 @@ fn ctrl_c_while_releasing_keeps_the_exit_code() {
 /// Leftover processes are reported. With --wait-for-all the lock is held until they exit.
 #[test]
 fn wait_for_all_flag_holds_the_lock_until_background_processes_exit() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let (go, trace) = (scratch.path("go"), scratch.path("trace"));
     let script = "(setsid sh -c 'echo up >> $1; while [ -e $1 -a ! -e $0 ]; do sleep 0.01; done' $0 $1 >/dev/null 2>&1 &); exit 4";
     let args = [go.to_str().expect("a path"), trace.to_str().expect("a path")];
@@ -252,7 +252,7 @@ fn wait_for_all_flag_holds_the_lock_until_background_processes_exit() {
 #[test]
 #[cfg(target_os = "linux")]
 fn wait_for_all_flag_forwards_termination_signals_to_daemons() {
-    let (cluster, scratch) = (Cluster::start(1), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     let daemon = "trap 'echo asked >> $0; exit' TERM; while [ -d /proc/$1 ]; do sleep 0.01; done; \
                   echo up >> $0; while :; do sleep 0.01; done";
     let script = "(setsid sh -c \"$1\" $0 $$ >/dev/null 2>&1 &); exit 4";
@@ -273,7 +273,7 @@ fn wait_for_all_flag_forwards_termination_signals_to_daemons() {
 #[test]
 #[cfg(target_os = "linux")]
 fn inherited_children_are_neither_awaited_nor_killed() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let runs = std::env::var("REDQUORUM_STRANGERS").map_or(4, |runs| runs.parse().expect("a number"));
     for run in 0..runs {
         let scratch = Scratch::new();
@@ -327,7 +327,7 @@ fn inherited_children_are_neither_awaited_nor_killed() {
 #[test]
 #[cfg(target_os = "linux")]
 fn a_daemon_that_overwrites_its_environment_is_still_tracked() {
-    let (cluster, scratch) = (Cluster::start(1), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     let daemon =
         "exit if fork; setsid; $0 = 'worker: busy'; open F, '>', $ARGV[0]; print F $$; close F; sleep 20";
     // The CLI has a child that is not the command's.
@@ -347,7 +347,7 @@ fn a_daemon_that_overwrites_its_environment_is_still_tracked() {
 /// Invariant: node addresses may contain passwords, so the command gets them only with --pass-nodes.
 #[test]
 fn node_addresses_reach_the_command_only_with_the_pass_nodes_flag() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let script = "echo [$REDQUORUM_NODES]; env | grep -c ^REDQUORUM_RUN=";
     let run = |flags: &[&str]| {
         let args = [&["run"], flags, &["job", "--", "sh", "-c", script]].concat();
@@ -375,7 +375,7 @@ fn a_crash_leaves_no_core_dump_with_passwords() {
     use std::os::unix::process::ExitStatusExt as _;
     use std::process::Command;
 
-    let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().expect("a folder"));
+    let (cluster, folder) = (ServerSet::start(1), tempfile::tempdir().expect("a folder"));
     let with_dumps = |program: &str, args: &[&str]| {
         let mut command = Command::new("sh");
         let script = "ulimit -c unlimited 2>/dev/null; exec \"$@\"";
@@ -400,7 +400,7 @@ fn a_crash_leaves_no_core_dump_with_passwords() {
 
 #[test]
 fn max_hold_stops_the_command() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let output = run_to_end(cli(
         &cluster,
         &[
@@ -425,7 +425,7 @@ fn max_hold_stops_the_command() {
 /// Invariant: --wait also covers nodes that are down at the start, and ends at its limit.
 #[test]
 fn wait_flag_also_waits_for_nodes_that_are_down() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     cluster.iter().for_each(Server::freeze);
     let mut waiting = spawn(cli(&cluster, &["run", "--wait", "forever", "job", "--", "true"]));
     waiting.wait_for_stderr("waiting for lock");
@@ -448,7 +448,7 @@ fn wait_flag_also_waits_for_nodes_that_are_down() {
 /// Invariant: the command gets all of --max-hold, whatever the TTL, and the error names that limit.
 #[test]
 fn max_hold_is_not_shortened_by_the_grace_period() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let began = Instant::now();
     let output = run_to_end(cli(
         &cluster,
@@ -464,7 +464,7 @@ fn max_hold_is_not_shortened_by_the_grace_period() {
 /// A held lock is reported in one line. -v adds the nodes, and -q leaves only the exit code.
 #[test]
 fn verbosity_controls_how_a_held_lock_is_reported() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     cluster.command(&["SET", "job", "somebody"]);
     let message = |flags: &[&str], expected: i32| {
         let output =
@@ -482,7 +482,7 @@ fn verbosity_controls_how_a_held_lock_is_reported() {
 /// A key may look like a flag. A missing key is a usage error.
 #[test]
 fn a_key_may_begin_with_a_dash() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let run = |args: &[&str]| run_to_end(cli(&cluster, &[&["run"], args].concat()));
     let output = run(&["--", "-key", "--", "sh", "-c", "echo $REDQUORUM_KEY $0 $1", "--", "-x"]);
     assert_eq!((code(&output), out(&output).as_str()), (0, "-key -- -x\n"), "{output:?}");
@@ -499,7 +499,7 @@ fn a_key_may_begin_with_a_dash() {
 /// Invariant: SIGTSTP to the CLI suspends it and its command, but no other process of its group.
 #[test]
 fn sigtstp_suspends_only_run_and_its_command() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     // The CLI shares a job with another process, under a shell with job control.
     let inner = cli(&cluster, &["run", "--ttl", "60s", "job", "--", "sleep", "60"]);
     let script = "set -m; (sh -c 'while :; do date +%s%N > $0; sleep 0.01; done' $0/beat & exec \"$@\") & echo $! > $0/pid; \
@@ -529,7 +529,7 @@ fn sigtstp_suspends_only_run_and_its_command() {
 /// A TTL or grace that leaves no time is refused, with the numbers that were given.
 #[test]
 fn a_ttl_or_grace_that_leaves_no_time_is_refused() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let run = |flags: &[&str]| run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "true"]].concat()));
     for (flags, number) in [(&["--ttl", "60ms"][..], "60ms"), (&["--ttl", "1s", "--grace", "700ms"], "700ms")]
     {
@@ -543,7 +543,7 @@ fn a_ttl_or_grace_that_leaves_no_time_is_refused() {
 /// lock, or the same name on other nodes.
 #[test]
 fn a_nested_run_on_the_same_lock_fails_at_once() {
-    let (cluster, others, scratch) = (Cluster::start(3), Cluster::start(1), Scratch::new());
+    let (cluster, others, scratch) = (ServerSet::start(3), ServerSet::start(1), Scratch::new());
     let program = [env!("CARGO_BIN_EXE_redquorum"), "--no-restart-delay"];
     let run =
         |key: &'static str| [&program[..], &["run", "--pass-nodes", "--wait", "forever", key, "--"]].concat();
@@ -568,7 +568,7 @@ fn a_nested_run_on_the_same_lock_fails_at_once() {
 /// Invariant: a command that ran for too long has its whole grace: the lock is held meanwhile.
 #[test]
 fn the_full_grace_period_applies_after_max_hold() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for (grace, expected) in [("0", 0.0), ("300ms", 300.0), ("500ms", 500.0), ("3s", 3_000.0)] {
         let flags = ["--json", "run", "--ttl", "20s", "--max-hold", "50ms", "--grace", grace];
         let output = run_to_end(cli(&cluster, &[&flags[..], &["job", "--", "sleep", "60"]].concat()));
@@ -581,7 +581,7 @@ fn the_full_grace_period_applies_after_max_hold() {
 /// Waiting does not help if nodes have also failed, so the error names them beside the restart delay.
 #[test]
 fn a_restart_delay_error_also_names_failed_nodes() {
-    let cluster = Cluster::just_started(3);
+    let cluster = ServerSet::just_started(3);
     cluster[0].kill9();
     let mut command = cli_without_nodes(&["run", "--ttl", "10m", "--wait", "0", "job", "--", "true"]);
     command.env("REDQUORUM_NODES", cluster.urls().join(","));
@@ -594,7 +594,7 @@ fn a_restart_delay_error_also_names_failed_nodes() {
 /// A longer TTL helps against outages. It does not help if another client deletes or overwrites the key.
 #[test]
 fn no_longer_ttl_is_suggested_when_another_client_removes_the_key() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for (spoil, expected) in [(&["SET", "job", "thief"][..], "prefix"), (&["DEL", "job"], "deleted")] {
         let run = spawn(cli(&cluster, &["run", "--ttl", "3s", "job", "--", "sleep", "60"]));
         eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
@@ -618,7 +618,7 @@ fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
 
     const NOBODY: [&str; 4] = ["--reuid=65534", "--regid=65534", "--clear-groups", "--"];
     const ROOT: [&str; 4] = ["--reuid=0", "--regid=0", "--clear-groups", "--"];
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     // A setuid-root program, like `sudo`.
     let becomes_root = scratch.path("setpriv");
     let program = becomes_root.to_str().expect("a path");
@@ -651,7 +651,7 @@ fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
 /// On a terminal, the command becomes the foreground process group, so it gets Ctrl-C.
 #[test]
 fn the_command_gets_the_terminal_and_ctrl_c() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let script = "trap \"echo caught; exit 9\" INT; echo ready; read line; echo read $line; while :; do sleep 0.01; done";
     let Some(terminal) = Terminal::open(cli(&cluster, &["run", "job", "--", "sh", "-c", script])) else {
         return harness::skip("needs tmux");

@@ -2,13 +2,13 @@
 
 use std::process::Output;
 
-use harness::Cluster;
+use harness::ServerSet;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::support::*;
 
 struct Hosts {
-    cluster: Cluster,
+    cluster: ServerSet,
     scratch: Scratch,
     faketime: std::path::PathBuf,
 }
@@ -19,7 +19,7 @@ impl Hosts {
             harness::skip("needs libfaketime");
             return None;
         };
-        Some(Self { cluster: Cluster::start(1), scratch: Scratch::new(), faketime })
+        Some(Self { cluster: ServerSet::start(1), scratch: Scratch::new(), faketime })
     }
 
     /// Starts a job that prints its period, on a host in `zone` whose clock shows `now`.
@@ -76,7 +76,7 @@ fn the_every_flag_warns_of_a_clock_offset_or_a_skip_long_after_the_last_run() {
 
 #[test]
 fn differing_host_time_zones_cause_a_warning_without_the_zone_flag() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let run = |zone: &str, words: &str| {
         let mut command = cli(&cluster, &words.split(' ').collect::<Vec<_>>());
         command.env("TZ", zone);
@@ -108,7 +108,7 @@ fn time_zones_that_yield_the_same_periods_cause_no_warning() {
 
 #[test]
 fn cron_tz_without_the_zone_flag_causes_a_warning() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let run = |cron_zone: &str, words: &str| {
         let mut command = cli(&cluster, &words.split(' ').collect::<Vec<_>>());
         command.env("TZ", "UTC").env("CRON_TZ", cron_zone);
@@ -130,7 +130,7 @@ fn a_schedule_that_kubernetes_interprets_differently_causes_a_warning() {
 
 #[test]
 fn a_retention_under_a_month_causes_a_warning_if_the_period_id_is_a_month() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let run = |retention| {
         let words = ["run", "-q", "--once", "2026-12", "--retention", retention, "job", "--", "true"];
         err(&run_to_end(cli(&cluster, &words)))
@@ -141,7 +141,7 @@ fn a_retention_under_a_month_causes_a_warning_if_the_period_id_is_a_month() {
 
 #[test]
 fn monthly_periods_with_timestamp_ids_are_retained_for_three_years() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     // A mistyped year is no gap.
     run_once(&cluster, "job", "2999-01-01T00:00:00Z", "false");
     for month in 1..=10 {
@@ -158,7 +158,7 @@ fn monthly_periods_with_timestamp_ids_are_retained_for_three_years() {
 /// Ten consecutive days do not show that the schedule pauses for the rest of the month.
 #[test]
 fn periods_with_timestamp_ids_are_retained_for_a_hundred_times_their_interval() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     (6..=15).for_each(|day| run_once(&cluster, "job", &format!("2020-01-{day:02}T09:00:00Z"), "true"));
 
     let records = cluster[0].keys().into_iter().filter(|key| key.ends_with(":done"));
@@ -168,7 +168,7 @@ fn periods_with_timestamp_ids_are_retained_for_a_hundred_times_their_interval() 
 
 #[test]
 fn the_same_time_in_another_period_id_format_causes_a_warning() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let run = |id| err(&run_to_end(cli(&cluster, &["run", "-q", "--once", id, "job", "--", "true"])));
     assert_eq!(run("2020-01-01T00:00:00Z"), "");
     assert!(run("2020-01-01T01:00+01:00").contains("--once 2020-01-01T00:00:00Z"));
@@ -176,18 +176,18 @@ fn the_same_time_in_another_period_id_format_causes_a_warning() {
 }
 
 /// Runs a command for one period of `job`.
-fn run_once(cluster: &Cluster, job: &str, period: &str, command: &str) {
+fn run_once(cluster: &ServerSet, job: &str, period: &str, command: &str) {
     let output = run_to_end(cli(cluster, &["run", "--once", period, job, "--", command]));
     assert_eq!(code(&output), i32::from(command == "false"), "{output:?}");
 }
 
-fn monitor(cluster: &Cluster, job: &str) -> Output {
+fn monitor(cluster: &ServerSet, job: &str) -> Output {
     run_to_end(cli(cluster, &["status", "--succeeded-within", "1h", job]))
 }
 
 #[test]
 fn monitoring_is_not_misled_by_a_repeat_of_an_earlier_period() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     for [earlier, latest] in [
         ["2020-01-01T03:00:00Z", "2020-01-02T03:00:00Z"],
         ["2020-10-25T02+02:00", "2020-10-25T02+01:00"],
@@ -212,7 +212,7 @@ fn monitoring_is_not_misled_by_a_repeat_of_an_earlier_period() {
 
 #[test]
 fn monitoring_is_not_misled_by_a_backfill_longer_than_the_history() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     for (command, backfill, expected) in [("false", "true", 80), ("true", "false", 0)] {
         run_once(&cluster, command, "2999-01-01", "true");
         run_once(&cluster, command, "2020-02-01", command);
@@ -227,7 +227,7 @@ fn monitoring_is_not_misled_by_a_backfill_longer_than_the_history() {
 /// The job last ran on time six days ago. Catching up on the day after that leaves it overdue.
 #[test]
 fn backfilling_an_old_period_leaves_a_job_overdue() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let today = Timestamp::now().as_second() / 86_400;
     let day = |ago: i64| Timestamp::from_second((today - ago) * 86_400).unwrap();
     run_once(&cluster, "job", &day(6).to_string(), "true");
@@ -248,7 +248,7 @@ fn backfilling_an_old_period_leaves_a_job_overdue() {
 
 #[test]
 fn monitoring_ignores_period_ids_that_are_off_schedule_or_in_the_future() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let soon = format!("{:.0}", Timestamp::now() + SignedDuration::from_hours(1));
     for (command, other, expected) in [("false", "true", 80), ("true", "false", 0)] {
         run_to_end(cli(&cluster, &["run", "--schedule", "@daily", "--zone", "UTC", command, "--", command]));
@@ -274,7 +274,7 @@ fn monitoring_follows_a_change_of_schedule_or_flag() {
 /// The job's zone is chosen so that it is early afternoon there, and the next day has begun further east.
 #[test]
 fn monitoring_of_a_daily_job_ignores_the_next_day() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let hours = 13 - i8::try_from(Timestamp::now().as_second() / 3_600 % 24).unwrap();
     let mut today = cli(&cluster, &["run", "--every", "day", "job", "--", "false"]);
     today.env("TZ", format!("AAA{}", -hours));
@@ -288,7 +288,7 @@ fn monitoring_of_a_daily_job_ignores_the_next_day() {
 
 #[test]
 fn monitoring_keeps_failing_while_a_failed_period_is_retried() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     run_once(&cluster, "job", "a", "true");
     let check = [
         "--pass-nodes",
@@ -310,7 +310,7 @@ fn monitoring_keeps_failing_while_a_failed_period_is_retried() {
 
 #[test]
 fn monitoring_uses_the_last_run_if_period_ids_are_not_comparable() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     for [first, last] in [["b", "a"], ["2020-01-20", "2020-01"], ["2999-01-01", "2020-01-01"]] {
         run_once(&cluster, first, first, "true");
         run_once(&cluster, first, last, "false");
@@ -320,7 +320,7 @@ fn monitoring_uses_the_last_run_if_period_ids_are_not_comparable() {
 
 #[test]
 fn monitoring_still_reports_success_while_a_successful_period_is_rerun() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     run_once(&cluster, "job", "a", "false");
     run_once(&cluster, "job", "b", "true");
     let status = cli(&cluster, &["status", "--succeeded-within", "1h", "job"]);

@@ -5,7 +5,7 @@ use serde_json::Value;
 use nix::sys::signal::Signal;
 
 use crate::support::*;
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 
 fn schema() -> Value {
     serde_json::from_slice(&std::fs::read(harness::top().join("docs/cli.schema.json")).expect("the schema"))
@@ -62,7 +62,7 @@ fn checked(name: Option<&str>, output: &std::process::Output) -> Vec<String> {
 /// Each command, with locks that are free, held and not known, and nodes that are down.
 #[test]
 fn command_output_matches_the_schema() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let parts = scratch.path("lock");
     let parts = parts.to_str().expect("a path");
     let call = |args: &[&str]| run_to_end(cli(&cluster, &[&["--json"], args].concat()));
@@ -90,7 +90,7 @@ fn command_output_matches_the_schema() {
 /// The events of `run`, in the order in which they come.
 #[test]
 fn events_match_the_schema() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let run = |args: &[&str]| cli(&cluster, &[&["--json", "run", "--ttl", "5s"], args].concat());
     assert_eq!(checked(None, &run_to_end(run(&["job", "--", "true"]))), ["acquired", "released"]);
     let held = run_to_end(run(&["--max-hold", "300ms", "job", "--", "sleep", "60"]));
@@ -113,7 +113,7 @@ fn events_match_the_schema() {
 /// With `--json`, standard error has JSON only, also for a wrong call, and whatever the library logs.
 #[test]
 fn every_stderr_line_is_json_with_the_json_flag() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for (args, code_of, event) in [
         (&["-vvv", "run", "job", "--", "true"][..], 0, "log"),
         (&["run", "--no-such-flag", "job", "--", "true"], 64, "error"),

@@ -8,7 +8,7 @@ use regex::Regex;
 use serde_json::Value;
 
 use crate::support::*;
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 
 #[track_caller]
 fn json(output: &std::process::Output) -> Value {
@@ -18,7 +18,7 @@ fn json(output: &std::process::Output) -> Value {
 /// A held lock is shown with its holder and remaining TTL. With --free, the exit code gives the state.
 #[test]
 fn status_distinguishes_free_from_held() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let free = run_to_end(cli(&cluster, &["status", "--free", "job"]));
     assert_eq!(code(&free), 0, "{free:?}");
     assert!(out(&free).contains("free"), "{}", out(&free));
@@ -49,7 +49,7 @@ fn status_distinguishes_free_from_held() {
 /// them.
 #[test]
 fn a_node_that_refuses_locks_is_reported_while_clients_run() {
-    let (cluster, is_over) = (Cluster::start(3), AtomicBool::new(false));
+    let (cluster, is_over) = (ServerSet::start(3), AtomicBool::new(false));
     let _holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
     let list = "redquorum:lists";
     eventually("a client has written down its nodes", || cluster.iter().all(|server| server.exists(list)));
@@ -80,7 +80,7 @@ fn a_node_that_refuses_locks_is_reported_while_clients_run() {
 /// state is unknown, with `null` and a separate exit code.
 #[test]
 fn free_or_held_requires_a_majority_of_eligible_nodes() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let asked = |flags: &[&str]| {
         let output = run_to_end(cli(&cluster, &[flags, &["--json", "status", "--free", "job"]].concat()));
         (code(&output), json(&output))
@@ -108,7 +108,7 @@ fn free_or_held_requires_a_majority_of_eligible_nodes() {
     assert_is("unknown", Value::Null, 69);
 
     // Nodes that may have lost the key do not prove that the lock is free.
-    let young = Cluster::just_started(3);
+    let young = ServerSet::just_started(3);
     let mut command = cli_without_nodes(&["--json", "status", "--free", "job"]);
     command.env("REDQUORUM_NODES", young.urls().join(","));
     let output = run_to_end(command);
@@ -118,7 +118,7 @@ fn free_or_held_requires_a_majority_of_eligible_nodes() {
 /// A key without a TTL is reported with a command that deletes it, whether a majority or one node has it.
 #[test]
 fn a_key_without_a_ttl_is_reported_with_a_delete_command() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let scratch = Scratch::new();
     for nodes in [3, 1] {
         let key = "it's *mine*\u{7}";
@@ -146,7 +146,7 @@ fn a_key_without_a_ttl_is_reported_with_a_delete_command() {
 /// An application's data under a lock's name is no lock, and no command deletes it.
 #[test]
 fn application_data_under_a_lock_name_is_not_deleted() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     cluster.command(&["LPUSH", "job", "work"]);
     let shown = out(&run_to_end(cli(&cluster, &["status", "job"])));
     assert!(shown.contains("data that is no lock") && !shown.contains("redis-cli"), "{shown}");
@@ -156,7 +156,7 @@ fn application_data_under_a_lock_name_is_not_deleted() {
 /// rest is no quorum.
 #[test]
 fn a_duplicate_server_is_reported() {
-    let cluster = Cluster::start(2);
+    let cluster = ServerSet::start(2);
     let twice = vec![cluster[0].url(), format!("redis://localhost:{}", cluster[0].port())];
     let three = [twice.clone(), vec![cluster[1].url()]].concat();
     for guard in [&["--no-restart-delay"][..], &[]] {
@@ -181,7 +181,7 @@ fn a_duplicate_server_is_reported() {
 /// Servers report their uptime in whole seconds, so no fraction is shown.
 #[test]
 fn the_nodes_subcommand_shows_uptime_in_whole_seconds() {
-    let cluster = Cluster::just_started(1);
+    let cluster = ServerSet::just_started(1);
     let shown = out(&run_to_end(cli(&cluster, &["nodes"])));
     let row = Regex::new(r"(?m)^n1 .* [0-9]+ s +[0-9.]+ (µs|ms)$").expect("a pattern");
     assert!(row.is_match(&shown), "{shown}");
@@ -190,7 +190,7 @@ fn the_nodes_subcommand_shows_uptime_in_whole_seconds() {
 /// Nodes that are down are shown with the others. Without a quorum there is an exit code.
 #[test]
 fn unreachable_nodes_are_listed() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let well = run_to_end(cli(&cluster, &["--json", "nodes"]));
     assert_eq!(code(&well), 0, "{well:?}");
     let value = json(&well);

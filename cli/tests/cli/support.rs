@@ -2,21 +2,20 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use harness::{Cluster, poll_pause};
+use harness::{Poller, ServerSet};
 
 /// The timeout for conditions that only have to hold eventually.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The CLI with these nodes and none of the user's configuration.
-pub fn cli(cluster: &Cluster, args: &[&str]) -> Command {
+pub fn cli(cluster: &ServerSet, args: &[&str]) -> Command {
     cli_with(&cluster.urls(), args)
 }
 
@@ -108,13 +107,8 @@ impl Running {
 
     /// Whether it ends within this time.
     pub fn ends_within(&mut self, time: Duration) -> bool {
-        let started = Instant::now();
         let child = self.child.as_mut().expect("it runs");
-        while matches!(child.try_wait(), Ok(None)) {
-            let Some(left) = time.checked_sub(started.elapsed()) else { return false };
-            thread::sleep(poll_pause(started).min(left));
-        }
-        true
+        Poller::new(time).block_until(|| !matches!(child.try_wait(), Ok(None)))
     }
 
     /// Reads standard error until it has this text.
@@ -163,12 +157,8 @@ pub fn is_alive(pid: Pid) -> bool {
 
 /// Waits until a condition holds.
 #[track_caller]
-pub fn eventually(what: &str, mut so: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !so() {
-        assert!(started.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
-        thread::sleep(poll_pause(started));
-    }
+pub fn eventually(what: &str, so: impl FnMut() -> bool) {
+    harness::eventually_blocking(TIMEOUT, what, so);
 }
 
 /// The events that `run --json` wrote to standard error, in order.

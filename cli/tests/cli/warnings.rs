@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::support::*;
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 
 #[test]
 fn run_and_acquire_warn_about_eviction() {
-    let cluster = Cluster::start_with(1, |_| {
+    let cluster = ServerSet::start_with(1, |_| {
         Server::builder().args(["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"])
     });
     let scratch = Scratch::new();
@@ -49,7 +49,7 @@ fn a_key_ttl_above_the_restart_delay_causes_a_warning() {
 
 #[test]
 fn an_outdated_node_list_is_refused_in_a_fleet_of_short_jobs() {
-    let (cluster, stop) = (Cluster::start(4), AtomicBool::new(false));
+    let (cluster, stop) = (ServerSet::start(4), AtomicBool::new(false));
     let urls = cluster.urls();
     let run = |urls: &[String]| run_to_end(cli_with(urls, &["run", "job", "--", "true"]));
     assert_eq!(code(&run(&urls[1..])), 0);
@@ -71,14 +71,14 @@ fn an_outdated_node_list_is_refused_in_a_fleet_of_short_jobs() {
 /// `nodes` takes a lock on each node alone. If that were recorded, other clients would warn about it.
 #[test]
 fn nodes_check_flag_does_not_record_a_node_list() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     assert_eq!(code(&run_to_end(cli(&cluster, &["nodes", "--check"]))), 0);
     assert!(cluster.iter().all(|server| !server.exists("redquorum:lists")));
 }
 
 #[test]
 fn node_lists_that_share_only_a_minority_cause_a_warning_before_the_job_starts() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let urls = cluster.urls();
     let run = |urls: &[String]| {
         let output = run_to_end(cli_with(urls, &["run", "job", "--", "sh", "-c", "echo working >&2"]));
@@ -95,7 +95,7 @@ fn node_lists_that_share_only_a_minority_cause_a_warning_before_the_job_starts()
 
 #[test]
 fn migrating_with_the_next_nodes_flag_causes_no_warning() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let urls = cluster.urls();
     let next = urls[2..].join(",");
     for (urls, flags) in [(&urls[..3], &[][..]), (&urls[..3], &["--next-nodes", &next]), (&urls[2..], &[])] {

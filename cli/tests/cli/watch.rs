@@ -2,12 +2,12 @@
 
 use crate::support::*;
 use crate::terminal::Terminal;
-use harness::Cluster;
+use harness::ServerSet;
 
 /// `watch` shows changes of nodes and locks, exits on `q`, and restores the terminal.
 #[test]
 fn watch_shows_changes_and_restores_the_terminal() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let Some(terminal) = Terminal::open(cli(&cluster, &["watch", "--every", "50ms", "job"])) else {
         return harness::skip("needs tmux");
     };
@@ -34,7 +34,7 @@ fn watch_shows_changes_and_restores_the_terminal() {
 /// Events also go to a file.
 #[test]
 fn watch_fits_any_terminal() {
-    let (cluster, scratch) = (Cluster::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let keys: Vec<_> = (1..=15).map(|number| format!("lock-{number}")).collect();
     let file = scratch.path("events");
     let args =

@@ -1,17 +1,16 @@
 //! A primary with replicas, optionally watched by Sentinels.
 
 use std::ops::Deref;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::{Cluster, Network, Server, ServerBuilder};
+use crate::{Network, Server, ServerBuilder, ServerSet, eventually_blocking};
 
 /// The user as which replicas and Sentinels connect. Taking away its permissions cuts a server off from its peers, while its
 /// clients stay connected.
 const PEER: &str = "peer";
 
 /// Generous, because Sentinels suspend their work for 30 s if a loaded machine stalls them.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Servers that replicate from the first one. Derefs to a slice of [`Server`].
 pub struct Group {
@@ -49,12 +48,15 @@ impl Group {
         down_after_ms: &str,
         place: impl Fn(usize, ServerBuilder) -> ServerBuilder,
     ) -> Self {
-        let servers = Cluster::start_with(servers, |index| place(index, Self::member()));
+        let servers = ServerSet::start_with(servers, |index| place(index, Self::member()));
         let mut group = Self { sentinels: Vec::new(), servers: servers.into_servers() };
         group[1..].iter().for_each(|replica| replica.follow(&group[0]));
-        settle("the replicas are in sync", || group[0].synced_replicas() == group.len() - 1);
+        eventually_blocking(SETTLE_TIMEOUT, "the replicas are in sync", || {
+            group[0].synced_replicas() == group.len() - 1
+        });
         group.sentinels =
-            Cluster::start_with(sentinels, |index| place(index, Server::builder().sentinel())).into_servers();
+            ServerSet::start_with(sentinels, |index| place(index, Server::builder().sentinel()))
+                .into_servers();
         let (port, quorum) = (group[0].port().to_string(), (sentinels / 2 + 1).to_string());
         for sentinel in &group.sentinels {
             sentinel.command(&["SENTINEL", "MONITOR", Self::NAME, group[0].host(), &port, &quorum]);
@@ -71,7 +73,7 @@ impl Group {
             sentinel.command(&[&["SENTINEL", "SET", Self::NAME][..], &settings].concat());
         }
         let known = format!("slaves={},sentinels={sentinels}", group.len() - 1);
-        settle("the Sentinels know the group", || {
+        eventually_blocking(SETTLE_TIMEOUT, "the Sentinels know the group", || {
             group
                 .sentinels
                 .iter()
@@ -95,7 +97,9 @@ impl Group {
 
     /// Waits until every server reports this uptime. A client cannot tell a younger replica from one that has restarted.
     pub fn until_uptime(&self, uptime: Duration) {
-        settle("the servers are old enough", || self.iter().all(|server| server.uptime() >= uptime));
+        eventually_blocking(SETTLE_TIMEOUT, "the servers are old enough", || {
+            self.iter().all(|server| server.uptime() >= uptime)
+        });
     }
 
     /// Restarts a server empty, as a replica of `primary`, and waits until it has synchronised.
@@ -149,7 +153,7 @@ impl Group {
 
     /// Starts a failover while the primary is healthy.
     pub fn fail_over(&self) {
-        settle("a Sentinel accepts the failover", || self.try_fail_over());
+        eventually_blocking(SETTLE_TIMEOUT, "a Sentinel accepts the failover", || self.try_fail_over());
     }
 
     /// Cuts a server off from its replicas and the Sentinels, but not from its clients.
@@ -167,7 +171,7 @@ impl Group {
     /// Makes all servers follow the primary that the Sentinels name, sooner than those would. Returns its index.
     pub fn reunite(&self) -> usize {
         let mut primary = 0;
-        settle("the group has one primary", || {
+        eventually_blocking(SETTLE_TIMEOUT, "the group has one primary", || {
             primary = self.primary();
             let leader = &self[primary];
             let is_usable = leader.is_primary();
@@ -201,7 +205,7 @@ impl Server {
 
     /// Waits until it has this many [`synced_replicas`](Self::synced_replicas).
     pub fn until_replicas(&self, count: usize) {
-        settle("the replicas are in sync", || self.synced_replicas() == count);
+        eventually_blocking(SETTLE_TIMEOUT, "the replicas are in sync", || self.synced_replicas() == count);
     }
 
     /// Takes a backup over the network, as a replica would, with `redis-cli --rdb`.
@@ -222,14 +226,5 @@ impl Server {
         self.command(&["PUBLISH", "harness", ""]);
         let lines = (0..8).map_while(|index| self.info("replication", &format!("slave{index}")));
         lines.filter(|line| line.contains("state=online") && !line.contains("offset=0,")).count()
-    }
-}
-
-/// Blocks until `condition` holds.
-pub(crate) fn settle(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + SETTLE_TIMEOUT;
-    while !condition() {
-        assert!(Instant::now() < deadline, "not within {SETTLE_TIMEOUT:?}: {what}");
-        thread::sleep(Duration::from_millis(50));
     }
 }

@@ -17,6 +17,7 @@ use redis::{FromRedisValue, RedisResult, ToRedisArgs, Value};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tempfile::TempDir;
 
+use crate::polling::Poller;
 use crate::port::Port;
 use crate::tls::{Certificate, Tls};
 
@@ -540,22 +541,21 @@ impl Server {
         let lifeline = child.stdin.take().expect("the pipe was asked for");
         let mut started = Process { child, lifeline, connection: None };
 
-        let spawned = Instant::now();
-        loop {
+        let has_started_or_ended = Poller::new(START_TIMEOUT).block_until(|| {
             if self.socket().exists()
                 && let Ok(mut connection) = self.connect()
                 && redis::cmd("PING").query::<String>(&mut connection).is_ok()
             {
                 started.connection = Some(connection);
-                *process = Some(started);
-                return Ok(());
+                return true;
             }
-            let ended = started.child.try_wait().expect("watch the server");
-            if ended.is_some() || spawned.elapsed() > START_TIMEOUT {
-                return Err(self.log());
-            }
-            thread::sleep(crate::poll_pause(spawned));
+            started.child.try_wait().expect("watch the server").is_some()
+        });
+        if !has_started_or_ended || started.connection.is_none() {
+            return Err(self.log());
         }
+        *process = Some(started);
+        Ok(())
     }
 
     /// Writes the options to a configuration file, unless an earlier start left one.

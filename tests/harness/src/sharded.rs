@@ -2,8 +2,8 @@
 
 use std::ops::Deref;
 
-use crate::group::settle;
-use crate::{Cluster, Port, Server, ServerBuilder, skip_version};
+use crate::group::SETTLE_TIMEOUT;
+use crate::{Port, Server, ServerBuilder, ServerSet, eventually_blocking, skip_version};
 
 /// Servers 0 to 2 are a shard that owns only the slot of [`Sharded::PREFIX`], with 0 as its primary. Server 3 owns all other
 /// slots. Derefs to a slice of [`Server`].
@@ -24,7 +24,7 @@ impl Sharded {
         }
         let ports: Vec<_> = (0..4).map(|_| Port::reserve().expect("a port")).collect();
         let bus = |server: usize| ports[server].number().to_string();
-        let servers = Cluster::start_with(4, |server| member(&ports[server]));
+        let servers = ServerSet::start_with(4, |server| member(&ports[server]));
         let slot = slot(&servers[0]);
         servers[0].command(&["CLUSTER", "ADDSLOTS", &slot.to_string()]);
         servers[3].command(&[
@@ -45,7 +45,7 @@ impl Sharded {
         }
         let primary = id(&servers[0]);
         for replica in &servers[1..3] {
-            settle("a replica knows its primary", || {
+            eventually_blocking(SETTLE_TIMEOUT, "a replica knows its primary", || {
                 replica.try_command(&["CLUSTER", "REPLICATE", &primary]).is_ok()
             });
         }
@@ -84,7 +84,7 @@ impl Sharded {
         }
         let primary = id(&self[primary]);
         for server in &self[first..] {
-            settle("a server knows its primary", || {
+            eventually_blocking(SETTLE_TIMEOUT, "a server knows its primary", || {
                 server.try_command(&["CLUSTER", "REPLICATE", &primary]).is_ok()
             });
         }
@@ -112,7 +112,7 @@ impl Sharded {
     /// Waits until every server knows `primary` with its two replicas.
     fn settle(&self, primary: usize) {
         let follows = format!("slave {}", id(&self[primary]));
-        settle("the cluster agrees on the primary", || {
+        eventually_blocking(SETTLE_TIMEOUT, "the cluster agrees on the primary", || {
             self.iter().all(|server| {
                 ask::<String>(server, &["CLUSTER", "INFO"]).contains("cluster_state:ok")
                     && ask::<String>(server, &["CLUSTER", "NODES"]).matches(&follows).count() == 2
@@ -121,7 +121,9 @@ impl Sharded {
         let marker = format!("{}harness", Self::PREFIX);
         // In a cluster, `PUBLISH` is not replicated.
         self[primary].command(&["SET", &marker, "", "PX", "1"]);
-        settle("the replicas are in sync", || self[primary].synced_replicas() == 2);
+        eventually_blocking(SETTLE_TIMEOUT, "the replicas are in sync", || {
+            self[primary].synced_replicas() == 2
+        });
     }
 }
 

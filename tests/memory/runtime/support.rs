@@ -5,6 +5,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use harness::eventually;
 use redquorum::testing::MemoryCluster;
 use redquorum::{Redlock, RedlockBuilder};
 use tokio::task::JoinHandle;
@@ -130,19 +131,11 @@ pub fn heal(cluster: &MemoryCluster) {
 pub async fn nothing_is_left(cluster: &MemoryCluster, redlock: &Redlock, what: &str) {
     heal(cluster);
     // Within two seconds the client replaces a dead connection, and the undo arrives.
-    within(Duration::from_millis(3_500), what, || holders(cluster) == 0).await;
+    eventually(Duration::from_millis(3_500), what, || holders(cluster) == 0).await;
     let again = redlock.lock(KEY).wait(Duration::from_secs(1)).await;
     assert!(again.is_ok(), "{what}: {again:?}");
     drop(again);
     // If a connection died with a set on it, only the TTL of 10 s proves that the set never came. The limit is 1 % and 1 s
     // more.
-    within(Duration::from_millis(12_200), what, || redlock.pending_cleanups() == 0).await;
-}
-
-async fn within(limit: Duration, what: &str, condition: impl Fn() -> bool) {
-    let started = tokio::time::Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < limit, "{what}: not within {limit:?}");
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
+    eventually(Duration::from_millis(12_200), what, || redlock.pending_cleanups() == 0).await;
 }

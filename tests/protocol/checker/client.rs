@@ -17,7 +17,7 @@ use redquorum::protocol::wait_queue::waiter::Waiter;
 
 use super::coverage::{Seen, Sights};
 use super::host::Requester;
-use super::restarts::{Known, Present};
+use super::restarts::{LossEvidence, Present};
 use super::scope::{Clocks, NODES, Scope, name};
 use super::trace;
 use super::wire::{Call, Purpose};
@@ -45,7 +45,7 @@ pub enum Stimulus {
         owner: Owner,
     },
     /// The client resumes a lock that another process transferred.
-    Resume(Parcel),
+    Resume(LockParts),
     /// Another client has taken the parts of the lock that this one transferred.
     Forget,
     Answer {
@@ -66,9 +66,9 @@ pub enum Stimulus {
     Settle,
 }
 
-/// A lock in transfer to another process, like `LockParts`.
+/// A lock in transfer to another process.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Parcel {
+pub struct LockParts {
     pub owner: Owner,
     /// The end of its validity, if the other process has the same clock.
     pub(super) before: Option<Instant>,
@@ -84,7 +84,7 @@ struct Door {
     open: bool,
     connection: ConnectionId,
     /// The client's evidence of data loss on the node; `None` if the scope restarts no node.
-    known: Option<Known>,
+    known: Option<LossEvidence>,
 }
 
 /// The most leases of one request.
@@ -92,7 +92,7 @@ pub const LEASES: usize = 2;
 
 /// One lease of a client, and what is recorded about it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Tenure {
+pub(super) struct Driver {
     pub lease: Option<Lease>,
     /// The lease's event that the request has yet to take.
     pub event: Option<Event>,
@@ -103,7 +103,7 @@ pub(super) struct Tenure {
 pub struct Client {
     pub(super) number: u8,
     /// By their index in the request. Only the first is ever extended, transferred or resumed.
-    pub(super) tenures: [Tenure; LEASES],
+    pub(super) drivers: [Driver; LEASES],
     pub(super) requester: Requester,
     pub(super) cleanup_queue: CleanupQueue,
     /// The number of cleanup retries in flight.
@@ -112,9 +112,9 @@ pub struct Client {
     pub(super) tries: u8,
     extensions: u8,
     /// A lock that the client has turned into parts, or could not resume.
-    pub(super) parcel: Option<Parcel>,
+    pub(super) parts: Option<LockParts>,
     /// The parts from which the current lease is resumed.
-    pub(super) resumed: Option<Parcel>,
+    pub(super) resumed: Option<LockParts>,
     /// A bit for each of its owners for which a release was sent.
     pub(super) released: u16,
     /// Whether it has lost a split vote.
@@ -169,7 +169,7 @@ pub struct Summary {
     leases: [Option<LeaseSummary>; LEASES],
     /// The owner of its queue entry.
     pub waiter: Option<Owner>,
-    pub parcel: Option<Parcel>,
+    pub parts: Option<LockParts>,
     /// Whether it has started an acquire yet.
     pub begun: bool,
     pub can_try: bool,
@@ -206,17 +206,17 @@ impl Summary {
 impl Client {
     pub fn new(number: u8, scope: &Scope) -> Self {
         let program = scope.clients[usize::from(number)];
-        let door = Door { open: true, connection: ConnectionId(1), known: Known::new(scope) };
+        let door = Door { open: true, connection: ConnectionId(1), known: LossEvidence::new(scope) };
         Self {
             number,
-            tenures: Default::default(),
+            drivers: Default::default(),
             requester: Requester::new(number),
             cleanup_queue: CleanupQueue::default(),
             settling: 0,
             doors: [door; NODES],
             tries: program.tries,
             extensions: program.extensions,
-            parcel: None,
+            parts: None,
             resumed: None,
             released: 0,
             split: false,
@@ -239,13 +239,13 @@ impl Client {
             (0..NODES).map(NodeId::new).filter(|node| is(*node)).for_each(|node| set.insert(node));
             set
         };
-        let lease = self.tenures[0].lease.as_ref();
+        let lease = self.drivers[0].lease.as_ref();
         let held = lease.is_some_and(|lease| lease.validity().is_some());
         let waiter = self.requester.waiter();
         let pauses =
             self.requester.request.as_ref().map_or(self.leases().next().is_none(), Request::is_waiting);
         let idle = pauses && waiter.is_none() && !self.requester.is_probing() && self.tries > 0;
-        let summarize = |Tenure { lease, witness, .. }: &Tenure| {
+        let summarize = |Driver { lease, witness, .. }: &Driver| {
             lease.as_ref().map(|lease| LeaseSummary {
                 owner: lease.owner(),
                 is_on_main_key: *lease.key() == scope.key(),
@@ -254,9 +254,9 @@ impl Client {
             })
         };
         Summary {
-            leases: self.tenures.each_ref().map(summarize),
+            leases: self.drivers.each_ref().map(summarize),
             waiter: waiter.map(Waiter::owner),
-            parcel: self.parcel,
+            parts: self.parts,
             begun: self.tries < program.tries,
             can_try: idle && !program.resumes,
             can_resume: idle && program.resumes,
@@ -320,8 +320,8 @@ impl Client {
                 self.wake(scope, NodeId::new(usize::from(node)), owner, now, effects);
             }
             Stimulus::Transfer => self.transfer(scope, effects),
-            Stimulus::Forget => self.parcel = None,
-            Stimulus::Resume(parcel) => self.resume(scope, parcel, now, effects),
+            Stimulus::Forget => self.parts = None,
+            Stimulus::Resume(parts) => self.resume(scope, parts, now, effects),
             Stimulus::Answer { node, .. } => {
                 if let Some((call, reply)) = answered {
                     awaited = *reply == Reply::Awaited;
@@ -357,12 +357,12 @@ impl Client {
             require(follows, || format!("{} knows of a waiter, and hands nothing over", self.name())),
         );
         // States that differ only in these fields are merged, which keeps the scopes exhaustible.
-        self.tenures.iter_mut().flat_map(|tenure| &mut tenure.lease).for_each(Lease::erase_timings);
+        self.drivers.iter_mut().flat_map(|driver| &mut driver.lease).for_each(Lease::erase_timings);
         self.requester.request.iter_mut().for_each(Request::erase_report);
     }
 
     pub(super) fn leases(&self) -> impl Iterator<Item = &Lease> {
-        self.tenures.iter().filter_map(|tenure| tenure.lease.as_ref())
+        self.drivers.iter().filter_map(|driver| driver.lease.as_ref())
     }
 
     pub fn number(&self) -> u8 {
@@ -382,7 +382,7 @@ impl Client {
         change: impl FnOnce(&mut Lease, Instant),
     ) {
         let now = self.lease_now(scope, index, now);
-        if let Some(lease) = &mut self.tenures[index].lease {
+        if let Some(lease) = &mut self.drivers[index].lease {
             change(lease, now);
         }
     }
@@ -390,11 +390,11 @@ impl Client {
     /// Turns the lock into parts, as `LockGuard::into_parts` does.
     fn transfer(&mut self, scope: &Scope, effects: &mut Effects) {
         effects.tell(|| format!("{} takes its lock apart, for another process", self.name()));
-        let Some(lease) = &mut self.tenures[0].lease else { return };
+        let Some(lease) = &mut self.drivers[0].lease else { return };
         let there = scope.clients[usize::from(self.number)].transfers;
         let before =
             lease.validity().map(|validity| validity.until()).filter(|_| there == Some(Clocks::Same));
-        self.parcel = Some(Parcel {
+        self.parts = Some(LockParts {
             owner: lease.owner(),
             before,
             has_write_in_flight: !lease.is_portable(),
@@ -406,22 +406,22 @@ impl Client {
         effects.sights.add(Seen::Transferred);
     }
 
-    fn resume(&mut self, scope: &Scope, parcel: Parcel, now: Instant, effects: &mut Effects) {
+    fn resume(&mut self, scope: &Scope, parts: LockParts, now: Instant, effects: &mut Effects) {
         self.tries -= 1;
         effects.tell(|| format!("{} resumes the lock", self.name()));
         let carry = |token| Fence::Carry(Carry { token, retention: Retention::new(Retention::LONGEST) });
-        let options = Options { fence: parcel.token.map(carry), ..Options::default() };
-        self.resumed = Some(parcel);
-        let before = parcel.before.unwrap_or(Instant::FAR_FUTURE);
+        let options = Options { fence: parts.token.map(carry), ..Options::default() };
+        self.resumed = Some(parts);
+        let before = parts.before.unwrap_or(Instant::FAR_FUTURE);
         let resumed = Resumed {
             longest_ttl: scope.ttl(),
             before,
-            has_write_in_flight: parcel.has_write_in_flight,
-            may_be_rewritten: parcel.may_be_rewritten,
-            has_uncounted_key: parcel.has_uncounted_key,
+            has_write_in_flight: parts.has_write_in_flight,
+            may_be_rewritten: parts.may_be_rewritten,
+            has_uncounted_key: parts.has_uncounted_key,
         };
-        self.tenures[0].lease =
-            Some(Lease::resume(scope.params(self.number), scope.key(), parcel.owner, resumed, options, now));
+        self.drivers[0].lease =
+            Some(Lease::resume(scope.params(self.number), scope.key(), parts.owner, resumed, options, now));
     }
 
     fn hear(
@@ -463,7 +463,7 @@ impl Client {
             }
         };
         let own = |index: usize| {
-            let lease = self.tenures[index].lease.as_ref()?;
+            let lease = self.drivers[index].lease.as_ref()?;
             (Some(lease.owner()) == call.owner()).then_some((index, lease))
         };
         let Some((index, lease)) = (0..LEASES).find_map(own) else { return };
@@ -488,13 +488,13 @@ impl Client {
         {
             effects.sights.add(Seen::RefusedAtGate);
         }
-        if self.tenures[index].witness.round == Some(number) {
-            self.tenures[index].witness.answered.insert(node);
+        if self.drivers[index].witness.round == Some(number) {
+            self.drivers[index].witness.answered.insert(node);
         }
         if weighed.is_granted() && call.operation.creates() {
-            self.tenures[index].witness.granted.insert(node);
-        } else if weighed.is_granted() && self.tenures[index].witness.round == Some(number) {
-            self.tenures[index].witness.confirmed.insert(node);
+            self.drivers[index].witness.granted.insert(node);
+        } else if weighed.is_granted() && self.drivers[index].witness.round == Some(number) {
+            self.drivers[index].witness.confirmed.insert(node);
         }
         self.feed(scope, index, call, answer, now, effects);
         self.see_decision(scope, index, number, &call.operation, effects);
@@ -504,12 +504,12 @@ impl Client {
     pub(super) fn drain(&mut self, scope: &Scope, index: usize, now: Instant, effects: &mut Effects) {
         loop {
             self.see_validity(scope, index, now, effects);
-            let Some(lease) = &mut self.tenures[index].lease else { return };
+            let Some(lease) = &mut self.drivers[index].lease else { return };
             if let Some(send) = lease.poll_send() {
                 let (owner, cleanup) = (lease.owner(), send.cleanup.clone());
                 let releases = send.operation.releases();
                 self.see_send(scope, index, owner, send.node, send.call, &send.operation, now, effects);
-                if releases && scope.swallows_release(self.tenures[index].witness.granted, send.node) {
+                if releases && scope.swallows_release(self.drivers[index].witness.granted, send.node) {
                     continue;
                 }
                 let purpose = if releases { Purpose::Release } else { Purpose::Lease(send.call) };
@@ -527,10 +527,10 @@ impl Client {
                 {
                     self.cleanup_queue.push(cleanup, scope.cleanup_now(now));
                 }
-                if admitted.is_err() && self.tenures[index].witness.round == Some(send.call) {
-                    self.tenures[index].witness.answered.insert(send.node);
+                if admitted.is_err() && self.drivers[index].witness.round == Some(send.call) {
+                    self.drivers[index].witness.answered.insert(send.node);
                 }
-                if let Some(lease) = &mut self.tenures[index].lease {
+                if let Some(lease) = &mut self.drivers[index].lease {
                     lease.handle_sent(send.node, send.call, admitted, now);
                 }
                 continue;

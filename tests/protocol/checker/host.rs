@@ -24,7 +24,7 @@ use redquorum::protocol::wait_queue::signal::Signals;
 use redquorum::protocol::wait_queue::waiter::{ToSend, Waiter};
 use redquorum::protocol::wait_strategy::Wait;
 
-use super::client::{Client, Effects, LEASES, Tenure};
+use super::client::{Client, Driver, Effects, LEASES};
 use super::coverage::Seen;
 use super::scope::{Asks, NODES, Scope, number_of};
 use super::wire::{Call, Purpose};
@@ -183,7 +183,7 @@ impl Host for Actor<'_> {
 
     fn start_lease(&mut self, index: usize, lease: Lease, bypassed_queue: Option<&Key>) {
         self.client.forget_ended_lease(index, self.now);
-        (self.client.tenures[index].lease, self.client.requester.listens) = (Some(lease), None);
+        (self.client.drivers[index].lease, self.client.requester.listens) = (Some(lease), None);
         let follows_probe = self.client.requester.owners > 1 && self.scope.is_asked_for(Asks::Permit);
         if bypassed_queue.is_none() || follows_probe {
             self.effects.tell(|| format!("{} claims the lock", self.client.name()));
@@ -192,15 +192,15 @@ impl Host for Actor<'_> {
     }
 
     fn lease(&self, index: usize) -> Option<&Lease> {
-        self.client.tenures[index].lease.as_ref()
+        self.client.drivers[index].lease.as_ref()
     }
 
     fn update_lease<T>(&mut self, index: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T> {
-        self.client.tenures[index].lease.as_mut().map(change)
+        self.client.drivers[index].lease.as_mut().map(change)
     }
 
     fn drop_lease(&mut self, index: usize) {
-        let is_held = self.client.tenures[index].witness.acts_until.is_some();
+        let is_held = self.client.drivers[index].witness.acts_until.is_some();
         if is_held && self.scope.has(Bug::WaitsHoldingLaterKey) {
             return;
         }
@@ -328,7 +328,7 @@ impl Client {
     /// Gives the request its lease's event or its signals. Returns whether there was anything.
     pub(super) fn drive(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) -> bool {
         if let Some((index, event)) =
-            (0..LEASES).find_map(|index| Some((index, self.tenures[index].event.take()?)))
+            (0..LEASES).find_map(|index| Some((index, self.drivers[index].event.take()?)))
         {
             // No time passes within a step, so the pause before a retry has to be over when it begins.
             let now = if self.queues(scope) { now } else { now.before(SHORTEST_PAUSE) };
@@ -355,12 +355,12 @@ impl Client {
 
     /// Forgets a lease that is over. Its cleanups handle the replies to its release.
     pub(super) fn forget_ended_lease(&mut self, index: usize, now: Instant) {
-        let tenure = &mut self.tenures[index];
-        if let Some(lease) = tenure.lease.take_if(|lease| lease.end().is_some()) {
+        let driver = &mut self.drivers[index];
+        if let Some(lease) = driver.lease.take_if(|lease| lease.end().is_some()) {
             self.requester.cohorts.get().forget_lease(&lease, now);
         }
-        if tenure.lease.is_none() {
-            *tenure = Tenure::default();
+        if driver.lease.is_none() {
+            *driver = Driver::default();
         }
         if self.leases().next().is_none() {
             self.resumed = None;

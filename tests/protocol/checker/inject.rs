@@ -69,8 +69,8 @@ impl Scope {
 impl Client {
     /// The time that the lease is given.
     pub fn lease_now(&self, scope: &Scope, index: usize, now: Instant) -> Instant {
-        let lease = self.tenures[index].lease.as_ref();
-        match (scope.broken, self.tenures[index].witness.acts_until, lease) {
+        let lease = self.drivers[index].lease.as_ref();
+        match (scope.broken, self.drivers[index].witness.acts_until, lease) {
             (Some(Bug::ExpiredRevived), Some(until), _) if until <= now => {
                 Instant::from_nanos(until.as_nanos() - 1)
             }
@@ -87,7 +87,7 @@ impl Client {
         told: Option<Instant>,
         now: Instant,
     ) -> Option<Instant> {
-        let (before, lease) = (self.tenures[index].witness.acts_until, self.tenures[index].lease.as_ref()?);
+        let (before, lease) = (self.drivers[index].witness.acts_until, self.drivers[index].lease.as_ref()?);
         let took = now.since(lease.round().started());
         match scope.broken {
             Some(Bug::ValidityFromReplies) if before.is_none() => told.map(|until| until.after(took)),
@@ -115,7 +115,7 @@ impl Client {
         let (node, now) = (answer.node, self.lease_now(scope, index, now));
         let extension = matches!(call.operation, Operation::Extend { .. });
         let (absent, acquiring) = (extension && answer.reply == Reply::Absent, call.operation.creates());
-        let Some(lease) = &mut self.tenures[index].lease else { return };
+        let Some(lease) = &mut self.drivers[index].lease else { return };
         let granted = Answer { reply: Reply::Granted, eligibility: Eligibility::COUNTS, ..answer.clone() };
         match scope.broken {
             Some(Bug::UnknownCounts) if matches!(answer.reply, Reply::Unknown(_)) => {
@@ -145,7 +145,7 @@ impl Client {
 
     /// Called before a timeout. The injected bug counts nodes that have not replied as grants.
     pub fn falsify_timeout(&mut self, scope: &Scope, index: usize, now: Instant) {
-        let Some(lease) = self.tenures[index].lease.as_mut().filter(|_| scope.has(Bug::UnknownCounts)) else {
+        let Some(lease) = self.drivers[index].lease.as_mut().filter(|_| scope.has(Bug::UnknownCounts)) else {
             return;
         };
         let open: Vec<_> = lease.round().votes().map(|vote| vote.reply.is_none()).collect();
@@ -166,7 +166,7 @@ impl Client {
         let ranks = scope.ranks();
         let best = ranks.as_slice().first().map_or(0, |node| node.index());
         for node in (0..NODES).map(|node| NodeId::new((best + node) % NODES)).take(nodes) {
-            let Some(lease) = &mut self.tenures[index].lease else { return };
+            let Some(lease) = &mut self.drivers[index].lease else { return };
             grant(lease, node, now);
         }
     }
@@ -180,9 +180,9 @@ impl Client {
         now: Instant,
         effects: &mut Effects,
     ) {
-        let Some(lease) = &self.tenures[index].lease else { return };
+        let Some(lease) = &self.drivers[index].lease else { return };
         let (key, owner) = (lease.key().clone(), lease.owner());
-        let expired = self.tenures[index].witness.acts_until.is_some_and(|until| until <= now);
+        let expired = self.drivers[index].witness.acts_until.is_some_and(|until| until <= now);
         if scope.has(Bug::HealsExpired) && !expired {
             return;
         }
@@ -200,7 +200,7 @@ impl Client {
         now: Instant,
         effects: &mut Effects,
     ) {
-        let Some(lease) = &self.tenures[index].lease else { return };
+        let Some(lease) = &self.drivers[index].lease else { return };
         let (number, owner) = (lease.call(), lease.owner());
         if scope.has(Bug::AsksTwice) && call.purpose == Purpose::Lease(number) {
             self.see_send(scope, index, owner, node, number, &call.operation, now, effects);

@@ -33,13 +33,13 @@ impl Present {
 
 /// A client's evidence of data loss on one node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Known {
+pub struct LossEvidence {
     memory: Memory,
     /// The node's state at the last probe.
     seen: Present,
 }
 
-impl Known {
+impl LossEvidence {
     /// The state after one probe before the search begins; `None` if the scope restarts no node.
     pub fn new(scope: &Scope) -> Option<Self> {
         let longest = match scope.broken {

@@ -154,7 +154,7 @@ impl World {
         let knows = |client: usize| {
             let (summary, wire) = (self.summary(state, client), self.wire(state, client, node));
             summary.owners().any(|own| own == owner)
-                || summary.parcel.is_some_and(|parcel| parcel.owner == owner)
+                || summary.parts.is_some_and(|parts| parts.owner == owner)
                 || summary.pending_cleanups.contains(NodeId::new(node))
                 || wire.requests.iter().any(clears)
                 || wire.replies.iter().any(|(call, _)| clears(call))

@@ -224,11 +224,11 @@ impl Transitions {
     /// Applies a stimulus to a client.
     pub fn take(&mut self, case: ClientCase) -> &Taken {
         let known = self.taken.get(&case).copied().filter(|_| self.story.is_none());
-        let number = known.unwrap_or_else(|| self.work_out(case));
+        let number = known.unwrap_or_else(|| self.compute_transition(case));
         &self.outcomes[number as usize]
     }
 
-    fn work_out(&mut self, case: ClientCase) -> u32 {
+    fn compute_transition(&mut self, case: ClientCase) -> u32 {
         let (client, stimulus, step) = case;
         let mut changed = self.clients.get(client).clone();
         let mut effects =

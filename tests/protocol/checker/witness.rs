@@ -44,7 +44,7 @@ impl Client {
         now: Instant,
         effects: &mut Effects,
     ) {
-        let witness = &mut self.tenures[index].witness;
+        let witness = &mut self.drivers[index].witness;
         let retired = self.released & (1 << number_of(owner)) != 0;
         let heals = operation.creates() && (call != CallId(0) || self.resumed.is_some());
         let same_round = witness.round == Some(call) && !heals;
@@ -101,10 +101,10 @@ impl Client {
     ) {
         let undecided =
             |lease: &&Lease| lease.call() == number && lease.round().verdict() == Verdict::Pending;
-        let Some(_) = self.tenures[index].lease.as_ref().filter(undecided) else { return };
+        let Some(_) = self.drivers[index].lease.as_ref().filter(undecided) else { return };
         // A raise counts only where the claim was granted.
         let raises = matches!(operation, Operation::Raise { .. });
-        let witness = &self.tenures[index].witness;
+        let witness = &self.drivers[index].witness;
         let granted = if operation.creates() { witness.granted } else { witness.confirmed };
         // A waiter's claim retries the nodes that refuse it.
         let asks_again = self.requester.waiter().is_some();
@@ -123,7 +123,7 @@ impl Client {
         if !self.requester.request.as_ref().is_some_and(Request::is_waiting) {
             return;
         }
-        let [first, second] = self.tenures.each_ref().map(|tenure| tenure.witness.acts_until.is_some());
+        let [first, second] = self.drivers.each_ref().map(|driver| driver.witness.acts_until.is_some());
         if first {
             effects.sights.add(Seen::WaitedWithKey);
         }
@@ -136,10 +136,10 @@ impl Client {
     /// Records the validity that the lease reports, and checks each change.
     pub(super) fn see_validity(&mut self, scope: &Scope, index: usize, now: Instant, effects: &mut Effects) {
         let told =
-            self.tenures[index].lease.as_ref().and_then(Lease::validity).map(|validity| validity.until());
+            self.drivers[index].lease.as_ref().and_then(Lease::validity).map(|validity| validity.until());
         let (old, new) =
-            (self.tenures[index].witness.acts_until, self.falsify_validity(scope, index, told, now));
-        self.tenures[index].witness.acts_until = new;
+            (self.drivers[index].witness.acts_until, self.falsify_validity(scope, index, told, now));
+        self.drivers[index].witness.acts_until = new;
         if let (Some(old), Some(new)) = (old, new)
             && old != new
         {
@@ -157,22 +157,22 @@ impl Client {
         effects: &mut Effects,
     ) {
         effects.tell(|| format!("  {} {}", self.name(), trace::of_event(&event)));
-        self.tenures[index].event = self.requester.request.as_ref().map(|_| event);
+        self.drivers[index].event = self.requester.request.as_ref().map(|_| event);
         let needed = scope.quorum().fewest();
         let sight = match event {
             Event::Held(validity) => {
                 let resumed = scope.clients[usize::from(self.number)].resumes;
                 let votes = if resumed {
-                    self.tenures[index].witness.confirmed
+                    self.drivers[index].witness.confirmed
                 } else {
-                    self.tenures[index].witness.granted
+                    self.drivers[index].witness.granted
                 }
                 .len();
                 effects.demand(
                     Invariant::OnlyGrantsCount,
                     require(votes >= needed, || format!("{} holds by {votes} grants", self.name())),
                 );
-                if let Some(before) = self.resumed.and_then(|parcel| parcel.before) {
+                if let Some(before) = self.resumed.and_then(|parts| parts.before) {
                     effects.demand(
                         Invariant::ExpiredIsNotExtended,
                         invariants::expired_is_not_extended(now, before),
@@ -185,7 +185,7 @@ impl Client {
                     Invariant::MinimumValidity,
                     invariants::minimum_validity(now, validity.until(), millis),
                 );
-                let lease = self.tenures[index].lease.as_ref();
+                let lease = self.drivers[index].lease.as_ref();
                 let token = lease.and_then(Lease::fencing_token).map(|token| token.as_u64());
                 effects.token = token.filter(|_| !resumed);
                 if lease.is_some_and(|lease| lease.call() != CallId(0)) && token.is_some() {
@@ -198,7 +198,7 @@ impl Client {
             }
             Event::Failed(failure) => self.failed(scope, index, failure, now),
             Event::Extended(_) => {
-                let confirmed = self.tenures[index].witness.confirmed.len();
+                let confirmed = self.drivers[index].witness.confirmed.len();
                 let enough = confirmed >= needed;
                 effects.demand(
                     Invariant::StillHeldByQuorum,
@@ -215,7 +215,7 @@ impl Client {
     }
 
     fn failed(&mut self, scope: &Scope, index: usize, failure: Failure, now: Instant) -> Seen {
-        let Some(lease) = &mut self.tenures[index].lease else { return Seen::Unavailable };
+        let Some(lease) = &mut self.drivers[index].lease else { return Seen::Unavailable };
         let split = lease.round().majority_holder().is_none();
         if scope.clients[usize::from(self.number)].resumes {
             // An unconfirmed resume leaves the lock as it was. After any other failure, its remaining keys are
@@ -223,7 +223,7 @@ impl Client {
             match failure {
                 Failure::Unavailable => {
                     lease.transfer();
-                    self.parcel = self.resumed.take();
+                    self.parts = self.resumed.take();
                 }
                 _ => lease.abandon(now),
             }

@@ -155,8 +155,8 @@ impl World {
             ];
             events.extend(can.iter().filter(|(can, _)| *can).map(|(_, event)| *event));
             if summary.can_resume {
-                let parcels = (0..self.clients()).filter(|from| self.summary(state, *from).parcel.is_some());
-                events.extend(parcels.map(|from| Event::Resume(name, from as u8)));
+                let all_parts = (0..self.clients()).filter(|from| self.summary(state, *from).parts.is_some());
+                events.extend(all_parts.map(|from| Event::Resume(name, from as u8)));
             }
             for node in 0..NODES {
                 let (wire, place) = (self.wire(state, client, node), node as u8);
@@ -233,9 +233,9 @@ impl World {
             Event::TimeOut(client) => self.stimulate(&mut next, client, Stimulus::TimeOut)?,
             Event::Transfer(client) => self.stimulate(&mut next, client, Stimulus::Transfer)?,
             Event::Resume(client, from) => {
-                if let Some(parcel) = self.summary(&next, from.into()).parcel {
+                if let Some(parts) = self.summary(&next, from.into()).parts {
                     self.stimulate(&mut next, from, Stimulus::Forget)?;
-                    self.stimulate(&mut next, client, Stimulus::Resume(parcel))?;
+                    self.stimulate(&mut next, client, Stimulus::Resume(parts))?;
                 }
             }
             Event::Execute(client, node) => {

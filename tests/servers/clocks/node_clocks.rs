@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clients::{all_vote, builder, client, connected, until_votes};
-use harness::{Cluster, Proxy, Server, faketime, set_clock};
+use harness::{Proxy, Server, ServerSet, faketime, set_clock};
 use redis::Value;
 use redquorum::{FencingToken, Outcome, Redlock};
 use tempfile::{NamedTempFile, TempPath};
@@ -15,14 +15,14 @@ const KEY: &str = "k";
 const BEHIND: i64 = 60;
 
 /// A clock file, and servers of which those in `late` are behind by it. `None` without libfaketime.
-fn with_late_clocks(nodes: usize, late: Range<usize>) -> Option<(TempPath, Cluster)> {
+fn with_late_clocks(nodes: usize, late: Range<usize>) -> Option<(TempPath, ServerSet)> {
     let Some(library) = faketime() else {
         harness::skip("libfaketime is not installed");
         return None;
     };
     let clock = NamedTempFile::new().expect("a file").into_temp_path();
     set_clock(&clock, -(BEHIND as f64));
-    let cluster = Cluster::start_with(nodes, |index| match late.contains(&index) {
+    let cluster = ServerSet::start_with(nodes, |index| match late.contains(&index) {
         true => Server::builder().clock_in(&library, &*clock),
         false => Server::builder(),
     });

@@ -12,7 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clients::{SLACK, SOON, acquired, all_vote, builder, connected, ms};
-use harness::{Cluster, eventually, faketime, set_clock, with_clock_in};
+use harness::{ServerSet, eventually, faketime, set_clock, with_clock_in};
 use redquorum::{AcquireError, IntoNode, Lost, Redlock};
 use rustix::fs::{FlockOperation, flock};
 use rustix::time::{ClockId, clock_gettime};
@@ -68,7 +68,7 @@ fn real_micros() -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wall_clock_step_does_not_affect_locks() {
     let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let folder = tempfile::tempdir().expect("a folder");
     let child =
         child("child_process_steps_its_wall_clock", &cluster.urls(), folder.path(), Some(&library), 0);
@@ -153,7 +153,7 @@ async fn a_process_clock_ten_years_ahead_advances_tokens_by_at_most_ten_seconds_
 /// of holders.
 async fn tokens_rise(count: usize, wipes: usize, library: Option<&Path>) {
     const PROCESSES: usize = 4;
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     // With the restart delay, a server has to be older than the longest TTL before it votes.
     let old = || cluster.iter().all(|server| server.uptime() >= ms(3_000));
     eventually(SOON, "servers old enough to vote", old).await;
@@ -171,7 +171,7 @@ async fn tokens_rise(count: usize, wipes: usize, library: Option<&Path>) {
         })
         .collect();
     let written =
-        || std::fs::metadata(folder.path().join("tokens")).map_or(0, |file| file.len()) as usize / LINE;
+        || std::fs::metadata(folder.path().join("tokens")).map_or(0, |file| file.len()) as usize / LINE_BYTES;
     let watcher = delayed(cluster.urls()).await;
 
     let (mut wiped, mut progress) = (0, (Instant::now(), 0));
@@ -234,7 +234,7 @@ async fn delayed<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
 }
 
 /// Bytes of a line in the file of tokens.
-const LINE: usize = 52;
+const LINE_BYTES: usize = 52;
 
 /// Not a test, but the process that `tokens_rise` starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -254,7 +254,7 @@ async fn child_process_takes_fencing_tokens() {
         flock(&witness, FlockOperation::NonBlockingLockExclusive).expect("the only holder");
         let token = guard.fencing_token().expect("fenced").as_u64();
         let line = format!("{token:>20} {:>20} {:>9}\n", real_micros(), std::process::id());
-        debug_assert_eq!(line.len(), LINE);
+        debug_assert_eq!(line.len(), LINE_BYTES);
         tokens.write_all(line.as_bytes()).expect("written");
         tokio::time::sleep(ms(1)).await;
         // A token that was written after the lock ended says nothing about the order of holders.

@@ -2,7 +2,7 @@
 
 use clients::{SOON, client, ms};
 use futures::future::{try_join, try_join_all};
-use harness::{Cluster, Mode, Proxy, Server, eventually};
+use harness::{Mode, Proxy, Server, ServerSet, eventually};
 use redquorum::{Health, LockGuard, ReadGuard, Redlock};
 
 /// Long enough that a busy machine does not split one round trip in two.
@@ -33,7 +33,7 @@ async fn the_first_lock_takes_three_round_trips_and_8_kb() {
 /// The two near nodes are a quorum, but one of them has just restarted.
 #[tokio::test]
 async fn a_new_client_waits_for_a_distant_node_whose_vote_it_needs() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     cluster[0].restart();
     let proxy = Proxy::start(&cluster[2]);
     proxy.replies(Mode::Delay(ms(200)));
@@ -77,7 +77,7 @@ async fn checks_pipelined_with_the_first_request_take_effect() {
 /// A process that exits cannot resend its release as text, so the handshake must notice the loss of the scripts.
 #[test]
 fn a_release_at_exit_works_after_a_script_flush() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     for flushes in [false, true, false, true] {
         if flushes {
             cluster.command(&["SCRIPT", "FLUSH"]);
@@ -101,7 +101,7 @@ fn a_release_at_exit_works_after_a_script_flush() {
 /// One lock is released alone, and forty in a batch whose script the connection has used before.
 #[test]
 fn a_release_at_exit_works_if_scripts_were_flushed_while_the_lock_was_held() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     for count in [1, 40] {
         runtime().block_on(async {
@@ -120,7 +120,7 @@ fn a_release_at_exit_works_if_scripts_were_flushed_while_the_lock_was_held() {
 /// A server drops a closed connection when it fails to write a reply, with all that it has not read yet.
 #[test]
 fn many_permits_and_read_locks_are_released_at_exit_after_a_script_flush() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime().block_on(async {
         let redlock = start(cluster[0].url()).await;

@@ -5,7 +5,7 @@
 use std::net::Ipv4Addr;
 
 use clients::{SLACK, SOON, connected, ms, sets, until_votes};
-use harness::{Cluster, Network, Server, eventually};
+use harness::{Network, Server, ServerSet, eventually};
 use redquorum::Outcome;
 
 const NAME: &str = "node.redquorum.test";
@@ -15,7 +15,7 @@ const NAME: &str = "node.redquorum.test";
 async fn the_client_follows_a_dns_change() {
     let Some(network) = Network::enter() else { return };
     network.resolve(NAME, &[Ipv4Addr::LOCALHOST]);
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let port = cluster[0].port().to_string();
     let second = Server::builder().just_started().args(["--bind", "127.0.0.2", "--port", &port]).start();
     let nodes = [format!("redis://{NAME}:{port}"), cluster[1].url(), cluster[2].url()];

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clients::fixed_timeout::client;
 use clients::{SOON, acquired, lock_keys, ms};
-use harness::{Cluster, eventually};
+use harness::{ServerSet, eventually};
 use redquorum::{LockGuard, Redlock};
 
 /// Longer than a cleanup may take, so that a leftover key does not expire by itself.
@@ -75,7 +75,7 @@ async fn fifty_late_sets_of_each_kind_are_cleaned_up() {
 
 async fn ghosts_are_cleared(each: usize) {
     const KINDS: [&str; 5] = ["released", "dropped", "by hand", "limited", "resumed"];
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, other) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let keys: Vec<_> = KINDS
         .iter()
@@ -116,7 +116,7 @@ async fn ghosts_are_cleared(each: usize) {
 }
 
 /// Acquires and releases a lock while n1 is frozen, which leaves its set without a reply.
-async fn leave_a_set_unanswered(cluster: &Cluster, redlock: &Redlock, ttl: Duration) {
+async fn leave_a_set_unanswered(cluster: &ServerSet, redlock: &Redlock, ttl: Duration) {
     // The lock that checked the nodes' votes has a longer TTL, so its release must be answered first. A server writes
     // replies at the end of each turn of its event loop, so one more command shows that it has.
     eventually(SOON, "n1 has no lock", || lock_keys(&cluster[0]).is_empty()).await;
@@ -139,7 +139,7 @@ async fn leave_a_set_unanswered(cluster: &Cluster, redlock: &Redlock, ttl: Durat
 /// whatever the key's TTL.
 #[tokio::test]
 async fn one_reply_completes_a_cleanup_once_the_old_connection_is_closed() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     leave_a_set_unanswered(&cluster, &redlock, Duration::from_secs(60)).await;
 
@@ -156,7 +156,7 @@ async fn one_reply_completes_a_cleanup_once_the_old_connection_is_closed() {
 #[tokio::test]
 async fn closing_does_not_wait_for_a_node_that_is_gone() {
     for is_killed in [true, false] {
-        let cluster = Cluster::start(3);
+        let cluster = ServerSet::start(3);
         let redlock = client(cluster.urls()).await;
         leave_a_set_unanswered(&cluster, &redlock, TTL).await;
         if is_killed {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clients::{SLACK, SOON, acquired, builder, ms};
 use futures::future::join_all;
-use harness::{Cluster, Server, eventually};
+use harness::{Server, ServerSet, eventually};
 use redquorum::{Health, Redlock};
 
 fn rejected(server: &Server) -> u64 {
@@ -29,7 +29,7 @@ async fn a_node_at_maxclients_is_retried_with_backoff_by_many_clients() {
 async fn full_of_clients(number: u64, time: Duration) {
     // After six attempts the rate is one in two seconds. A pause is then at least 1.8 s.
     let most = 6 + time.as_secs() * 10 / 18;
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let full = &cluster[0];
     let clients = join_all((0..number).map(|_| clients::client(cluster.urls()))).await;
     let trouble = |redlock: &Redlock| redlock.nodes()[0].health.to_string();

@@ -1,10 +1,10 @@
 //! Slow, broken and exhausted connections, and the cleanup after lost replies.
 
+mod broken_links;
 mod cold_start;
+mod default_timeouts;
 mod dns;
-mod environment;
 mod leftovers;
 mod max_clients;
-mod networks;
 mod replies;
-mod transport;
+mod runtime_changes;

@@ -9,7 +9,7 @@ use clients::{
     REPLY, SLACK, SOON, TTL, acquired, connected, count, is_unknown, keys_left, ms, quorum_value, scripts,
     sets, timed,
 };
-use harness::{Cluster, Mode, Proxy, eventually};
+use harness::{Mode, Proxy, ServerSet, eventually};
 use redquorum::{AcquireError, ReleaseError};
 
 /// This long after the fault is over, no key is left of a request without a reply.
@@ -22,7 +22,7 @@ fn urls(proxies: &[Proxy]) -> Vec<String> {
 /// A set whose reply is lost may have been executed. So a failed round undoes it everywhere.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_replies_leave_no_key() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let redlock = client(urls(&proxies)).await;
     let before = sets(&cluster[0]);
@@ -43,7 +43,7 @@ async fn lost_replies_leave_no_key() {
 /// quorum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn release_reaches_the_node_whose_reply_was_lost() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let redlock = client(urls(&proxies)).await;
     proxies[2].replies(Mode::Drop);
@@ -63,7 +63,7 @@ async fn release_reaches_the_node_whose_reply_was_lost() {
 async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
     const CLIENTS: usize = 10;
     let rounds: usize = harness::repeats(12, 100);
-    let cluster = Arc::new(Cluster::start(5));
+    let cluster = Arc::new(ServerSet::start(5));
     // For each client, until when its present hold is valid. On a busy machine a hold may outlast that.
     let holders = Arc::new(std::sync::Mutex::new([None; CLIENTS]));
     let held = Arc::new(AtomicU64::new(0));
@@ -109,7 +109,7 @@ async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
 /// A grant may arrive long after the quorum was reached and the lock was released. It is undone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_grant_is_released() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let proxies = cluster.proxies();
     let redlock = connected(builder(urls(&proxies)).reply_timeout(ms(5_000))).await;
     let before = sets(&cluster[4]);
@@ -128,7 +128,7 @@ async fn late_grant_is_released() {
 /// An acquire that is dropped at any moment leaves no key, and no traffic.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_acquires_leave_no_key() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let redlock = client(urls(&proxies)).await;
     let before = sets(&cluster[0]);
@@ -158,7 +158,7 @@ async fn dropped_acquires_leave_no_key() {
 /// After a lost reply to a release, the error never says that the lock was expired or taken over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_reply_to_a_release_is_unconfirmed_at_worst() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let redlock = client(urls(&proxies)).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
@@ -181,7 +181,7 @@ async fn a_lost_reply_to_a_release_is_unconfirmed_at_worst() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_set_executed_after_a_node_unfreezes_is_released() {
     for frozen_for in [ms(100), ms(700), ms(1_600)] {
-        let cluster = Cluster::start(3);
+        let cluster = ServerSet::start(3);
         let redlock = client(cluster.urls()).await;
         let before = sets(&cluster[0]);
         cluster[0].freeze();
@@ -207,7 +207,7 @@ async fn a_set_executed_after_a_node_unfreezes_is_released() {
 async fn a_pending_release_reaches_a_node_that_recovers() {
     // Three stages: silent but still trusted, suspect, and disconnected.
     for held_for in [ms(0), ms(700), ms(1_600)] {
-        let cluster = Cluster::start(3);
+        let cluster = ServerSet::start(3);
         let redlock = client(cluster.urls()).await;
         let before = sets(&cluster[2]);
         cluster[2].freeze();
@@ -226,7 +226,7 @@ async fn a_pending_release_reaches_a_node_that_recovers() {
 /// undo on the new connection found no key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_that_overtook_its_set_is_repeated() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let slow = Proxy::start(&cluster[2]);
     let redlock = connected(builder([cluster[0].url(), cluster[1].url(), slow.url()])).await;
     // Longer than a reply may be outstanding, so that the set arrives on a connection that the client has
@@ -252,7 +252,7 @@ async fn a_release_that_overtook_its_set_is_repeated() {
 /// new owner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reset_connection_leaves_no_key() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let redlock = connected(builder(urls(&proxies)).reply_timeout(SOON)).await;
     for proxy in &proxies[..2] {
@@ -278,7 +278,7 @@ async fn a_reset_connection_leaves_no_key() {
 
 #[test]
 fn a_guard_dropped_on_a_plain_thread_releases() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let (redlock, guard) = runtime.block_on(async {
         let redlock = client(cluster.urls()).await;
@@ -295,7 +295,7 @@ fn a_guard_dropped_on_a_plain_thread_releases() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn guards_of_panicking_and_aborted_tasks_release() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let (panicking, aborted) = (redlock.clone(), redlock.clone());
 
@@ -320,7 +320,7 @@ async fn guards_of_panicking_and_aborted_tasks_release() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pipelined_commands_get_their_own_replies() {
     const KEYS: usize = 120;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     for key in 0..KEYS {
         let (name, other) = (format!("k{key}"), format!("other{key}"));

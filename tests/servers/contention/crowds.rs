@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use clients::{SLACK, SOON, builder, client, held_on_all, lock_commands, ms, scripts, until_waiting};
-use harness::{Cluster, Server, eventually};
+use harness::{Server, ServerSet, eventually};
 use redis::Value;
 use redquorum::{LockGuard, Redlock};
 use tokio::task::JoinHandle;
@@ -22,12 +22,12 @@ fn queued(server: &Server, key: &str) -> i64 {
 }
 
 /// The number of waiters at each server.
-fn lines(cluster: &Cluster) -> Vec<i64> {
+fn lines(cluster: &ServerSet) -> Vec<i64> {
     cluster.iter().map(|server| queued(server, KEY)).collect()
 }
 
 /// The server with the longest queue.
-fn keeper(cluster: &Cluster) -> usize {
+fn keeper(cluster: &ServerSet) -> usize {
     let lines = lines(cluster);
     (0..lines.len()).max_by_key(|node| lines[*node]).expect("a server")
 }
@@ -103,7 +103,7 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
 async fn waiters_keep_their_order_while_the_queue_node_briefly_refuses_writes() {
     use clients::undelayed::client;
     for (code, begin, end) in REFUSALS {
-        let cluster = Cluster::start(3);
+        let cluster = ServerSet::start(3);
         let redlock = client(cluster.urls()).await;
         let holder = held_on_all(&client(cluster.urls()).await, KEY).await;
         let (turns, mut waiters) = (Turns::default(), Vec::new());
@@ -155,7 +155,7 @@ async fn waiters_keep_their_order_while_the_queue_node_briefly_refuses_writes() 
 async fn a_flushed_node_slows_no_hand_over() {
     const KEYS: usize = 40;
     const WAITERS: usize = 4;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let holders = clients::connected(builder(cluster.urls()).ttl(2 * clients::TTL)).await;
     let waiting = client(cluster.urls()).await;
     let mut queues = Vec::new();
@@ -209,7 +209,7 @@ struct Cost {
 
 /// Starts a crowd, lets its node fail and come back, and returns what each move cost.
 async fn crowd(waiters: usize, clients: usize, slack: u64) {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let holder = Holder::start(cluster.urls());
     let mut redlocks = Vec::new();
     for _ in 0..clients {
@@ -258,7 +258,7 @@ fn check(cost: &Cost, bound: u64, longest: Duration) {
 
 /// Runs `act`, and counts until all wait at one server.
 async fn measured<T>(
-    cluster: &Cluster,
+    cluster: &ServerSet,
     frozen: Option<usize>,
     waiters: usize,
     act: impl Future<Output = T>,
@@ -310,7 +310,7 @@ async fn a_key_without_a_ttl_is_polled_once_a_second() {
 
 /// Three of five nodes have a key without a TTL. The queue's node may be one of them. Five clients wait.
 async fn endless_lock(at_the_queue: bool) {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let holder = held_on_all(&client(cluster.urls()).await, KEY).await;
     let (turns, mut waiters) = (Turns::default(), Vec::new());
     for number in 0..5 {
@@ -355,7 +355,7 @@ async fn requests_grow_linearly_with_waiters_even_if_the_runtime_stalls() {
     for stalls @ (every, holding, handing_over) in
         [(1, 0, 0), (200, 300, 0), (1_500, 3_200, 0), (1_000, 0, 800)]
     {
-        let cluster = Cluster::start(1);
+        let cluster = ServerSet::start(1);
         let redlock = Redlock::builder().nodes(cluster.urls()).wait_forever();
         let redlock = redlock.build().await.expect("a node");
         let waiters: tokio::task::JoinSet<_> = (0..WAITERS)

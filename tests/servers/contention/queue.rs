@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use clients::{SLACK, SOON, builder, client, held_on_all, keys_left, ms, until_waiting};
-use harness::{Cluster, Server, eventually, faketime, set_clock, stop_clock};
+use harness::{Server, ServerSet, eventually, faketime, set_clock, stop_clock};
 use redquorum::LockGuard;
 
 const KEY: &str = "in-line";
@@ -26,7 +26,7 @@ impl Witness {
 
 /// The result of a future, and how long it took on a clock that ticks only while this process runs and all servers reply.
 /// A timer of the client counts almost in full, and a stall of the machine as one tick.
-async fn timed_without_stalls<T>(cluster: &Cluster, future: impl Future<Output = T>) -> (T, Duration) {
+async fn timed_without_stalls<T>(cluster: &ServerSet, future: impl Future<Output = T>) -> (T, Duration) {
     const TICK: Duration = ms(50);
     let (mut future, mut took) = (std::pin::pin!(future), Duration::ZERO);
     loop {
@@ -43,7 +43,7 @@ struct Process(Child);
 
 impl Process {
     /// Runs [`child`] in a process of its own.
-    fn start(cluster: &Cluster, role: &str) -> Self {
+    fn start(cluster: &ServerSet, role: &str) -> Self {
         let this = std::env::current_exe().expect("this program");
         let mut command = Command::new(this);
         command
@@ -86,7 +86,7 @@ async fn child_process_holds_or_waits_for_the_lock() {
 /// However many tasks contend, one holds the lock at a time, and all of them get it. At the end no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contenders_never_overlap() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let (witness, mut tasks) = (Witness::default(), Vec::new());
     for _ in 0..4 {
         let redlock = client(cluster.urls()).await;
@@ -109,7 +109,7 @@ async fn contenders_never_overlap() {
 /// client waits, and the release still hands over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_lets_the_holder_restore_its_key() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, other) = (client(cluster.urls()).await, client(cluster.urls()).await);
     for (index, server) in cluster.iter().enumerate() {
         let mut guard = held_on_all(&redlock, KEY).await;
@@ -136,7 +136,7 @@ async fn a_waiter_lets_the_holder_restore_its_key() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_waiter_is_handed_the_lock() {
     for nodes in [1, 3] {
-        let cluster = Cluster::start(nodes);
+        let cluster = ServerSet::start(nodes);
         let other = client(cluster.urls()).await;
         let mut waits = Vec::new();
         for turn in 0..5 {
@@ -169,7 +169,7 @@ async fn the_first_waiter_is_handed_the_lock() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a figure, for a quiet machine"]
 async fn an_unpolled_waiter_delays_the_next_one_by_at_most_two_seconds() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (holder, redlock) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let runs = (0..50).map(|run| {
         let (holder, redlock) = (&holder, &redlock);
@@ -204,7 +204,7 @@ async fn an_unpolled_waiter_delays_the_next_one_by_at_most_two_seconds() {
 /// never two holders.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hand_overs_survive_killed_connections_and_flushed_scripts() {
-    let cluster = Arc::new(Cluster::start(3));
+    let cluster = Arc::new(ServerSet::start(3));
     let (witness, mut tasks) = (Witness::default(), Vec::new());
     for _ in 0..2 {
         let (redlock, witness, cluster) = (client(cluster.urls()).await, witness.clone(), cluster.clone());
@@ -240,7 +240,7 @@ async fn hand_overs_survive_killed_connections_and_flushed_scripts() {
 /// After kill -9 of a holder, the first in the queue has the lock as soon as its keys expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_holders_lock_passes_on_at_expiry() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let redlock = client(cluster.urls()).await;
     let holder = Process::start(&cluster, "holds");
     eventually(SOON, "the other process holds", || cluster.iter().all(|server| server.exists(KEY))).await;
@@ -262,7 +262,7 @@ async fn a_killed_holders_lock_passes_on_at_expiry() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_of_stopped_and_killed_processes_are_skipped() {
     for (waiters, signal) in [(5, rustix::process::Signal::STOP), (1_000, rustix::process::Signal::KILL)] {
-        let cluster = Cluster::start(5);
+        let cluster = ServerSet::start(5);
         let redlock = client(cluster.urls()).await;
         let (holder, acquiring) = clients::timed(held_on_all(&redlock, KEY)).await;
         let others = Process::start(&cluster, &waiters.to_string());
@@ -289,7 +289,7 @@ async fn waiters_of_stopped_and_killed_processes_are_skipped() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_poll_if_channels_are_forbidden() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for server in cluster.iter() {
         server.command(&["ACL", "SETUSER", "deaf", "on", ">secret", "~*", "resetchannels", "+@all"]);
     }
@@ -312,7 +312,7 @@ async fn waiters_poll_if_channels_are_forbidden() {
 /// The queue's node is killed and comes back at any time. That costs seconds at most, and there are never two holders.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_queue_node_may_die_and_come_back() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (one, two) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let holder = held_on_all(&one, KEY).await;
     let waiter = tokio::spawn(two.lock(KEY).into_future());
@@ -345,7 +345,7 @@ async fn a_node_with_a_frozen_clock_hosts_no_queue() {
     let Some(library) = faketime() else { return harness::skip("libfaketime is not installed") };
     let folder = tempfile::tempdir().expect("a folder");
     let clock = |index: usize| folder.path().join(index.to_string());
-    let cluster = Cluster::start_with(5, |index| {
+    let cluster = ServerSet::start_with(5, |index| {
         set_clock(&clock(index), 0.0);
         Server::builder().clock_in(&library, clock(index))
     });
@@ -372,7 +372,7 @@ async fn a_node_with_a_frozen_clock_hosts_no_queue() {
 /// Locks are granted in the order of arrival at the queue's node, over several clients and hand-overs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_follow_the_order_of_arrival() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let mut clients = Vec::new();
     for _ in 0..4 {
         clients.push(client(cluster.urls()).await);
@@ -400,7 +400,7 @@ async fn grants_follow_the_order_of_arrival() {
 /// Over RESP2, waiters cannot be woken, so they poll.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiters_poll_over_resp2() {
-    let cluster = Cluster::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
+    let cluster = ServerSet::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
     let (one, two) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let holder = held_on_all(&one, KEY).await;
     let waiters: Vec<_> = (0..4)
@@ -425,7 +425,7 @@ async fn waiters_poll_over_resp2() {
 /// next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_and_closed_waiters_pass_the_lock_on() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let (one, two) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut claimed = 0;
     for micros in (0..1_200).step_by(40) {

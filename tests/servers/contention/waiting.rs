@@ -4,25 +4,25 @@ use std::time::Duration;
 
 use clients::fixed_timeout::{builder, client};
 use clients::{REPLY, SLACK, SOON, acquired, connected, lock_commands, ms, sets, timed};
-use harness::{Cluster, Proxy, Server, eventually};
+use harness::{Proxy, Server, ServerSet, eventually};
 use redquorum::AcquireError;
 
 /// A pause that no test outlasts.
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Another client's lock, as a client in another language would set it.
-fn hold(cluster: &Cluster, key: &str, ttl: Duration) {
+fn hold(cluster: &ServerSet, key: &str, ttl: Duration) {
     cluster.command(&["SET", key, "somebody", "NX", "PX", &ttl.as_millis().to_string()]);
 }
 
-fn all_sets(cluster: &Cluster) -> Vec<u64> {
+fn all_sets(cluster: &ServerSet) -> Vec<u64> {
     cluster.iter().map(sets).collect()
 }
 
 /// Without waiting there is still one attempt: one SET per node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_attempt_sends_one_set_per_node() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
 
     let before = all_sets(&cluster);
@@ -52,7 +52,7 @@ async fn one_attempt_sends_one_set_per_node() {
 /// lock can be acquired again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_wait_limit_holds_when_no_node_replies() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(Proxy::url)).await;
     let each_proxy = |fault: fn(&Proxy)| proxies.iter().for_each(fault);
@@ -91,7 +91,7 @@ async fn the_wait_limit_holds_when_no_node_replies() {
 /// The length of a wait does not depend on the caller's own TTL: it gets the lock when the crashed holder's key expires.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wait_outlasts_a_crashed_holder() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let before_set = std::time::Instant::now();
     hold(&cluster, "k", ms(1_500));
@@ -108,7 +108,7 @@ async fn a_wait_outlasts_a_crashed_holder() {
 /// time.)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_timed_out_wait_does_not_sleep_after_its_last_attempt() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = connected(builder(cluster.urls()).retry_delay(HOUR, HOUR)).await;
     hold(&cluster, "k", 2 * SOON);
     let before = lock_commands(&cluster[0]);
@@ -124,7 +124,7 @@ async fn a_timed_out_wait_does_not_sleep_after_its_last_attempt() {
 /// A waiter that is dropped in a pause sends no more requests, and leaves no key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dropped_waiter_sends_no_more_requests() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     hold(&cluster, "k", 2 * SOON);
     // One of the nodes keeps the queue.
@@ -148,7 +148,7 @@ async fn a_dropped_waiter_sends_no_more_requests() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_ends_every_wait() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = builder(cluster.urls()).retry_delay(HOUR, HOUR).build().await.expect("nodes");
     hold(&cluster, "k", 2 * SOON);
     // Those that know of the others go to the queue at once, and ask only its node.
@@ -178,7 +178,7 @@ async fn close_ends_every_wait() {
 /// A waiter gets the lock soon after its release: at the latest after the longest pause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_acquires_soon_after_a_release() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.try_acquire("k").await.expect("acquired");
     let waiter = tokio::spawn(async move { rival.lock("k").wait(SOON).await });

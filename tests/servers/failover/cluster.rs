@@ -6,7 +6,7 @@ use clients::ms;
 use harness::{Proxy, Sharded, eventually};
 use redquorum::{LockGuard, Redlock};
 
-use super::{PATIENCE, builder, endpoint, until_primary_is, use_every_primitive};
+use super::{TIMEOUT, builder, endpoint, until_primary_is, use_every_primitive};
 
 /// The default, which must be enough for a planned failover.
 const TTL: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ async fn holder(url: String) -> (Redlock, LockGuard) {
 async fn is_renewed(guard: &LockGuard) -> bool {
     let deadline = || std::time::Instant::now() + guard.remaining();
     let before = deadline();
-    eventually(PATIENCE, "renewed or lost", || !guard.is_valid() || deadline() > before + ms(1_000)).await;
+    eventually(TIMEOUT, "renewed or lost", || !guard.is_valid() || deadline() > before + ms(1_000)).await;
     guard.is_valid()
 }
 

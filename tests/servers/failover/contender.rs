@@ -8,7 +8,7 @@ use harness::eventually;
 use redquorum::Redlock;
 use tokio::task::JoinSet;
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
 /// From after the acquire returned until before the last successful `is_valid`, so an overlap of two is certain.
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +49,7 @@ impl Contenders {
     /// Waits until the contender with this number has acquired the lock.
     pub async fn until_acquired_by(&self, contender: usize) {
         let has_held = || self.holds.lock().expect("no panic").iter().any(|hold| hold.contender == contender);
-        eventually(PATIENCE, &format!("contender {contender} acquires the lock"), has_held).await;
+        eventually(TIMEOUT, &format!("contender {contender} acquires the lock"), has_held).await;
     }
 
     /// Whether two contenders have held the lock at the same time.

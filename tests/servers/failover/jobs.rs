@@ -10,7 +10,7 @@ use harness::{Group, eventually};
 use redquorum::{Once, Redlock};
 use tokio::task::block_in_place;
 
-use super::{PATIENCE, builder, client, confirmed, until_primary_is};
+use super::{TIMEOUT, builder, client, confirmed, until_primary_is};
 
 /// A job, and how often its work has started.
 #[derive(Clone)]
@@ -26,7 +26,7 @@ impl Job {
     }
 
     async fn run(self, redlock: Redlock) -> io::Result<Once<u32>> {
-        let request = redlock.lock(&self.name).once_per("today", 10 * PATIENCE);
+        let request = redlock.lock(&self.name).once_per("today", 10 * TIMEOUT);
         let request = self.attempts.into_iter().fold(request, |request, limit| request.attempts(limit));
         request.run(async move |_| Ok(self.starts.fetch_add(1, Ordering::SeqCst))).await
     }
@@ -64,7 +64,7 @@ async fn start_jobs_during_a_planned_failover(servers: usize) -> (usize, usize) 
         runs.push(tokio::spawn(job.clone().run(redlock.clone())));
         tokio::time::sleep(ms(40)).await;
     }
-    eventually(PATIENCE, "Sentinel names the successor", || group.primary() != 0).await;
+    eventually(TIMEOUT, "Sentinel names the successor", || group.primary() != 0).await;
     let firsts = join_all(runs).await;
 
     let other = client(url).await;
@@ -121,7 +121,7 @@ async fn a_job_moves_from_an_isolated_primary_to_the_new_one_without_using_an_at
 async fn a_jobs_success_reaches_the_new_primary_even_if_the_lock_ends() {
     let group = Group::start(3, 1);
     let redlock = voting_client(group.url()).await;
-    let job = || redlock.lock("job").once_per("today", PATIENCE);
+    let job = || redlock.lock("job").once_per("today", TIMEOUT);
 
     let ran = job().run(async |_| {
         group.isolate(0);

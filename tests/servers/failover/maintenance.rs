@@ -2,14 +2,14 @@
 
 use harness::{Group, Proxy};
 
-use super::{PATIENCE, builder, client, confirmed};
+use super::{TIMEOUT, builder, client, confirmed};
 
 /// A group whose term is old enough, and no client.
 async fn unused_group(servers: usize) -> Group {
     let group = Group::start(servers, 0);
     let first = client(confirmed(group[0].url())).await;
     first.acquire("k").await.expect("the first term is old enough").release().await.expect("released");
-    first.close(PATIENCE).await;
+    first.close(TIMEOUT).await;
     group.until_uptime(std::time::Duration::from_secs(8));
     group
 }
@@ -99,7 +99,7 @@ async fn a_client_behind_a_proxy_sends_no_password_to_a_replica() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_clients_first_attempt_succeeds_after_a_backup() {
     let group = unused_group(2).await;
-    let idle = builder(confirmed(group[0].url())).probe_interval(PATIENCE).build().await.expect("connected");
+    let idle = builder(confirmed(group[0].url())).probe_interval(TIMEOUT).build().await.expect("connected");
     tokio::time::sleep(2 * super::TTL).await;
 
     group[0].download_snapshot();

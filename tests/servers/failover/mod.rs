@@ -18,10 +18,10 @@ use redquorum::{GroupStatus, Redlock, RedlockBuilder};
 const TTL: Duration = Duration::from_secs(3);
 
 /// Enough for a failover on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn builder(url: impl Into<String>) -> RedlockBuilder {
-    Redlock::builder().node(url.into()).ttl(TTL).wait(PATIENCE)
+    Redlock::builder().node(url.into()).ttl(TTL).wait(TIMEOUT)
 }
 
 async fn client(url: impl Into<String>) -> Redlock {
@@ -42,7 +42,7 @@ fn endpoint(server: &Server) -> String {
 
 async fn until_primary_is(redlock: &Redlock, server: &Server) {
     let expected = endpoint(server);
-    eventually(PATIENCE, "the client follows", || group_of(redlock).primary.as_deref() == Some(&expected))
+    eventually(TIMEOUT, "the client follows", || group_of(redlock).primary.as_deref() == Some(&expected))
         .await;
 }
 
@@ -67,7 +67,7 @@ async fn use_every_primitive(redlock: &Redlock) {
     let _readers = [lock.read().await.expect("a reader"), lock.read().await.expect("another")];
     assert!(lock.try_write().await.is_err_and(|error| error.is_contention()));
 
-    let job = || redlock.lock("job").once("today", PATIENCE, async |_| Ok::<_, ()>(()));
+    let job = || redlock.lock("job").once("today", TIMEOUT, async |_| Ok::<_, ()>(()));
     assert!(matches!(job().await.expect("ran"), redquorum::Once::Ran { recorded: true, .. }));
     assert_eq!(job().await.expect("skipped"), redquorum::Once::AlreadyDone);
 

@@ -5,7 +5,7 @@ use harness::{Group, LogCapture, Mode, Proxy, Server, eventually};
 use redquorum::{AcquireError, LeaderError, NodeVote};
 
 use super::contender::Contenders;
-use super::{PATIENCE, TTL, builder, client, confirmed, endpoint, group_of};
+use super::{TIMEOUT, TTL, builder, client, confirmed, endpoint, group_of};
 
 /// Promotes server 1 and moves server 2 to it. Server 0 remains a primary too.
 fn promote(group: &Group) {
@@ -27,7 +27,7 @@ async fn a_client_behind_a_proxy_leaves_a_primary_that_was_cut_off() {
     contenders.add(&client(confirmed(proxy.url())).await);
 
     let successor = group[1].info("server", "run_id");
-    eventually(PATIENCE, "the client moves", || first.nodes()[0].run_id.as_deref() == successor.as_deref())
+    eventually(TIMEOUT, "the client moves", || first.nodes()[0].run_id.as_deref() == successor.as_deref())
         .await;
     let _other = first.acquire("other").await.expect("new locks resume");
     tokio::time::sleep(ms(1_000)).await;
@@ -101,7 +101,7 @@ async fn restarting_one_of_two_replicas_does_not_pause_locks() {
 
     let started = std::time::Instant::now();
     while term() == before {
-        assert!(started.elapsed() < PATIENCE, "the new link was not recorded");
+        assert!(started.elapsed() < TIMEOUT, "the new link was not recorded");
         redlock.try_acquire("k").await.expect("no pause").release().await.expect("released");
         tokio::time::sleep(ms(10)).await;
     }
@@ -170,7 +170,7 @@ async fn an_idle_client_confirms_the_primary_before_its_next_request() {
     let group = Group::start(2, 0);
     let proxy = Proxy::start(&group[0]);
     proxy.replies(Mode::Delay(ms(20)));
-    let idle = builder(confirmed(proxy.url())).probe_interval(PATIENCE).build().await.expect("connected");
+    let idle = builder(confirmed(proxy.url())).probe_interval(TIMEOUT).build().await.expect("connected");
     let waits = group[0].commandstats("wait");
 
     tokio::time::sleep(2 * TTL + ms(1_000)).await;

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use clients::ms;
-use harness::{Cluster, Group, Port, Server, eventually};
+use harness::{Group, Port, Server, ServerSet, eventually};
 use redquorum::Redlock;
 
 use super::contender::Contenders;
-use super::{PATIENCE, TTL, builder, client, endpoint, group_of, until_primary_is, use_every_primitive};
+use super::{TIMEOUT, TTL, builder, client, endpoint, group_of, until_primary_is, use_every_primitive};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
@@ -44,17 +44,17 @@ async fn fail_over(fault: Fault, confirm: u8, sentinels: usize, ttl: Duration) -
         Fault::Crash => group[0].kill9(),
     }
     let successor = || group[1..].iter().find(|server| server.is_primary());
-    eventually(PATIENCE, "a replica is promoted", || successor().is_some()).await;
+    eventually(TIMEOUT, "a replica is promoted", || successor().is_some()).await;
     let (promoted, successor) = (Instant::now(), successor().expect("promoted"));
     let synced = async {
         let is_online =
             || successor.info("replication", "slave0").is_some_and(|line| line.contains("online"));
-        eventually(PATIENCE, "a replica follows", is_online).await;
+        eventually(TIMEOUT, "a replica follows", is_online).await;
         promoted.elapsed()
     };
     let granted = async {
         // Without confirmation, nothing makes a connected client leave a primary that still works.
-        eventually(PATIENCE, "Sentinel names the successor", || group.primary() != 0).await;
+        eventually(TIMEOUT, "Sentinel names the successor", || group.primary() != 0).await;
         let mover =
             if confirm == 0 { connect(format!("{}&confirm=0", group.url())).await } else { follower.clone() };
         until_primary_is(&mover, successor).await;
@@ -71,7 +71,7 @@ async fn fail_over(fault: Fault, confirm: u8, sentinels: usize, ttl: Duration) -
     }
     tokio::time::sleep(TTL).await;
     // On a busy machine, an overlap that is expected can take longer.
-    while confirm == 0 && fault != Fault::Crash && !contenders.overlapped() && promoted.elapsed() < PATIENCE {
+    while confirm == 0 && fault != Fault::Crash && !contenders.overlapped() && promoted.elapsed() < TIMEOUT {
         tokio::time::sleep(ms(100)).await;
     }
     Run { overlapped: contenders.overlapped(), pause, sync }
@@ -157,7 +157,7 @@ async fn dead_and_stale_seeds_are_skipped() {
     stale.command(&["SENTINEL", "MONITOR", Group::NAME, "127.0.0.1", &group[0].port().to_string(), "9"]);
     stale.command(&["SENTINEL", "SET", Group::NAME, "auth-user", "peer", "auth-pass", "peer"]);
     group.isolate(0);
-    eventually(PATIENCE, "a replica is promoted", || group.primary() != 0).await;
+    eventually(TIMEOUT, "a replica is promoted", || group.primary() != 0).await;
 
     let seeds = format!("addr={}&addr={}", endpoint(&stale), endpoint(&group.sentinels()[0]));
     let redlock =
@@ -228,7 +228,7 @@ async fn tls_applies_to_sentinels_and_servers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_can_be_changed_to_and_from_a_group() {
-    let (group, nodes) = (Group::start(3, 1), Cluster::start(3));
+    let (group, nodes) = (Group::start(3, 1), ServerSet::start(3));
     let (independent, replicated, none) = (nodes.urls(), vec![group.url()], Vec::new());
     let redlock = Redlock::builder().nodes(&independent).ttl(TTL).build().await.expect("connected");
 

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use clients::{SLACK, SOON, TTL, builder, connected, ms};
-use harness::{Cluster, Server, eventually};
+use harness::{Server, ServerSet, eventually};
 use python::Python;
 use rand::RngExt;
 use redquorum::{Redlock, ReleaseError};
@@ -114,7 +114,7 @@ struct Witness {
 impl Witness {
     /// One visit to the critical section. The client must be alone, and a majority of the servers must have the same value
     /// from beginning to end.
-    async fn visit(&self, cluster: &Cluster, who: usize) {
+    async fn visit(&self, cluster: &ServerSet, who: usize) {
         assert_eq!(self.inside.fetch_add(1, Ordering::SeqCst), 0, "two holders at once");
         self.entered.lock().expect("a list").push(who);
         let carried = quorum_value(cluster);
@@ -131,7 +131,7 @@ impl Witness {
 }
 
 /// The value that a majority of the servers has, as bytes.
-fn quorum_value(cluster: &Cluster) -> Option<Vec<u8>> {
+fn quorum_value(cluster: &ServerSet) -> Option<Vec<u8>> {
     let read = |server: &Server| match server.command(&["GET", KEY]) {
         redis::Value::BulkString(value) => Some(value),
         _ => None,
@@ -141,13 +141,13 @@ fn quorum_value(cluster: &Cluster) -> Option<Vec<u8>> {
     values.iter().flatten().find(|value| 2 * count(value) > values.len()).cloned()
 }
 
-fn nothing_left(cluster: &Cluster) -> bool {
+fn nothing_left(cluster: &ServerSet) -> bool {
     cluster.iter().all(|server| !server.exists(KEY))
 }
 
 /// Lets two tasks of this client and one lock of each other kind contend for this time. Returns how often each held the
 /// lock.
-async fn contend(cluster: Arc<Cluster>, length: Duration) -> Vec<(String, usize)> {
+async fn contend(cluster: Arc<ServerSet>, length: Duration) -> Vec<(String, usize)> {
     const OURS: usize = 2;
     let witness = Arc::new(Witness::default());
     let kinds = Kind::all(cluster.len());
@@ -204,7 +204,7 @@ async fn contend(cluster: Arc<Cluster>, length: Duration) -> Vec<(String, usize)
 }
 
 /// A client with timeouts that are long enough for a busy machine.
-async fn patient(cluster: &Cluster) -> Redlock {
+async fn patient(cluster: &ServerSet) -> Redlock {
     connected(builder(cluster.urls()).reply_timeout(ms(2_000))).await
 }
 
@@ -218,7 +218,7 @@ async fn pause() {
 /// another's lock, all of them get the lock, and no key is left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn different_libraries_exclude_each_other_on_five_servers() {
-    let counts = contend(Arc::new(Cluster::start(5)), ms(4_000)).await;
+    let counts = contend(Arc::new(ServerSet::start(5)), ms(4_000)).await;
     println!("{counts:?}");
     assert!(counts.iter().all(|(_, visits)| *visits > 0), "{counts:?}");
 }
@@ -226,15 +226,15 @@ async fn different_libraries_exclude_each_other_on_five_servers() {
 /// The same with one server, which is how the lock of the `redis` package for Python is used.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn different_libraries_exclude_each_other_on_one_server() {
-    let counts = contend(Arc::new(Cluster::start(1)), ms(3_000)).await;
+    let counts = contend(Arc::new(ServerSet::start(1)), ms(3_000)).await;
     println!("{counts:?}");
     assert!(counts.iter().all(|(_, visits)| *visits > 0), "{counts:?}");
 }
 
 /// The checks for each other kind of client, with five servers and with one.
-async fn with_each(mut check: impl AsyncFnMut(Kind, &Cluster, &Redlock, &mut Other), ttl: Duration) {
+async fn with_each(mut check: impl AsyncFnMut(Kind, &ServerSet, &Redlock, &mut Other), ttl: Duration) {
     for nodes in [5, 1] {
-        let cluster = Cluster::start(nodes);
+        let cluster = ServerSet::start(nodes);
         let redlock = patient(&cluster).await;
         // Only the lock of Python's `redis` behaves differently with one server. One other client shows that the rest do
         // not.
@@ -251,7 +251,7 @@ async fn with_each(mut check: impl AsyncFnMut(Kind, &Cluster, &Redlock, &mut Oth
 /// as the holder has released. A refusal names the holder's value.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_different_libraries_respect_each_others_locks() {
-    let check = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
+    let check = async |kind: Kind, cluster: &ServerSet, redlock: &Redlock, other: &mut Other| {
         let guard = redlock.lock(KEY).wait(SOON).await.expect("free");
         let everywhere = || cluster.iter().all(|server| server.exists(KEY));
         eventually(SOON, "on all nodes", everywhere).await;
@@ -290,7 +290,7 @@ fn names_holders(server: &Server) -> bool {
 /// the lock within one poll interval of 100 ms, whatever the other's value looks like.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_acquires_after_another_library_releases() {
-    let check = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
+    let check = async |kind: Kind, cluster: &ServerSet, redlock: &Redlock, other: &mut Other| {
         let mut took = Vec::new();
         let (mut round, until) = (0, Instant::now() + 6 * SOON);
         while round < 3 {
@@ -334,7 +334,7 @@ async fn a_waiter_acquires_after_another_library_releases() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_lock_passes_between_libraries() {
     let life = ms(700);
-    let check = async |kind: Kind, cluster: &Cluster, redlock: &Redlock, other: &mut Other| {
+    let check = async |kind: Kind, cluster: &ServerSet, redlock: &Redlock, other: &mut Other| {
         assert!(other.acquire(SOON).await, "{kind:?} does not get in");
         let acquired = Instant::now();
         let guard = redlock.lock(KEY).wait(SOON).await.expect("it runs out");

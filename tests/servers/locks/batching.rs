@@ -2,7 +2,7 @@
 
 use clients::{SOON, builder, connected, keys_left, ms, scripts};
 use futures::future::{join_all, try_join_all};
-use harness::{Cluster, Mode, Server, eventually};
+use harness::{Mode, Server, ServerSet, eventually};
 use redquorum::{ExtendError, LockGuard, Redlock, ReleaseError};
 
 const LOCKS: usize = 20;
@@ -79,7 +79,7 @@ async fn each_plain_extension_has_its_own_outcome() {
 /// The counter has its TTL even if the client never reads the reply.
 #[tokio::test]
 async fn a_new_fencing_counter_gets_a_ttl_even_if_the_reply_is_never_read() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     if !cluster[0].version().at_least((7, 0), (0, 0)) {
         return harness::skip_version("needs PEXPIRE NX");
     }
@@ -161,7 +161,7 @@ async fn each_fencing_counter_in_a_batch_has_its_own_outcome() {
 #[tokio::test]
 async fn a_refused_batch_falls_back_to_single_commands() {
     for fault in [&["SCRIPT", "FLUSH"][..], &["ACL", "SETUSER", "default", "-mget"]] {
-        let cluster = Cluster::start(1);
+        let cluster = ServerSet::start(1);
         let earlier = connect(cluster[0].url()).await;
         let guards = lock_many(&earlier, true).await;
         release_all(guards).await;
@@ -181,7 +181,7 @@ async fn a_refused_batch_falls_back_to_single_commands() {
 
 #[tokio::test]
 async fn a_lost_batch_is_cleaned_up() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let proxies = cluster.proxies();
     let redlock = connect(proxies[0].url()).await;
     let guards = lock_many(&redlock, false).await;

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clients::ms;
-use harness::Cluster;
+use harness::{ServerSet, eventually_blocking};
 use redquorum::blocking::{LockGuard, Redlock};
 use redquorum::testing::{ManualClock, MemoryCluster};
 use redquorum::{AcquireError, BuildError, ExtendError, Lost, ReleaseError, WithLockError};
@@ -33,21 +33,13 @@ fn memory() -> (MemoryCluster, Redlock) {
     (cluster, redlock)
 }
 
-fn on_servers(cluster: &Cluster) -> Redlock {
+fn on_servers(cluster: &ServerSet) -> Redlock {
     let builder = Redlock::builder().nodes(cluster.urls()).ttl(TTL);
     builder.build_blocking().expect("a quorum of nodes")
 }
 
 fn holders(cluster: &MemoryCluster) -> usize {
     cluster.nodes().iter().filter(|node| node.holder(KEY).is_some()).count()
-}
-
-fn soon(what: &str, mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < SOON, "not within {SOON:?}: {what}");
-        thread::sleep(ms(1));
-    }
 }
 
 fn timed<T>(call: impl FnOnce() -> T) -> (T, Duration) {
@@ -71,7 +63,9 @@ fn are_served_in_turn(redlock: &Redlock) {
                 inside.fetch_sub(1, Ordering::SeqCst);
                 guard.release().expect("held until now");
             });
-            soon("it waits in the queue", || redlock.inspect(KEY).expect("a key").waiting() == number + 1);
+            eventually_blocking(SOON, "it waits in the queue", || {
+                redlock.inspect(KEY).expect("a key").waiting() == number + 1
+            });
         }
         guard.release().expect("held until now");
     });
@@ -87,13 +81,13 @@ fn threads_acquire_in_arrival_order() {
 /// The same on real servers.
 #[test]
 fn threads_acquire_in_arrival_order_on_real_servers() {
-    are_served_in_turn(&on_servers(&Cluster::start(3)));
+    are_served_in_turn(&on_servers(&ServerSet::start(3)));
 }
 
 /// Many threads and clients try again and again without a queue. Two never hold the lock at once.
 #[test]
 fn threads_never_hold_a_lock_together_on_real_servers() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let clients = [on_servers(&cluster), on_servers(&cluster)];
     let (inside, held) = (AtomicUsize::new(0), AtomicUsize::new(0));
 
@@ -141,7 +135,7 @@ fn a_guard_dropped_on_another_thread_releases() {
 
         thread::spawn(move || drop(guard)).join().expect("no panic");
 
-        soon("released", || holders(&cluster) == 0);
+        eventually_blocking(SOON, "released", || holders(&cluster) == 0);
         redlock.try_acquire(KEY).expect("free again").release().expect("held until now");
     }
 }
@@ -229,7 +223,7 @@ fn scoped_work_is_notified_of_a_loss() {
         panic!("{outcome:?}")
     };
     assert_eq!(output, Some("a report"));
-    soon("what was left is released", || holders(&cluster) == 0);
+    eventually_blocking(SOON, "what was left is released", || holders(&cluster) == 0);
 }
 
 /// The work's result is returned, and the lock is released by then.
@@ -252,7 +246,7 @@ fn a_panic_in_blocking_work_releases_the_lock() {
     let panicked = catch_unwind(AssertUnwindSafe(|| redlock.with_lock(KEY, work)));
 
     assert!(panicked.is_err());
-    soon("released", || holders(&cluster) == 0);
+    eventually_blocking(SOON, "released", || holders(&cluster) == 0);
     redlock.acquire(KEY).expect("free again").release().expect("held until now");
 }
 
@@ -263,7 +257,9 @@ fn close_ends_blocking_waits() {
     let guard = redlock.acquire(KEY).expect("it is free");
     thread::scope(|scope| {
         let waiting = scope.spawn(|| redlock.lock(KEY).wait_forever().acquire());
-        soon("it waits in the queue", || redlock.inspect(KEY).expect("a key").waiting() == 1);
+        eventually_blocking(SOON, "it waits in the queue", || {
+            redlock.inspect(KEY).expect("a key").waiting() == 1
+        });
 
         let (clean, took) = timed(|| redlock.clone().close(ms(50)));
 
@@ -319,7 +315,7 @@ fn dropping_the_last_guard_of_a_dropped_client_waits_for_the_release() {
 /// Dropping a client waits only briefly for an unresponsive node. The other nodes are free by then.
 #[test]
 fn dropping_a_client_waits_only_briefly_for_an_unresponsive_node() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = on_servers(&cluster);
     let guard = redlock.acquire(KEY).expect("it is free");
     cluster[0].freeze();
@@ -330,13 +326,13 @@ fn dropping_a_client_waits_only_briefly_for_an_unresponsive_node() {
     assert!(took < ms(1_000) + SLACK, "{took:?}");
     assert_eq!([cluster[1].get(KEY), cluster[2].get(KEY)], [None, None]);
     cluster[0].thaw();
-    soon("executed when the node goes on", || cluster[0].get(KEY).is_none());
+    eventually_blocking(SOON, "executed when the node goes on", || cluster[0].get(KEY).is_none());
 }
 
 /// A program that simply ends leaves no lock behind. The client used one thread.
 #[test]
 fn a_program_that_exits_leaves_no_lock() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
 
     let ended = Command::new(std::env::current_exe().expect("this test"))
         .args([

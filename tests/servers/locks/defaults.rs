@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clients::{SOON, all_count, ms};
-use harness::{Cluster, Mode, Proxy, eventually};
+use harness::{Mode, Proxy, ServerSet, eventually};
 use redquorum::{AcquireError, Once, Redlock};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(10);
@@ -81,7 +81,7 @@ async fn until_all_vote(redlock: &Redlock) {
 /// The first lock on new servers waits for the restart delay. After that, closed connections cost no request.
 #[tokio::test]
 async fn defaults_work_on_new_servers_and_after_a_reconnect() {
-    let cluster = Cluster::just_started(5);
+    let cluster = ServerSet::just_started(5);
     let redlock = connect(cluster.urls()).await;
     assert!(matches!(redlock.try_acquire("k").await, Err(AcquireError::NodesTooYoung { .. })));
     exercise(&redlock, "run").await.expect("the default wait covers the restart delay");
@@ -102,7 +102,7 @@ async fn defaults_work_on_new_servers_and_after_a_reconnect() {
 /// A restarted minority costs nothing. A restarted majority delays new locks until the forgotten ones have ended.
 #[tokio::test]
 async fn defaults_work_after_a_restart() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let redlock = connect(cluster.urls()).await;
     until_all_vote(&redlock).await;
     each_after(&redlock, async || cluster[..2].iter().for_each(harness::Server::restart)).await;
@@ -119,7 +119,7 @@ async fn defaults_work_after_a_restart() {
 /// Neither idle time nor a pause that outlasts the validity of a probe costs a request.
 #[tokio::test]
 async fn defaults_work_after_an_idle_period() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let redlock = connect(cluster.urls()).await;
     tokio::time::sleep(ms(11_000)).await;
     all_at_once(&redlock).await;
@@ -130,7 +130,7 @@ async fn defaults_work_after_an_idle_period() {
 
 #[tokio::test]
 async fn defaults_work_on_a_slow_link() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let proxies = cluster.proxies();
     for proxy in &proxies {
         proxy.slow_connect(ms(100));

@@ -4,7 +4,7 @@ use std::future::IntoFuture;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clients::{SOON, TTL, builder, client, lock_keys, ms};
-use harness::{Cluster, Proxy, Server, eventually};
+use harness::{Proxy, Server, ServerSet, eventually};
 use redquorum::{
     AcquireError, BuildError, ExtendError, FencingToken, InvalidRequest, LockGuard, Outcome, Redlock,
     ResumeError,
@@ -42,7 +42,7 @@ fn counter(server: &Server) -> Option<(u64, Duration)> {
 }
 
 /// The longest TTL of any counter of `k`. A new counter has no TTL until its client has seen that it is new.
-async fn longest_life(cluster: &Cluster) -> Duration {
+async fn longest_life(cluster: &ServerSet) -> Duration {
     let lives = || cluster.iter().filter_map(counter).map(|(_, life)| life);
     eventually(SOON, "each counter has an end", || lives().all(|life| life < Duration::MAX)).await;
     lives().max().expect("a counter")
@@ -52,7 +52,7 @@ async fn longest_life(cluster: &Cluster) -> Duration {
 /// is greater than all earlier ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_with_each_holder() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let seen = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     let mut tasks = Vec::new();
     for number in 0..4 {
@@ -80,7 +80,7 @@ async fn fencing_tokens_increase_with_each_holder() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_while_nodes_are_wiped_in_turn() {
     use clients::undelayed::client;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let clients = [client(cluster.urls()).await, client(cluster.urls()).await];
     let mut last = FencingToken::new(0);
     for round in 0..30 {
@@ -98,7 +98,7 @@ async fn fencing_tokens_increase_while_nodes_are_wiped_in_turn() {
 /// that grants is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_while_nodes_are_down_in_turn() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     // From the second holder on, all clocks are behind, so that only the counters make tokens rise.
     let right = client(cluster.urls()).await;
     let proxies = cluster.proxies();
@@ -125,7 +125,7 @@ async fn fencing_tokens_increase_while_nodes_are_down_in_turn() {
 /// Tokens rise all the same.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_client_clock_advances_tokens_by_at_most_ten_seconds() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let right = client(cluster.urls()).await;
     let ahead = builder(cluster.urls()).wall_clock_off(10 * YEAR).build().await.expect("nodes");
     let behind = builder(cluster.urls()).wall_clock_off(-10 * YEAR).build().await.expect("nodes");
@@ -146,7 +146,7 @@ async fn a_wrong_client_clock_advances_tokens_by_at_most_ten_seconds() {
 /// no key. The lock can still be acquired without a token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exhausted_counters_are_an_error() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let set = |number| cluster.iter().for_each(|server| server.set_fencing_counter(COUNTER, number));
 
@@ -180,7 +180,7 @@ async fn exhausted_counters_are_an_error() {
 /// counter is raised by it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forged_counter_on_one_node_does_not_exhaust_tokens() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let redlock = client(cluster.urls()).await;
     let mut last = token(&redlock, "k").await;
     // From an hour ahead to the end, and of each size.
@@ -215,7 +215,7 @@ async fn a_forged_counter_on_one_node_does_not_exhaust_tokens() {
 /// Parts with a token that no lock can have are refused, and no counter is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn parts_with_a_forged_token_are_refused() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.lock("k").fenced().await.expect("free");
     let token = guard.fencing_token().expect("fenced");
@@ -233,7 +233,7 @@ async fn parts_with_a_forged_token_are_refused() {
 /// is already held stays held for its validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn foreign_data_in_a_counter_key_blocks_only_new_fenced_locks() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     for foreign in ["SET", "RPUSH"] {
         // In one step, because the slowest node may not have executed the last claim yet.
@@ -257,7 +257,7 @@ async fn foreign_data_in_a_counter_key_blocks_only_new_fenced_locks() {
 /// client with another prefix do not count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resume_with_a_different_prefix_is_refused() {
-    let cluster = Cluster::with_prefix(3, "app:");
+    let cluster = ServerSet::with_prefix(3, "app:");
     let here = builder(cluster.urls()).prefix("app:").build().await.expect("nodes");
     for prefix in ["", "app", "app:k", "b:"] {
         let there = builder(cluster.urls()).prefix(prefix).build().await.expect("nodes");
@@ -274,7 +274,7 @@ async fn a_resume_with_a_different_prefix_is_refused() {
 /// the counter's own. Without a counter, tokens rise by the clock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn counters_are_kept_for_their_retention() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let week = client(cluster.urls()).await;
     // Long enough for a machine that builds.
     let short = builder(cluster.urls()).ttl(ms(1_500)).max_ttl(ms(1_500)).reply_timeout(ms(700));
@@ -302,7 +302,7 @@ async fn counters_are_kept_for_their_retention() {
 /// counter, whether or not the lock's key was lost too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extensions_renew_and_restore_the_counter() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     // Long enough for a machine that builds.
     let ttl = ms(1_200);
     let make = || builder(cluster.urls()).ttl(ttl).max_ttl(ttl).reply_timeout(ms(300));
@@ -342,7 +342,7 @@ async fn extensions_renew_and_restore_the_counter() {
 /// holder with a token.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfenced_holders_leave_counters_alone() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     for _ in 0..5 {
         let guard = redlock.try_acquire("k").await.expect("a quorum grants");
@@ -371,7 +371,7 @@ async fn unfenced_holders_leave_counters_alone() {
 /// With contention, fenced and unfenced holders mixed and waiting in the queue, fenced tokens rise.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_tokens_increase_across_queued_waiters() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let seen = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     let mut tasks = Vec::new();
     for number in 0..6 {
@@ -399,7 +399,7 @@ async fn fencing_tokens_increase_across_queued_waiters() {
 /// A lock that is resumed in another client keeps its token, and that client keeps its counters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resumed_lock_keeps_its_token() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (here, there) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let (guard, token) = take(&here, "k").await;
     let parts = guard.into_parts().await.expect("held");
@@ -418,7 +418,7 @@ async fn a_resumed_lock_keeps_its_token() {
 /// the prefix and the hash tag of the key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_leaves_one_expiring_counter_per_key() {
-    let cluster = Cluster::with_prefix(3, "app:");
+    let cluster = ServerSet::with_prefix(3, "app:");
     let redlock = builder(cluster.urls()).prefix("app:").build().await.expect("nodes");
     let names: Vec<_> =
         (0..200).map(|i| if i % 2 == 0 { format!("n{i}") } else { format!("{{n{i}}}x") }).collect();

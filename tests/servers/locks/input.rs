@@ -4,7 +4,7 @@ use std::future::{Future, IntoFuture};
 use std::time::Duration;
 
 use clients::{SOON, builder, client, lock_commands, ms};
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 use redquorum::{AcquireError, BuildError, ExtendError, InvalidRequest, LockGuard, Redlock};
 
 /// This server would see everything that the library sends. It sees nothing.
@@ -88,7 +88,7 @@ async fn malformed_addresses_are_reported_by_position() {
 /// A TTL of zero, of less than a millisecond, within the drift allowance, or beyond the maximum.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn out_of_range_ttls_are_refused() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let mut guard = redlock.try_acquire("held").await.expect("acquired");
     let remaining = guard.remaining();
@@ -137,7 +137,7 @@ async fn out_of_range_ttls_are_refused() {
 /// A wait may have any length, also the longest `Duration`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extremely_long_waits_are_accepted() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let redlock = builder(cluster.urls()).wait(Duration::MAX).build().await.expect("nodes");
 
     redlock.acquire("k").await.expect("acquired").release().await.expect("released");
@@ -220,7 +220,7 @@ fn futures_are_send_and_handles_are_sync() {
 /// The short way to a client, with and without async.
 #[test]
 fn connect_accepts_a_node_list_in_one_string() -> Result<(), redquorum::Error> {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let list: String = cluster.iter().map(|server| format!("127.0.0.1:{}, ", server.port())).collect();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     assert_eq!(runtime.block_on(redquorum::Redlock::connect(&list))?.nodes().len(), 3);

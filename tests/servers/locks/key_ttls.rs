@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use clients::{SOON, builder, client, connected, ms};
-use harness::{Cluster, Server, eventually};
+use harness::{Server, ServerSet, eventually};
 use redis::Value;
 use redquorum::protocol::fencing::{Carry, Fence, FencingToken, Retention};
 use redquorum::protocol::message::{ClientId, Key, Operation, Owner, Reply, Unknown};
@@ -167,7 +167,7 @@ async fn a_confirmed_key_has_the_requested_ttl() {
 /// lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewal_never_shortens_a_keys_ttl() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let rival = client(cluster.urls()).await;
     for denied in [&[][..], &["pttl"]] {
         if !denied.is_empty() && !compares(&cluster[0]) {
@@ -199,7 +199,7 @@ async fn renewal_never_shortens_a_keys_ttl() {
 /// harm. The test reads the requested TTL from the server's slow log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extensions_request_at_least_the_remaining_validity() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let redlock = builder(cluster.urls()).ttl(ms(1_000)).max_ttl(LONG).build().await.expect("a node");
     let mut guard = redlock.acquire(KEY).await.expect("free");
     guard.extend(LONG).await.expect("extended");

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use clients::{SOON, builder, client, keys_left, lock_commands, ms};
-use harness::{Cluster, Server, eventually};
+use harness::{Server, ServerSet, eventually};
 use redis::Value;
 use redquorum::{AcquireError, InvalidRequest};
 
@@ -14,7 +14,7 @@ fn exists(server: &Server, key: &[u8]) -> bool {
 /// A lock on a key that an application uses is refused as held, promptly, and the data stays as it was.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn application_data_is_never_touched() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let data: [&[&str]; 5] = [
         &["HSET", "hash", "field", "data"],
@@ -44,7 +44,7 @@ async fn application_data_is_never_touched() {
 /// If one node uses a key for other data, only that node's vote is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn application_data_on_one_node_blocks_only_that_nodes_vote() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     cluster[0].command(&["HSET", "k", "field", "data"]);
 
@@ -59,7 +59,7 @@ async fn application_data_on_one_node_blocks_only_that_nodes_vote() {
 /// A prefix keeps locks apart from data: the key on the servers is prefix and name, and nothing more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn different_prefixes_give_independent_locks() {
-    let cluster = Cluster::with_prefix(3, "lock:");
+    let cluster = ServerSet::with_prefix(3, "lock:");
     let redlock = builder(cluster.urls()).prefix("lock:").build().await.expect("nodes");
     cluster.command(&["HSET", "k", "field", "data"]);
 
@@ -76,7 +76,7 @@ async fn different_prefixes_give_independent_locks() {
 /// this form itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_lock_keys_value_is_the_owner_id() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
     cluster.key_on_all("k", SOON).await;
@@ -94,8 +94,8 @@ async fn the_lock_keys_value_is_the_owner_id() {
 /// Keys of any bytes work in all operations, over RESP3 and over RESP2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn binary_keys_round_trip() {
-    let modern = Cluster::start(3);
-    let resp2 = Cluster::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
+    let modern = ServerSet::start(3);
+    let resp2 = ServerSet::start_with(3, |_| Server::builder().args(["--rename-command", "HELLO", ""]));
     let longest = vec![b'x'; 64 * 1024];
     let keys: [&[u8]; 9] = [
         b"\x00\xff\r\n",
@@ -128,7 +128,7 @@ async fn binary_keys_round_trip() {
 /// The rules for keys: an empty key, one above 64 KiB and the client's own keys are refused before anything is sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_keys_are_refused_before_sending() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let before = lock_commands(&cluster[0]);
 
@@ -152,7 +152,7 @@ async fn invalid_keys_are_refused_before_sending() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_owner_is_ever_used_twice() {
     let each = if cfg!(debug_assertions) { 150 } else { 1_500 };
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let shared = client(cluster.urls()).await;
     let mut tasks = Vec::new();
     for task in 0..16 {
@@ -183,7 +183,7 @@ async fn no_owner_is_ever_used_twice() {
 /// Locks with different names do not affect each other, in whatever order they are taken.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_with_different_names_are_independent() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let one = redlock.try_acquire("one").await.expect("acquired");
 

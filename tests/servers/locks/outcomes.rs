@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use clients::fixed_timeout::{builder, client};
 use clients::{REPLY, SLACK, SOON, acquired, connected, count, ms, quorum_value, timed};
-use harness::{Cluster, Proxy, Server, eventually};
+use harness::{Proxy, Server, ServerSet, eventually};
 use redquorum::{AcquireError, Outcome, ReleaseError};
 
 const SHORT: Duration = Duration::from_millis(500);
@@ -22,7 +22,7 @@ fn is_taken_over(server: &Server, released: &Result<(), ReleaseError>) -> bool {
 /// A release within validity is confirmed. A second release of the same lock does not compile: it consumes the guard.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_in_time_is_confirmed() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.lock("k").ttl(SHORT).await.expect("acquired");
 
@@ -33,7 +33,7 @@ async fn a_release_in_time_is_confirmed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_release_reports_expired() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.lock("k").ttl(SHORT).await.expect("acquired");
     cluster.no_key("k", SOON).await;
@@ -50,7 +50,7 @@ async fn a_late_release_reports_expired() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_after_a_takeover_reports_it_and_keeps_the_new_holders_key() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.lock("k").ttl(SHORT).await.expect("acquired");
     cluster.no_key("k", SOON).await;
@@ -69,7 +69,7 @@ async fn a_release_after_a_takeover_reports_it_and_keeps_the_new_holders_key() {
 /// A holder may release or drop its guard after its TTL. That never shortens the next holder's time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_release_and_drop_leave_the_next_holder_alone() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let (released, dropped) =
         tokio::join!(redlock.lock("released").ttl(ms(300)), redlock.lock("dropped").ttl(ms(300)));
@@ -105,7 +105,7 @@ async fn a_late_release_and_drop_leave_the_next_holder_alone() {
 /// A failed release leaves nothing behind in the client: the same key is acquired again at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_release_does_not_block_the_same_client() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let late = tokio::spawn({
         let redlock = redlock.clone();
@@ -130,7 +130,7 @@ async fn a_failed_release_does_not_block_the_same_client() {
 /// Contention and an outage are different errors. Both can summarise the nodes' replies in one line.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contention_and_outage_are_different_errors() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.try_acquire("k").await.expect("acquired");
 
@@ -169,7 +169,7 @@ fn rival_misses(rival: &redquorum::Redlock) -> bool {
 /// they do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_without_a_quorum_of_replies_is_unconfirmed() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
     cluster.key_on_all("k", SOON).await;
@@ -191,7 +191,7 @@ async fn a_release_without_a_quorum_of_replies_is_unconfirmed() {
 /// cleanups completed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_waits_for_guards_and_pending_requests() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(Proxy::url)).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
@@ -214,7 +214,7 @@ async fn close_waits_for_guards_and_pending_requests() {
 /// If a node with an outstanding reply stays silent, `close` returns false at its deadline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_ends_at_its_deadline() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = connected(builder(cluster.urls())).await;
     cluster[2].freeze();
     drop(redlock.try_acquire("k").await.expect("two nodes grant"));
@@ -235,7 +235,7 @@ async fn close_ends_at_its_deadline() {
 async fn a_release_is_confirmed_although_its_connections_close() {
     // The connections close before the nodes get the release, or before the client gets their replies.
     for lose in [Proxy::requests, Proxy::replies] {
-        let cluster = Cluster::start(3);
+        let cluster = ServerSet::start(3);
         let proxies = cluster.proxies();
         let redlock = clients::client(proxies.iter().map(Proxy::url)).await;
         let guard = clients::held_on_all(&redlock, "k").await;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clients::{SOON, TTL, all_vote, builder, client, held_on_all, ms, quorum_value, until_waiting};
-use harness::{Cluster, Mode, eventually};
+use harness::{Mode, ServerSet, eventually};
 use redquorum::{AcquireError, ListError, Once, Redlock, RevokeError};
 
 /// A client with the prefix `app:` and the ACL of the manual, changed by `more` rules.
-async fn restricted(cluster: &Cluster, more: &[&str]) -> Redlock {
+async fn restricted(cluster: &ServerSet, more: &[&str]) -> Redlock {
     let manual = std::fs::read_to_string(harness::top().join("docs/acl.md")).unwrap();
     let rules = manual.lines().find_map(|line| line.strip_prefix("user app ")).expect("the documented ACL");
     let command: Vec<_> = ["ACL", "SETUSER", "app", "reset"]
@@ -23,7 +23,7 @@ async fn restricted(cluster: &Cluster, more: &[&str]) -> Redlock {
 
 #[tokio::test]
 async fn the_documented_acl_allows_every_primitive_except_listing() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = restricted(&cluster, &[]).await;
     all_vote(&redlock).await;
 
@@ -68,7 +68,7 @@ async fn the_documented_acl_allows_every_primitive_except_listing() {
 
 #[tokio::test]
 async fn a_missing_permission_is_a_typed_error_and_changes_nothing() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let holder = client(cluster.urls()).await;
     let mut guard = held_on_all(&holder, "app:k").await;
     let value = guard.value().unwrap();
@@ -93,7 +93,7 @@ async fn a_missing_permission_is_a_typed_error_and_changes_nothing() {
 
 #[tokio::test]
 async fn a_reader_whose_reply_was_lost_is_removed() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(|proxy| proxy.url())).await;
     let _loads_script = redlock.rw_lock("other").read().await.unwrap();
@@ -114,7 +114,7 @@ async fn a_reader_whose_reply_was_lost_is_removed() {
 
 #[tokio::test]
 async fn list_returns_exactly_the_held_locks_with_their_details() {
-    let cluster = Cluster::with_prefix(3, "[a]*");
+    let cluster = ServerSet::with_prefix(3, "[a]*");
     let others = "for i = 1, 3000 do redis.call('SET', '[a]*cache' .. i, i) end
         redis.call('LPUSH', '[a]*list', 1) redis.call('SET', 'a-other-prefix', string.rep('A', 32))";
     cluster.command(&["EVAL", others, "0"]);
@@ -176,7 +176,7 @@ async fn primitive_commands_work_on_kvrocks() {
 
 #[tokio::test]
 async fn a_semaphore_finds_its_last_free_slot_without_the_exists_command() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = restricted(&cluster, &["-exists"]).await;
     let _held = redlock.lock_all((1..20).map(|slot| format!("s:slot:{slot}"))).await.unwrap();
     assert_eq!(redlock.semaphore("s", 20).try_acquire().await.unwrap().slot(), 0);
@@ -185,7 +185,7 @@ async fn a_semaphore_finds_its_last_free_slot_without_the_exists_command() {
 /// A full node refuses new locks, and nothing else: what is held stays held, visible and revocable.
 #[tokio::test]
 async fn readers_leaders_and_job_records_work_on_a_node_at_maxmemory() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let redlock = client(cluster.urls()).await;
     let mut reader = redlock.rw_lock("rw").read().await.unwrap();
     let election = redlock.election("e");
@@ -213,7 +213,7 @@ async fn readers_leaders_and_job_records_work_on_a_node_at_maxmemory() {
 /// The program cannot resend a release whose script the server lacks, so those scripts must already be loaded.
 #[test]
 fn guards_that_are_dropped_at_the_end_of_main_are_released() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         let redlock = client(cluster.urls()).await;

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use clients::fixed_timeout::{builder, client};
 use clients::{REPLY, SLACK, SOON, connected, count, lock_commands, ms, quorum_value, sets, timed};
-use harness::{Cluster, Mode, Proxy, Server, eventually};
+use harness::{Mode, Proxy, Server, ServerSet, eventually};
 use redquorum::{AcquireError, BuildError, Health, Outcome, Redlock};
 
 /// A port that refuses connections for as long as this value lives.
@@ -16,7 +16,7 @@ fn dead(server: &Server) -> Proxy {
 }
 
 /// A client of `up` live nodes and `down` dead ones, with the live ones connected.
-async fn partly(cluster: &Cluster, up: usize, dead: &[Proxy]) -> Redlock {
+async fn partly(cluster: &ServerSet, up: usize, dead: &[Proxy]) -> Redlock {
     let nodes = cluster[..up].iter().map(Server::url).chain(dead.iter().map(Proxy::url));
     let redlock = builder(nodes).lazy().build().await.expect("a lazy client");
     // A handshake may set a marker, which would count as a request.
@@ -45,7 +45,7 @@ async fn asks(redlock: &Redlock, servers: &[Server]) {
 /// The quorum is counted over the configured nodes, never over the reachable ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unreachable_nodes_count_towards_the_quorum_size() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let holes: Vec<_> = cluster[2..].iter().map(Proxy::start).collect();
     holes.iter().for_each(Proxy::black_hole);
     let nodes = || cluster[..2].iter().map(Server::url).chain(holes.iter().map(Proxy::url));
@@ -70,7 +70,7 @@ async fn unreachable_nodes_count_towards_the_quorum_size() {
 /// Half of the nodes is no quorum, one more is: for even numbers too, and for a single node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_quorum_needs_more_than_half_of_the_nodes() {
-    let cluster = Cluster::start(4);
+    let cluster = ServerSet::start(4);
     let dead: Vec<_> = (0..3).map(|_| dead(&cluster[0])).collect();
 
     for n in [1, 2, 4, 6] {
@@ -92,7 +92,7 @@ async fn a_quorum_needs_more_than_half_of_the_nodes() {
 /// A single node works as a lock, with one SET.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_is_a_quorum_of_one() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let redlock = client(cluster.urls()).await;
     let before = (sets(&cluster[0]), lock_commands(&cluster[0]));
 
@@ -107,7 +107,7 @@ async fn one_node_is_a_quorum_of_one() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_clients_with_half_of_the_nodes_each_both_fail() {
     for n in [2, 4] {
-        let cluster = Cluster::start(n);
+        let cluster = ServerSet::start(n);
         // Each client reaches its own half at once, and the other half late, when the other client has locked
         // it. The replies come even later, so that neither client releases its half before the other has
         // asked for it.
@@ -138,7 +138,7 @@ async fn two_clients_with_half_of_the_nodes_each_both_fail() {
 /// Four replies of seven decide a round. So do four unreachable nodes, without a wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seven_nodes_need_four_grants() {
-    let cluster = Cluster::start(4);
+    let cluster = ServerSet::start(4);
     let dead: Vec<_> = (0..4).map(|_| dead(&cluster[0])).collect();
 
     let redlock = partly(&cluster, 4, &dead[..3]).await;
@@ -159,7 +159,7 @@ async fn seven_nodes_need_four_grants() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contended_cycles_over_seven_nodes_do_not_hang() {
     let rounds: usize = harness::repeats(50, 500);
-    let cluster = Arc::new(Cluster::start(4));
+    let cluster = Arc::new(ServerSet::start(4));
     let dead: Arc<Vec<_>> = Arc::new((0..3).map(|_| dead(&cluster[0])).collect());
     let tasks = (0..4).map(|_| {
         let (cluster, dead) = (cluster.clone(), dead.clone());
@@ -187,7 +187,7 @@ async fn contended_cycles_over_seven_nodes_do_not_hang() {
 /// While a client holds a quorum, another one that reaches other nodes first does not get the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_second_client_is_refused_with_the_holders_name() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.try_acquire("k").await.expect("acquired");
     let holder = quorum_value(&cluster, "k").expect("a quorum carries it");

@@ -9,7 +9,7 @@ use clients::{
 };
 use futures::FutureExt;
 use futures::future::join_all;
-use harness::{Cluster, Proxy, Server, ServerBuilder, eventually};
+use harness::{Proxy, Server, ServerBuilder, ServerSet, eventually};
 use redquorum::{LockGuard, Lost, Redlock, ReleaseError, WithLockError};
 
 /// Long enough for a busy machine to extend in time, and short enough for a test of many TTLs.
@@ -27,7 +27,7 @@ async fn acquire_renewed(redlock: &Redlock, key: &str) -> LockGuard {
 /// gone, and no more requests are sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_renewed_locks_key_always_exists_on_a_quorum() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = acquire_renewed(&redlock, "k").await;
     let owner = quorum_value(&cluster, "k").expect("held");
@@ -49,7 +49,7 @@ async fn a_renewed_locks_key_always_exists_on_a_quorum() {
 /// At its deadline `close` releases the auto-renewed locks, and returns only after that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_returns_after_it_has_ended_renewed_locks() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for round in 0..5 {
         let redlock = client(cluster.urls()).await;
         let keys: Vec<_> = (0..200).map(|key| format!("k{round}:{key}")).collect();
@@ -66,7 +66,7 @@ async fn close_returns_after_it_has_ended_renewed_locks() {
 /// After an outage that lost the lock, the same client takes and keeps the same lock again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lost_lock_can_be_acquired_and_renewed_again() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = acquire_renewed(&redlock, "k").await;
     cluster.iter().for_each(Server::stop);
@@ -86,7 +86,7 @@ async fn a_lost_lock_can_be_acquired_and_renewed_again() {
 /// The next renewal restores the key on one node that lost it. If two lost it, the renewal reports the loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewal_repairs_an_eviction_or_reports_the_loss() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = acquire_renewed(&redlock, "k").await;
     cluster.key_on_all("k", SOON).await;
@@ -112,7 +112,7 @@ async fn renewal_repairs_an_eviction_or_reports_the_loss() {
 /// locks is renewed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_acquires_are_not_renewed() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(Proxy::url).collect()).await;
     for proxy in &proxies {
@@ -136,7 +136,7 @@ async fn dropped_acquires_are_not_renewed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_lock_returns_the_work_error_when_no_node_replies() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let reply = ms(50);
     let urls = proxies.iter().map(Proxy::url);
@@ -157,8 +157,8 @@ async fn with_lock_returns_the_work_error_when_no_node_replies() {
 }
 
 /// One server in cluster mode, with all slots.
-async fn in_cluster_mode() -> Cluster {
-    let cluster = Cluster::start_with(1, |_| ServerBuilder::default().args(["--cluster-enabled", "yes"]));
+async fn in_cluster_mode() -> ServerSet {
+    let cluster = ServerSet::start_with(1, |_| ServerBuilder::default().args(["--cluster-enabled", "yes"]));
     let server = &cluster[0];
     // One by one, since 6.2 takes no range of slots.
     let slots = (0..16_384).map(|slot: u32| slot.to_string());
@@ -216,7 +216,7 @@ async fn servers_in_cluster_mode_get_one_command_per_key() {
 /// If the user may no longer touch one key, the extensions of the others still work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forbidden_key_does_not_affect_other_renewals() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let server = &cluster[0];
     server.command(&["ACL", "SETUSER", "me", "on", ">pw", "+@all", "~*", "&*"]);
     let redlock = client(vec![server.url_with(Some("me"), Some("pw"), 0)]).await;
@@ -242,7 +242,7 @@ struct Told {
 
 /// The holder of auto-renewed locks can reach no node, while another client reaches all of them.
 async fn lose(locks: usize) -> Told {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(Proxy::url).collect()).await;
     let rival = Redlock::builder()
@@ -322,7 +322,7 @@ fn in_time(Told { early, after_rival }: Told, share: usize) -> bool {
 /// early it is notified is tested under paused time, in `memory/runtime/loss.rs`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holders_see_the_loss_before_the_next_grant() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(Proxy::url).collect()).await;
     let rival = clients::client(cluster.urls()).await;

@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clients::{SOON, builder, ms};
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 use redquorum::{Lost, WithLockError};
 
 const KEY: &str = "k";
@@ -16,7 +16,7 @@ const TTL: Duration = Duration::from_secs(1);
 const STARVED: Duration = Duration::from_millis(2_500);
 
 /// This program again, as a process that waits for the lock.
-fn rival(cluster: &Cluster, folder: &Path) -> Child {
+fn rival(cluster: &ServerSet, folder: &Path) -> Child {
     let mut command = Command::new(std::env::current_exe().expect("this program"));
     command.args([
         "--exact",
@@ -42,14 +42,14 @@ async fn child_process_waits_for_the_lock() {
 }
 
 /// Waits until there is a waiter in the queue.
-async fn until_waited_for(cluster: &Cluster) {
+async fn until_waited_for(cluster: &ServerSet) {
     let line = |server: &Server| server.exists("{k}:redquorum:line");
     harness::eventually(2 * SOON, "the rival waits in the queue", || cluster.iter().any(line)).await;
 }
 
 /// Work that waits until the other process is in the queue, and then blocks its thread. Returns whether the other process
 /// held the lock before the work ended.
-async fn starves(cluster: &Cluster, folder: &Path, mut others: impl FnMut()) -> bool {
+async fn starves(cluster: &ServerSet, folder: &Path, mut others: impl FnMut()) -> bool {
     until_waited_for(cluster).await;
     others();
     thread::sleep(STARVED);
@@ -62,7 +62,7 @@ async fn starves(cluster: &Cluster, folder: &Path, mut others: impl FnMut()) -> 
 
 /// Runs that work under the lock. `others` blocks the runtime's other threads.
 async fn starved_work_is_told(others: impl FnMut()) {
-    let (cluster, folder) = (Cluster::start(3), tempfile::tempdir().expect("a folder"));
+    let (cluster, folder) = (ServerSet::start(3), tempfile::tempdir().expect("a folder"));
     let redlock = builder(cluster.urls()).ttl(TTL).build().await.expect("nodes");
     let mut child = None;
 
@@ -97,7 +97,7 @@ async fn work_that_blocks_all_threads_reports_the_loss() {
 /// The blocking interface returns the same error. Here the lock ends at its maximum hold.
 #[test]
 fn blocking_work_that_exceeds_max_hold_reports_the_loss() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = builder(cluster.urls()).ttl(TTL).build_blocking().expect("nodes");
 
     let outcome = redlock.lock(KEY).max_hold(TTL).with(|_| {

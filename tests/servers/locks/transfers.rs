@@ -2,13 +2,13 @@
 //! queue node, so that node may still send it a wake-up, or keep its queue entry.
 
 use clients::{client, fixed_timeout, held_on_all, ms, until_waiting};
-use harness::{Cluster, Mode, Proxy};
+use harness::{Mode, Proxy, ServerSet};
 
 const QUEUE: &str = "{k}:redquorum:line";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_wake_up_leaves_a_transferred_lock_alone() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let giver = fixed_timeout::client(proxies.iter().map(Proxy::url)).await;
     let other = client(cluster.urls()).await;
@@ -34,7 +34,7 @@ async fn a_late_wake_up_leaves_a_transferred_lock_alone() {
 
 #[tokio::test]
 async fn a_transferred_lock_leaves_no_queue_entry() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let proxy = Proxy::start(&cluster[0]);
     let giver = client([proxy.url()]).await;
     let batch =

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use clients::fixed_timeout::{builder, client};
 use clients::{REPLY, SLACK, SOON, TTL, acquired, connected, ms, quorum_value, scripts, sets, timed};
-use harness::{Cluster, eventually};
+use harness::{ServerSet, eventually};
 use redquorum::{AcquireError, ExtendError, InvalidRequest, Lost, ReleaseError};
 
 /// The Q-th largest remaining TTL of a key: how long a quorum keeps it.
-fn quorum_life(cluster: &Cluster, key: &str) -> Duration {
+fn quorum_life(cluster: &ServerSet, key: &str) -> Duration {
     let mut lives: Vec<_> = cluster.iter().map(|server| server.pttl(key).unwrap_or_default()).collect();
     lives.sort_unstable_by(|one, other| other.cmp(one));
     lives[cluster.len() / 2]
@@ -19,7 +19,7 @@ fn quorum_life(cluster: &Cluster, key: &str) -> Duration {
 /// keys.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn validity_ends_before_the_keys_expire() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     for (ttl, most) in [(10_000, 9_898), (3_000, 2_968)] {
         let started = Instant::now();
@@ -45,7 +45,7 @@ async fn validity_ends_before_the_keys_expire() {
 /// The drift allowance has the value that was set.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_drift_allowance_is_subtracted_from_the_ttl() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let redlock = builder(cluster.urls()).drift_ppm(100_000).build().await.expect("nodes");
 
     let guard = redlock.lock("k").ttl(ms(10_000)).await.expect("acquired");
@@ -57,7 +57,7 @@ async fn the_drift_allowance_is_subtracted_from_the_ttl() {
 /// The nodes get exactly the TTL that the caller gives in seconds or milliseconds, in acquire and in extend.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_get_the_ttl_in_milliseconds() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let lives = |least: u64, most: u64| {
         let lives: Vec<_> = cluster.iter().map(|server| server.pttl("k").unwrap_or_default()).collect();
@@ -76,7 +76,7 @@ async fn nodes_get_the_ttl_in_milliseconds() {
 /// An extension never makes a lock shorter, neither in the client nor on the nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extend_never_shortens_the_validity() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
     cluster.key_on_all("k", SOON).await;
@@ -93,7 +93,7 @@ async fn extend_never_shortens_the_validity() {
 /// would wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ttl_within_the_drift_allowance_is_refused_before_sending() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let before = sets(&cluster[0]);
 
@@ -111,7 +111,7 @@ async fn a_ttl_within_the_drift_allowance_is_refused_before_sending() {
 /// lock, although every node granted it. The grants are undone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_read_after_expiry_give_no_lock() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = connected(builder(cluster.urls()).min_validity(ms(4_000))).await;
     // On a busy machine the nodes may reply before the first poll is over. Then the test tries again.
     let mut request = loop {
@@ -137,7 +137,7 @@ async fn grants_read_after_expiry_give_no_lock() {
 /// If one node forgets the key early, the next extension heals it, and no other client gets a quorum meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extending_restores_the_key_on_a_node_that_lost_it() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     for server in &cluster[3..] {
         server.command(&["SET", "k", "rival", "PX", "60000"]);
@@ -169,7 +169,7 @@ async fn extending_restores_the_key_on_a_node_that_lost_it() {
 /// An extension after the end of validity does not bring the lock back, whether another client held it meanwhile or not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_lock_is_never_revived() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     for rival_in_the_gap in [false, true] {
         let mut guard = redlock.lock("k").ttl(ms(500)).await.expect("acquired");
@@ -196,7 +196,7 @@ async fn an_expired_lock_is_never_revived() {
 /// An extension after the end of validity does not affect the next holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_extension_leaves_the_next_holder_alone() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut guard = redlock.lock("k").ttl(ms(1_000)).await.expect("acquired");
     let (theirs, _) = acquired(&rival, "k", SOON).await;
@@ -214,7 +214,7 @@ async fn a_late_extension_leaves_the_next_holder_alone() {
 /// Each lock has the TTL of its own request, whatever TTLs the client used before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_lock_uses_the_ttl_of_its_own_request() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     redlock.lock("k").ttl(2 * TTL).await.expect("acquired").release().await.expect("released");
     cluster.no_key("k", SOON).await;
@@ -233,7 +233,7 @@ async fn each_lock_uses_the_ttl_of_its_own_request() {
 /// The release of a lock that is known to be lost is not repeated. It still sends one release to every node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn releasing_a_lost_lock_takes_one_round() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.lock("k").ttl(ms(1_000)).await.expect("acquired");
     assert_eq!(guard.lost().await, Lost::Expired);
@@ -254,7 +254,7 @@ async fn releasing_a_lost_lock_takes_one_round() {
 /// The same with every node silent: it takes one reply timeout, and the open requests go on in the background.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn releasing_a_lost_lock_on_silent_nodes_takes_one_reply_timeout() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.lock("k").ttl(ms(1_000)).await.expect("acquired");
     cluster.iter().for_each(harness::Server::freeze);
@@ -271,7 +271,7 @@ async fn releasing_a_lost_lock_on_silent_nodes_takes_one_reply_timeout() {
 /// The holder learns of the end before the keys expire, even if no node replies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn loss_is_reported_before_the_keys_expire() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     // On a busy machine the test needs time between the end of validity and that of the keys, so the allowance is large.
     let redlock = connected(builder(cluster.urls()).drift_ppm(200_000)).await;
     for frozen in [false, true] {
@@ -298,7 +298,7 @@ async fn loss_is_reported_before_the_keys_expire() {
 /// At a release, tasks that watch the lock learn of its end before the nodes do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_resolves_on_release_and_on_drop() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
     let lost = guard.lost();

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use clients::{REPLY, SOON, a_moment, all_count, ms};
-use harness::{Cluster, Mode, Proxy, Server, eventually, faketime, set_clock};
+use clients::{REPLY, SOON, a_moment, all_count, ms, until_status};
+use harness::{Mode, Proxy, Server, ServerSet, eventually, faketime, set_clock};
 use redquorum::{AcquireError, IntoNode, NodeVote, Outcome, Redlock, RedlockBuilder};
 use tempfile::{NamedTempFile, TempPath};
 
@@ -25,7 +25,7 @@ fn delayed<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
     Redlock::builder().nodes(nodes).ttl(TTL).reply_timeout(REPLY)
 }
 
-async fn client(cluster: &Cluster) -> Redlock {
+async fn client(cluster: &ServerSet) -> Redlock {
     built(|| delayed(cluster.urls())).await
 }
 
@@ -43,18 +43,8 @@ async fn built(builder: impl Fn() -> RedlockBuilder) -> Redlock {
 /// The same, once the votes of all its nodes count.
 async fn counting(within: Duration, builder: impl Fn() -> RedlockBuilder) -> Redlock {
     let redlock = built(builder).await;
-    until(&redlock, within, "all count", all_count).await;
+    until_status(&redlock, within, "all count", all_count).await;
     redlock
-}
-
-/// Waits until all votes are as wanted, by what the client knows of its nodes.
-async fn until(redlock: &Redlock, within: Duration, what: &str, wanted: impl Fn(&[NodeVote]) -> bool) {
-    let now = || redlock.nodes().iter().map(|node| node.vote).collect::<Vec<_>>();
-    let started = Instant::now();
-    while !wanted(&now()) {
-        assert!(started.elapsed() < within, "not within {within:?}: {what}, but {:?}", now());
-        tokio::time::sleep(harness::poll_pause(started)).await;
-    }
 }
 
 fn is_too_young(vote: &NodeVote) -> bool {
@@ -93,11 +83,11 @@ async fn asked_without_pause(rival: &Redlock, since: Instant) -> (Duration, u32,
 /// millisecond. It is refused from its first try until the restart delay is over.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_lose_data_together_stop_voting_at_once() {
-    let cluster = Cluster::just_started(3);
+    let cluster = ServerSet::just_started(3);
     aged(&cluster, DELAY).await;
     let rival = client(&cluster).await;
     for forget in [&["FLUSHALL"][..], &["FLUSHDB"], &["FLUSHALL", "ASYNC"], &["DEL", "redquorum:node"]] {
-        until(&rival, SOON, "all count", all_count).await;
+        until_status(&rival, SOON, "all count", all_count).await;
         let holder = client(&cluster).await;
         a_moment(LOOK).await;
         let guard = clients::held_on_all(&holder, "k").await;
@@ -123,7 +113,7 @@ fn a_flush_while_no_client_runs_is_detected() {
     let (stopped, running) = (runtime(), runtime());
     let longer = 5 * TTL;
     // Old servers that no client has used.
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     cluster.command(&["DEL", "redquorum:node"]);
     let build = || Redlock::builder().nodes(cluster.urls()).ttl(longer);
     let (known, guard) = stopped.block_on(async {
@@ -150,7 +140,7 @@ fn a_promotion_while_no_client_runs_is_detected() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (stopped, running) = (runtime(), runtime());
     let longer = 5 * TTL;
-    let cluster = Cluster::just_started(2);
+    let cluster = ServerSet::just_started(2);
     let (primary, replica) = (&cluster[0], &cluster[1]);
     if !primary.version().at_least((7, 0), (0, 0)) {
         harness::skip_version("Redis 6.2 hands scripts on to replicas");
@@ -184,7 +174,7 @@ fn a_promotion_while_no_client_runs_is_detected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_attempt_succeeds_within_five_seconds_of_a_flush() {
     let (ttl, delay) = (Duration::from_secs(5), Duration::from_millis(5_052));
-    let cluster = Cluster::just_started(5);
+    let cluster = ServerSet::just_started(5);
     aged(&cluster, delay).await;
     let rival = counting(SOON, || delayed(cluster.urls()).ttl(ttl)).await;
     a_moment(LOOK).await;
@@ -204,7 +194,7 @@ async fn no_attempt_succeeds_within_five_seconds_of_a_flush() {
 async fn a_flush_notification_is_handled_before_later_replies() {
     const TRIES: usize = 30;
     const SHORT: Duration = Duration::from_millis(40);
-    let clusters: Vec<_> = (0..5).map(|_| Cluster::just_started(1)).collect();
+    let clusters: Vec<_> = (0..5).map(|_| ServerSet::just_started(1)).collect();
     for cluster in &clusters {
         aged(cluster, SHORT).await;
     }
@@ -213,7 +203,7 @@ async fn a_flush_notification_is_handled_before_later_replies() {
         let server = Arc::new(cluster);
         let mut refused = 0;
         for number in 0..TRIES {
-            until(&rival, SOON, "it counts", all_count).await;
+            until_status(&rival, SOON, "it counts", all_count).await;
             // The flush comes from another thread, so that it can come at any moment of the client's work.
             let flushing = server.clone();
             let flush = tokio::task::spawn_blocking(move || {
@@ -292,23 +282,26 @@ async fn locks_work_without_the_permissions_for_loss_detection() {
     assert!(!server.exists("redquorum:beat"));
 
     server.command(&["FLUSHALL"]);
-    until(&redlock, LOOK + ms(1_000), "the look notices it", |votes| is_too_young(&votes[0])).await;
-    until(&redlock, SOON, "it counts again", all_count).await;
+    until_status(&redlock, LOOK + ms(1_000), "the look notices it", |votes| is_too_young(&votes[0])).await;
+    until_status(&redlock, SOON, "it counts again", all_count).await;
 
     server.kill9();
     server.restart();
     server.command(&user.collect::<Vec<_>>());
-    until(&redlock, SOON, "nothing shows that its state is no older one", |votes| is_too_young(&votes[0]))
-        .await;
+    until_status(&redlock, SOON, "nothing shows that its state is no older one", |votes| {
+        is_too_young(&votes[0])
+    })
+    .await;
 }
 
 /// RESP2 servers, and a client that has just been paused for more than two probes. Needs a current-thread runtime.
-async fn paused_without_pushes() -> (Cluster, Redlock) {
-    let cluster =
-        Cluster::start_with(3, |_| Server::builder().just_started().args(["--rename-command", "HELLO", ""]));
+async fn paused_without_pushes() -> (ServerSet, Redlock) {
+    let cluster = ServerSet::start_with(3, |_| {
+        Server::builder().just_started().args(["--rename-command", "HELLO", ""])
+    });
     aged(&cluster, DELAY).await;
     let redlock = client(&cluster).await;
-    until(&redlock, SOON, "all count", all_count).await;
+    until_status(&redlock, SOON, "all count", all_count).await;
     a_moment(LOOK).await;
     // The whole runtime is paused, like a stopped process.
     std::thread::sleep(2 * LOOK + ms(500));
@@ -410,7 +403,7 @@ async fn holder_and_rival(address: &VirtualAddress) -> (Redlock, Redlock) {
     let build = || delayed([address.url()]).ttl(3 * TTL);
     let (holder, rival) = (built(build).await, built(build).await);
     for redlock in [&holder, &rival] {
-        until(redlock, 2 * SOON, "it counts", all_count).await;
+        until_status(redlock, 2 * SOON, "it counts", all_count).await;
     }
     (holder, rival)
 }
@@ -511,7 +504,7 @@ async fn new_clients_learn_of_data_loss_that_others_detected() {
         let (known, other) = (built(|| build(0)).await, built(|| build(1)).await);
         replica.command(&["REPLICAOF", "127.0.0.1", &node.port().to_string()]);
         for redlock in [&known, &other] {
-            until(redlock, 3 * SOON, "it counts", all_count).await;
+            until_status(redlock, 3 * SOON, "it counts", all_count).await;
         }
         let marker = node.get("redquorum:node");
         eventually(SOON, "in step", || replica.get("redquorum:node") == marker).await;
@@ -528,7 +521,7 @@ async fn new_clients_learn_of_data_loss_that_others_detected() {
 
         // While the client is not sure, it does not know for how long.
         let is_lost = |votes: &[NodeVote]| matches!(votes[0], NodeVote::TooYoung { remaining: Some(_) });
-        until(&known, LOOK + ms(2_000), what, is_lost).await;
+        until_status(&known, LOOK + ms(2_000), what, is_lost).await;
         let noticed = Instant::now();
         let mut began = noticed;
         loop {
@@ -564,7 +557,7 @@ async fn concurrent_clients_agree_on_one_marker() {
     let _other = counting(SOON, || build(1)).await;
     let crowd = futures::future::join_all((0..60).map(|_| built(|| build(0)))).await;
     for client in &crowd {
-        until(client, SOON, "it counts", all_count).await;
+        until_status(client, SOON, "it counts", all_count).await;
     }
     let mut markers = vec![node.get("redquorum:node")];
 
@@ -580,7 +573,7 @@ async fn concurrent_clients_agree_on_one_marker() {
         tokio::time::sleep(ms(1)).await;
     }
     println!("figure: {} markers", markers.len());
-    until(&crowd[0], SOON, "it counts again", all_count).await;
+    until_status(&crowd[0], SOON, "it counts again", all_count).await;
     // Three, unless a round trip takes longer than a marker is dated ahead, as on a busy machine.
     assert!(markers.len() <= 7, "{} markers", markers.len());
 }
@@ -596,7 +589,7 @@ async fn new_clients_learn_of_a_node_clock_jump() {
 
     set_clock(&clock, 60.0);
 
-    until(&known, LOOK + ms(2_000), "noticed", |votes| is_too_young(&votes[0])).await;
+    until_status(&known, LOOK + ms(2_000), "noticed", |votes| is_too_young(&votes[0])).await;
     let noticed = Instant::now();
     let mut began = noticed;
     while !is_too_young(&built(build).await.nodes()[0].vote) {
@@ -671,14 +664,14 @@ async fn a_restart_is_not_trusted_as_durable_if_the_probe_counter_had_stalled() 
     server.kill9();
     server.restart();
 
-    until(&redlock, SOON, "it does not vote", |votes| is_too_young(&votes[0])).await;
+    until_status(&redlock, SOON, "it does not vote", |votes| is_too_young(&votes[0])).await;
 }
 
 /// Connected clients reload their canary script after the nodes' scripts are flushed. So the next client
 /// detects a later flush that none of them noticed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flushed_canary_script_is_reloaded() {
-    let cluster = Cluster::just_started(1);
+    let cluster = ServerSet::just_started(1);
     let _redlock = client(&cluster).await;
     let scripts = || cluster[0].info("memory", "number_of_cached_scripts").expect("a number");
     cluster[0].command(&["SCRIPT", "FLUSH"]);
@@ -688,7 +681,7 @@ async fn a_flushed_canary_script_is_reloaded() {
 
 /// A clock file, and three servers of which the first `movable` follow it. `None` if libfaketime is not installed, or if the
 /// server program does not start with it.
-fn with_movable_clocks(movable: usize) -> Option<(TempPath, Cluster)> {
+fn with_movable_clocks(movable: usize) -> Option<(TempPath, ServerSet)> {
     let clock = NamedTempFile::new().expect("a file").into_temp_path();
     set_clock(&clock, 0.0);
     let Some(library) = faketime() else {
@@ -702,7 +695,7 @@ fn with_movable_clocks(movable: usize) -> Option<(TempPath, Cluster)> {
         return None;
     }
     let cluster =
-        Cluster::start_with(
+        ServerSet::start_with(
             3,
             |index| if index < movable { moving() } else { Server::builder().just_started() },
         );
@@ -725,7 +718,7 @@ async fn a_paused_client_clock_ends_held_locks() {
     eventually(LOOK + ms(2_000), "the lock is over", || !guard.is_valid()).await;
     assert!(started.elapsed() < LOOK + ms(2_000));
     tokio::time::timeout(ms(1_000), lost).await.expect("told at once").expect("told");
-    until(&redlock, ms(1_000), "the nodes keep their votes", all_count).await;
+    until_status(&redlock, ms(1_000), "the nodes keep their votes", all_count).await;
     redlock.acquire("other").await.expect("all is well").release().await.expect("released");
 }
 
@@ -740,7 +733,7 @@ async fn a_clock_jump_on_one_node_suspends_only_its_vote() {
 
     set_clock(&clock, 60.0);
 
-    until(&redlock, LOOK + ms(2_000), "the first stands aside, the others do not", |votes| {
+    until_status(&redlock, LOOK + ms(2_000), "the first stands aside, the others do not", |votes| {
         is_too_young(&votes[0]) && all_count(&votes[1..])
     })
     .await;
@@ -757,7 +750,7 @@ async fn changing_credentials_does_not_end_a_nodes_restart_delay() {
     let redlock = counting(SOON, || delayed(cluster.urls()).ttl(8 * TTL)).await;
 
     set_clock(&clock, 60.0);
-    until(&redlock, LOOK + ms(2_000), "the first stands aside", |votes| is_too_young(&votes[0])).await;
+    until_status(&redlock, LOOK + ms(2_000), "the first stands aside", |votes| is_too_young(&votes[0])).await;
     redlock.change_nodes(cluster.urls_as("app", "pw"), []).await.expect("the same nodes");
 
     let votes: Vec<_> = redlock.nodes().iter().map(|node| node.vote).collect();
@@ -777,7 +770,8 @@ async fn servers_that_alternate_behind_one_connection_have_no_vote() {
 
     a_moment(LOOK).await;
     address.moves_to(&other);
-    until(&redlock, LOOK + ms(2_000), "another run is a restart", |votes| is_too_young(&votes[0])).await;
+    until_status(&redlock, LOOK + ms(2_000), "another run is a restart", |votes| is_too_young(&votes[0]))
+        .await;
     // The probe's last command. A reply that was lost in the move would close the connection.
     eventually(SOON, "the look is over", || other.commandstats("hincrby") > 0).await;
     address.moves_to(&one);
@@ -802,7 +796,7 @@ async fn servers_that_alternate_behind_one_connection_have_no_vote() {
 /// restart delay, and not from each new client again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_marker_without_a_timestamp_is_replaced() {
-    let cluster = Cluster::just_started(3);
+    let cluster = ServerSet::just_started(3);
     let year_2100 = format!("{}:4102444800000000", "ab".repeat(16));
     let markers = ["no marker", &year_2100, &"x".repeat(100_000)];
     for (server, marker) in cluster.iter().zip(markers) {
@@ -811,12 +805,12 @@ async fn a_marker_without_a_timestamp_is_replaced() {
     let are_old = || cluster.iter().all(|server| server.uptime() >= TTL + ms(2_100));
     eventually(2 * SOON, "the servers are old enough", are_old).await;
     let first = client(&cluster).await;
-    until(&first, LOOK + SOON, "the nodes count again", all_count).await;
+    until_status(&first, LOOK + SOON, "the nodes count again", all_count).await;
     let markers = || cluster.iter().map(|server| server.get("redquorum:node")).collect::<Vec<_>>();
     let replaced = markers();
 
     let next = client(&cluster).await;
 
-    until(&next, DELAY / 2, "they count for a new client", all_count).await;
+    until_status(&next, DELAY / 2, "they count for a new client", all_count).await;
     assert_eq!(markers(), replaced, "once");
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clients::{SOON, a_moment};
-use harness::{Cluster, Group, Proxy, Server, eventually};
+use harness::{Group, Proxy, Server, ServerSet, eventually};
 use redquorum::{LockGuard, Lost, Redlock};
 
 /// The TTLs of a holder and its rival, in seconds. The default is 10.
@@ -32,7 +32,7 @@ async fn take_over(rival: &Redlock, holder: &Redlock, guards: &[LockGuard]) {
 #[test]
 fn after_a_restart_the_holder_stops_before_a_client_with_a_shorter_ttl_acquires() {
     let case = async |nodes: usize, (ttl, rival_ttl)| {
-        let cluster = Cluster::start(nodes);
+        let cluster = ServerSet::start(nodes);
         let holder = client(cluster.urls(), ttl).await;
         let guards = hold(&holder).await;
         a_moment(Duration::from_secs(3)).await;
@@ -56,7 +56,7 @@ fn after_a_restart_the_holder_stops_before_a_client_with_a_shorter_ttl_acquires(
 /// Until then the lock has no node to spare, and the first step of a rolling restart would end it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn held_locks_are_copied_to_a_node_as_soon_as_it_connects() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let late = Proxy::start(&cluster[2]);
     late.refuse();
     let holder = client(vec![cluster[0].url(), cluster[1].url(), late.url()], 55).await;
@@ -70,7 +70,7 @@ async fn held_locks_are_copied_to_a_node_as_soon_as_it_connects() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_on_a_wiped_minority_are_restored_before_the_next_renewal() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let holder = client(cluster.urls(), 55).await;
     clients::all_vote(&holder).await;
     let guards = hold(&holder).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clients::fixed_timeout::builder;
 use clients::{REPLY, SOON, all_count, connected, held_on_all, ms};
-use harness::{Cluster, Proxy, Server, eventually};
+use harness::{Proxy, Server, ServerSet, eventually};
 use redquorum::{NodeVote, Redlock, RedlockBuilder, ResumeError};
 
 /// Short, so that restart delays are short.
@@ -18,9 +18,8 @@ fn delayed(urls: impl IntoIterator<Item = String>) -> RedlockBuilder {
 /// Waits until all votes are as wanted. Meanwhile the nodes of `keep` must have their votes, and locks must be granted.
 async fn until(redlock: &Redlock, what: &str, keep: &[usize], wanted: impl Fn(&[NodeVote]) -> bool) {
     let now = || redlock.nodes().iter().map(|node| node.vote).collect::<Vec<_>>();
-    let started = std::time::Instant::now();
+    let mut poller = harness::Poller::new(2 * SOON);
     while !wanted(&now()) {
-        assert!(started.elapsed() < 2 * SOON, "not in time: {what}, but {:?}", now());
         for node in keep {
             assert_eq!(now()[*node], NodeVote::Counts, "n{} {what}: {:?}", node + 1, now());
         }
@@ -28,11 +27,11 @@ async fn until(redlock: &Redlock, what: &str, keep: &[usize], wanted: impl Fn(&[
             let guard = redlock.lock("k").wait(SOON).await.unwrap_or_else(|error| panic!("{what}: {error}"));
             guard.release().await.expect("released");
         }
-        tokio::time::sleep(ms(20)).await;
+        assert!(poller.again().await, "not in time: {what}, but {:?}", now());
     }
 }
 
-async fn aged(cluster: &Cluster) {
+async fn aged(cluster: &ServerSet) {
     eventually(TTL + SOON, "the servers are old enough", || {
         cluster.iter().all(|server| server.uptime() >= TTL + ms(3_100))
     })
@@ -43,7 +42,7 @@ async fn aged(cluster: &Cluster) {
 /// it gets a marker of its own and votes again, for clients that saw it as a replica and for others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_becomes_a_replica_loses_only_its_own_vote() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     aged(&cluster).await;
     let marker = |server: &Server| server.get("redquorum:node");
     for seen in [true, false] {
@@ -75,7 +74,7 @@ async fn a_node_that_becomes_a_replica_loses_only_its_own_vote() {
 /// probe a node every 5 s.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_keeps_its_vote_when_it_gets_its_first_replica() {
-    let (cluster, replica) = (Cluster::start(3), Server::start());
+    let (cluster, replica) = (ServerSet::start(3), Server::start());
     aged(&cluster).await;
     let redlock = delayed(cluster.urls()).build().await.expect("nodes");
     until(&redlock, "all count", &[], all_count).await;
@@ -90,7 +89,7 @@ async fn a_node_keeps_its_vote_when_it_gets_its_first_replica() {
 /// other servers are a quorum. Otherwise the error says why not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_name_that_resolves_to_another_listed_node_has_no_vote() {
-    let cluster = Cluster::start(4);
+    let cluster = ServerSet::start(4);
     aged(&cluster).await;
     let mut urls = cluster.urls();
     urls.push(cluster[3].url().replace("127.0.0.1", "localhost"));
@@ -117,7 +116,7 @@ async fn a_host_name_that_resolves_to_another_listed_node_has_no_vote() {
 /// another node, its lock ends before the next client gets it. And no such host takes over another client's lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_duplicate_server_confirms_an_extension_only_once() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let misled = builder(proxies.iter().map(Proxy::url)).ttl(TTL).build().await.expect("nodes");
     let rival = clients::client(cluster.urls()).await;
@@ -146,7 +145,7 @@ async fn a_duplicate_server_confirms_an_extension_only_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_leaves_a_demoted_primary() {
     use clients::fixed_timeout::undelayed::builder;
-    let (cluster, next) = (Cluster::start(3), Server::start());
+    let (cluster, next) = (ServerSet::start(3), Server::start());
     let name = Proxy::start(&cluster[0]);
     let nodes = [name.url(), cluster[1].url(), cluster[2].url()];
     let redlock = connected(builder(nodes)).await;

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use clients::{REPLY, SLACK, SOON, ms, timed, votes};
-use harness::{Cluster, Server, eventually};
+use clients::{REPLY, SLACK, SOON, all_count, ms, timed, until_status, votes};
+use harness::{Server, ServerSet, eventually};
 use redquorum::{
     AcquireError, BuildError, ExtendError, Health, IntoNode, NodeVote, Outcome, Persistence, Redlock,
     RedlockBuilder, Role,
@@ -21,12 +21,12 @@ fn delayed<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
     Redlock::builder().nodes(nodes).ttl(TTL).reply_timeout(REPLY)
 }
 
-async fn client(cluster: &Cluster) -> Redlock {
+async fn client(cluster: &ServerSet) -> Redlock {
     delayed(cluster.urls()).build().await.expect("a quorum of nodes")
 }
 
 /// Waits until every server has been up for long enough to vote.
-async fn aged(cluster: &Cluster) {
+async fn aged(cluster: &ServerSet) {
     eventually(SOON, "the servers have been up for three seconds", || {
         cluster.iter().all(|server| server.uptime() >= ms(3_000))
     })
@@ -34,23 +34,13 @@ async fn aged(cluster: &Cluster) {
 }
 
 /// Three nodes that have had a client, and have its markers.
-async fn marked() -> Cluster {
-    let cluster = Cluster::just_started(3);
+async fn marked() -> ServerSet {
+    let cluster = ServerSet::just_started(3);
     aged(&cluster).await;
     let first = client(&cluster).await;
-    until(&first, SOON, "all count", all_count).await;
+    until_status(&first, SOON, "all count", all_count).await;
     assert!(first.close(SOON).await);
     cluster
-}
-
-/// Waits until the nodes' votes are as wanted, by what the client knows of them.
-async fn until(redlock: &Redlock, within: Duration, what: &str, wanted: impl Fn(&[NodeVote]) -> bool) {
-    let now = || redlock.nodes().iter().map(|node| node.vote).collect::<Vec<_>>();
-    eventually(within, what, || wanted(&now())).await;
-}
-
-fn all_count(votes: &[NodeVote]) -> bool {
-    votes.iter().all(|vote| *vote == NodeVote::Counts)
 }
 
 fn is_young_only(vote: &NodeVote) -> bool {
@@ -58,7 +48,7 @@ fn is_young_only(vote: &NodeVote) -> bool {
 }
 
 /// The result of a second client while the first one holds the lock: n3 was down, and n2 forgot.
-async fn second_holder(cluster: &Cluster, rival: RedlockBuilder) -> Result<(), AcquireError> {
+async fn second_holder(cluster: &ServerSet, rival: RedlockBuilder) -> Result<(), AcquireError> {
     // The lock must outlast two restarts and a connection, also on a busy machine.
     let ttl = 4 * TTL;
     cluster[2].kill9();
@@ -86,7 +76,7 @@ async fn second_holder(cluster: &Cluster, rival: RedlockBuilder) -> Result<(), A
 /// again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_node_allows_no_second_holder() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
 
     let refused = second_holder(&cluster, delayed(cluster.urls())).await;
 
@@ -100,7 +90,7 @@ async fn a_wiped_node_allows_no_second_holder() {
 /// can fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_restart_delay_a_wiped_node_allows_two_holders() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
 
     let granted = second_holder(&cluster, delayed(cluster.urls()).without_restart_delay()).await;
 
@@ -112,7 +102,7 @@ async fn without_the_restart_delay_a_wiped_node_allows_two_holders() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_sleeps_until_the_restart_delay_ends() {
     let started = Instant::now();
-    let cluster = Cluster::just_started(3);
+    let cluster = ServerSet::just_started(3);
     let redlock = client(&cluster).await;
 
     let (once, took) = timed(redlock.try_acquire("k")).await;
@@ -146,14 +136,14 @@ async fn acquire_sleeps_until_the_restart_delay_ends() {
 /// Nodes that were up long before their first use vote at once, for the first client and for the next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_with_a_long_uptime_vote_at_once() {
-    let cluster = Cluster::just_started(3);
+    let cluster = ServerSet::just_started(3);
     aged(&cluster).await;
 
     let (first, second) = tokio::join!(client(&cluster), client(&cluster));
     first.try_acquire("one").await.expect("acquired").release().await.expect("released");
     second.try_acquire("two").await.expect("acquired").release().await.expect("released");
 
-    until(&first, SOON, "all count", all_count).await;
+    until_status(&first, SOON, "all count", all_count).await;
     let third = client(&cluster).await;
     third.try_acquire("three").await.expect("acquired").release().await.expect("released");
     assert!(all_count(&third.nodes().iter().map(|node| node.vote).collect::<Vec<_>>()));
@@ -163,10 +153,10 @@ async fn nodes_with_a_long_uptime_vote_at_once() {
 /// never saw the node before notices this too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flushed_nodes_are_not_mistaken_for_new_ones() {
-    let cluster = Cluster::just_started(3);
+    let cluster = ServerSet::just_started(3);
     aged(&cluster).await;
     let first = client(&cluster).await;
-    until(&first, SOON, "all count", all_count).await;
+    until_status(&first, SOON, "all count", all_count).await;
     cluster[0].command(&["FLUSHALL"]);
     cluster[1].command(&["FLUSHALL"]);
 
@@ -174,7 +164,7 @@ async fn flushed_nodes_are_not_mistaken_for_new_ones() {
     let refused = fresh.try_acquire("k").await;
 
     assert!(matches!(refused, Err(AcquireError::NodesTooYoung { .. })), "{refused:?}");
-    until(&fresh, SOON, "all count", all_count).await;
+    until_status(&fresh, SOON, "all count", all_count).await;
 }
 
 /// Each client loads a canary script on a node that has its own marker. So the next one notices a flush, also
@@ -190,7 +180,7 @@ async fn a_canary_script_is_loaded_only_on_nodes_with_their_own_marker() {
     cluster[2].command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
 
     let second = client(&cluster).await;
-    until(&second, SOON, "the replica does not vote", |votes| votes[2] == NodeVote::Replica).await;
+    until_status(&second, SOON, "the replica does not vote", |votes| votes[2] == NodeVote::Replica).await;
 
     let has_it = |server: &Server| server.command(&["SCRIPT", "EXISTS", sign.get_hash()]);
     let [yes, no] = [1, 0].map(|has| redis::Value::Array(vec![redis::Value::Int(has)]));
@@ -217,19 +207,19 @@ async fn a_lost_marker_is_rewritten_within_the_connect_timeout() {
 /// delay.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flush_is_noticed_while_connected() {
-    let cluster = Cluster::just_started(3);
+    let cluster = ServerSet::just_started(3);
     let redlock = client(&cluster).await;
-    until(&redlock, SOON, "all count", all_count).await;
+    until_status(&redlock, SOON, "all count", all_count).await;
     let marker = cluster[0].get("redquorum:node");
     cluster[0].command(&["FLUSHALL"]);
 
-    until(&redlock, SOON, "the first is too young, the others are not", |votes| {
+    until_status(&redlock, SOON, "the first is too young, the others are not", |votes| {
         is_young_only(&votes[0]) && all_count(&votes[1..])
     })
     .await;
     let noticed = Instant::now();
     redlock.try_acquire("k").await.expect("two nodes count").release().await.expect("released");
-    until(&redlock, SOON, "all count again", all_count).await;
+    until_status(&redlock, SOON, "all count again", all_count).await;
 
     assert!(noticed.elapsed() >= GUARD - ms(50), "{:?}", noticed.elapsed());
     assert!(marker.is_some() && cluster[0].get("redquorum:node").is_some_and(|new| Some(new) != marker));
@@ -240,17 +230,17 @@ async fn a_flush_is_noticed_while_connected() {
 /// has an older state, and waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_durable_nodes_vote_after_a_restart() {
-    let durable = Cluster::start_with(3, |_| Server::builder().just_started().aof());
-    let lax = Cluster::start_with(3, |_| {
+    let durable = ServerSet::start_with(3, |_| Server::builder().just_started().aof());
+    let lax = ServerSet::start_with(3, |_| {
         Server::builder().just_started().aof().args(["--appendfsync", "everysec"])
     });
     // The restart delay must outlast three restarts and the checks after them.
-    let client = async |cluster: &Cluster| {
+    let client = async |cluster: &ServerSet| {
         delayed(cluster.urls()).ttl(5 * TTL).reply_timeout(TTL).build().await.expect("a quorum")
     };
     let (redlock, other) = (client(&durable).await, client(&lax).await);
     for redlock in [&redlock, &other] {
-        until(redlock, SOON, "all count", all_count).await;
+        until_status(redlock, SOON, "all count", all_count).await;
     }
     let fsync = |redlock: &Redlock| redlock.nodes()[0].persistence.clone();
     let always = Some(Persistence::AppendOnly { fsync: Some("always".into()) });
@@ -279,15 +269,18 @@ async fn only_durable_nodes_vote_after_a_restart() {
 }
 
 /// Three nodes and a client that has seen the first of them become a replica.
-async fn three_nodes_with_a_replica() -> (Cluster, Redlock) {
-    let cluster = Cluster::just_started(3);
+async fn three_nodes_with_a_replica() -> (ServerSet, Redlock) {
+    let cluster = ServerSet::just_started(3);
     let redlock = client(&cluster).await;
-    until(&redlock, SOON, "all count", all_count).await;
+    until_status(&redlock, SOON, "all count", all_count).await;
 
     // The refusal triggers a probe before the next regular one.
     cluster[0].command(&["REPLICAOF", "127.0.0.1", "1"]);
     votes(&redlock).await;
-    until(&redlock, ms(2_000) + SLACK, "the first is a replica", |votes| votes[0] == NodeVote::Replica).await;
+    until_status(&redlock, ms(2_000) + SLACK, "the first is a replica", |votes| {
+        votes[0] == NodeVote::Replica
+    })
+    .await;
     (cluster, redlock)
 }
 
@@ -309,7 +302,7 @@ async fn replicas_do_not_vote_and_promotion_starts_the_restart_delay() {
     cluster[0].command(&["REPLICAOF", "NO", "ONE"]);
     let promoted = Instant::now();
     clients::until_votes(&redlock, |seen| matches!(seen[0], Outcome::TooYoung { .. })).await;
-    until(&redlock, SOON, "all count again", all_count).await;
+    until_status(&redlock, SOON, "all count again", all_count).await;
     assert!(promoted.elapsed() >= GUARD, "{:?}", promoted.elapsed());
 }
 
@@ -334,12 +327,12 @@ async fn a_promotion_is_detected_during_a_fenced_acquire() {
 async fn nodes_in_their_restart_delay_count_for_extensions() {
     // Such a node may have lost the last second, for all that the client knows. So it is young after each restart. An orderly
     // one keeps the key for certain.
-    let cluster = Cluster::start_with(3, |_| {
+    let cluster = ServerSet::start_with(3, |_| {
         Server::builder().just_started().aof().args(["--appendfsync", "everysec"])
     });
     let redlock = delayed(cluster.urls()).ttl(6 * TTL).build().await.expect("nodes");
     // The grant of a node that is some milliseconds younger than the others does not count for a lock.
-    until(&redlock, 2 * SOON, "all count", all_count).await;
+    until_status(&redlock, 2 * SOON, "all count", all_count).await;
     let mut guard = redlock.try_acquire("k").await.expect("a quorum grants");
     eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
     let run = redlock.nodes()[0].run_id.clone();
@@ -358,7 +351,7 @@ async fn nodes_in_their_restart_delay_count_for_extensions() {
 /// is old enough. Until then the lock is held for the rest of its validity.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_key_confirms_extensions_only_after_the_nodes_restart_delay() {
-    let cluster = Cluster::just_started(3);
+    let cluster = ServerSet::just_started(3);
     let redlock = delayed(cluster.urls()).ttl(6 * TTL).build().await.expect("nodes");
     let mut guard = redlock.lock("k").wait(2 * SOON).await.expect("the guard ends");
     eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
@@ -402,7 +395,7 @@ async fn one_server_has_one_vote() {
     };
     for user in [None, Some("app")] {
         let redlock = delayed(spelt(user)).build().await.expect("two servers are a quorum of three");
-        until(&redlock, SOON, "the later does not vote", |votes| {
+        until_status(&redlock, SOON, "the later does not vote", |votes| {
             votes[2] == NodeVote::SameServer { earlier: 1 } && votes[1] != votes[2] && votes[0] != votes[2]
         })
         .await;
@@ -416,7 +409,7 @@ async fn one_server_has_one_vote() {
 
     let redlock = delayed(spelt(None)).without_restart_delay().lazy().build().await.expect("lazy");
     let same = |votes: &[NodeVote]| votes[2] == NodeVote::SameServer { earlier: 1 };
-    until(&redlock, SOON, "the later does not vote", same).await;
+    until_status(&redlock, SOON, "the later does not vote", same).await;
     let guard = redlock.lock("k").wait(SOON).await.expect("two servers grant");
     let counted = guard.report().nodes()[2].outcome.clone();
     assert_ne!(counted, Outcome::Granted);
@@ -428,7 +421,7 @@ async fn one_server_has_one_vote() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_status_shows_server_info() {
-    let cluster = Cluster::start_with(2, |_| {
+    let cluster = ServerSet::start_with(2, |_| {
         Server::builder().just_started().args([
             "--maxmemory-policy",
             "allkeys-lru",
@@ -457,7 +450,7 @@ async fn node_status_shows_server_info() {
 /// New nodes wait for each other to date their markers, but not for a share of a long connect timeout.
 #[tokio::test]
 async fn a_hung_node_does_not_hold_up_the_first_client() {
-    let cluster = Cluster::just_started(3);
+    let cluster = ServerSet::just_started(3);
     cluster[0].freeze();
     let building = delayed(cluster.urls()).connect_timeout(Duration::from_secs(600)).build();
     tokio::time::timeout(3 * SOON, building).await.expect("no wait for minutes").expect("a quorum");

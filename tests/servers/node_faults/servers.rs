@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clients::fixed_timeout::{builder, client};
 use clients::{REPLY, SLACK, SOON, TTL, ms, quorum_value, timed, until_votes, votes};
-use harness::{Cluster, Server, ServerBuilder, eventually};
+use harness::{Server, ServerBuilder, ServerSet, eventually};
 use redis::Value;
 use redquorum::{AcquireError, ExtendError, Outcome, Redlock, ReleaseError};
 
@@ -38,7 +38,7 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_are_reported_and_partial_grants_undone() {
     use clients::fixed_timeout::undelayed::client;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     for (code, begin, end) in REFUSALS {
         cluster[0].command(begin);
@@ -69,7 +69,7 @@ async fn refusals_are_reported_and_partial_grants_undone() {
 /// A server with full memory refuses new holders. Present holders extend and release as before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_at_maxmemory_refuses_acquires_but_allows_extend_and_release() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
     cluster.command(&["CONFIG", "SET", "maxmemory", "1"]);
@@ -89,7 +89,7 @@ async fn a_node_at_maxmemory_refuses_acquires_but_allows_extend_and_release() {
 /// client is refused. After the repair, the same clients work again, and the open release is settled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acquire_and_release_are_refused_while_background_saves_fail() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let guard = redlock.try_acquire("k").await.expect("acquired");
     cluster.key_on_all("k", SOON).await;
@@ -143,7 +143,7 @@ async fn save_until(server: &Server, status: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_evicted_key_is_restored_on_a_minority_and_is_a_loss_on_a_majority() {
     use clients::fixed_timeout::undelayed::client;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
     cluster.key_on_all("k", SOON).await;
@@ -188,7 +188,7 @@ fn evict(server: &Server) {
 /// and the holder's extensions heal the node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_comes_back_empty_is_repaired_by_the_holder() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
     cluster.key_on_all("k", SOON).await;
@@ -222,7 +222,7 @@ async fn a_loading_server_votes_once_it_is_ready() {
     // ones are silent.
     let looks = ["--loading-process-events-interval-bytes", "1024"];
     let says_so = Server::builder().args(looks).try_start().is_ok();
-    let cluster = Cluster::start_with(3, |_| {
+    let cluster = ServerSet::start_with(3, |_| {
         let server =
             Server::builder().just_started().args(["--requirepass", "secret", "--key-load-delay", "100"]);
         if says_so { server.args(looks) } else { server }
@@ -268,7 +268,7 @@ async fn a_loading_server_votes_once_it_is_ready() {
 /// no key is left on it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_busy_with_a_script_delays_no_call() {
-    let cluster = Cluster::start_with(3, |_| Server::builder().args(["--lua-time-limit", "600"]));
+    let cluster = ServerSet::start_with(3, |_| Server::builder().args(["--lua-time-limit", "600"]));
     let redlock = client(cluster.urls()).await;
     // With only one node, every reply is in the report.
     let alone = builder([cluster[0].url()]).allow_other_lists().build().await.expect("a node");
@@ -313,7 +313,7 @@ async fn a_node_busy_with_a_script_delays_no_call() {
 /// A node in cluster mode does not vote, and the report says why. The client does not follow its redirect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_in_cluster_mode_refuses_with_a_reason() {
-    let plain = Cluster::start(2);
+    let plain = ServerSet::start(2);
     let (without_slots, elsewhere) = (cluster_mode(), cluster_mode());
     let nodes = [plain[0].url(), plain[1].url(), without_slots.url()];
     let redlock = client_of_two(nodes).await;
@@ -358,11 +358,9 @@ fn without_holders(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
 /// A held lock is never granted again, not even by a server that reports a version whose `SET … NX GET` it does not have.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_misreported_version_never_grants_a_held_lock() {
-    let cluster = Cluster::start(1);
-    let url = format!(
-        "redis://127.0.0.1:{}",
-        crate::compatibility::no_scripts::proxy(&cluster[0], without_holders)
-    );
+    let cluster = ServerSet::start(1);
+    let url =
+        format!("redis://127.0.0.1:{}", crate::server_kinds::no_scripts::proxy(&cluster[0], without_holders));
     for in_queue in [true, false] {
         let building = builder([url.clone()]);
         let building = if in_queue { building } else { building.without_wait_queue() };

@@ -3,22 +3,22 @@
 use std::time::{Duration, Instant};
 
 use clients::{REPLY, SOON, builder, connected, ms};
-use harness::{Cluster, Proxy, Server, eventually};
+use harness::{Proxy, Server, ServerSet, eventually};
 use redquorum::{AcquireError, ChangeError, ExtendError, NodeList, Redlock};
 
 /// The third node stays.
 const OLD: [usize; 3] = [0, 1, 2];
 const NEW: [usize; 3] = [2, 3, 4];
 
-fn urls(cluster: &Cluster, list: [usize; 3]) -> Vec<String> {
+fn urls(cluster: &ServerSet, list: [usize; 3]) -> Vec<String> {
     list.iter().map(|node| cluster[*node].url()).collect()
 }
 
-async fn only(cluster: &Cluster, list: [usize; 3]) -> Redlock {
+async fn only(cluster: &ServerSet, list: [usize; 3]) -> Redlock {
     builder(urls(cluster, list)).build().await.expect("a quorum of one list")
 }
 
-async fn both(cluster: &Cluster) -> Redlock {
+async fn both(cluster: &ServerSet) -> Redlock {
     let joint = builder(urls(cluster, OLD)).next_nodes(urls(cluster, NEW));
     joint.build().await.expect("a quorum of each list")
 }
@@ -27,7 +27,7 @@ async fn both(cluster: &Cluster) -> Redlock {
 /// can both hold the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_one_reconfiguration_step_apart_exclude_each_other() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let (before, joint, after) = (only(&cluster, OLD).await, both(&cluster).await, only(&cluster, NEW).await);
 
     for (one, other) in
@@ -47,7 +47,7 @@ async fn clients_one_reconfiguration_step_apart_exclude_each_other() {
 /// A node in both lists is asked once. The status says which list each node is in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_in_both_lists_gets_one_request() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let joint = both(&cluster).await;
 
     let guard = joint.try_acquire("k").await.expect("acquired");
@@ -62,7 +62,7 @@ async fn a_node_in_both_lists_gets_one_request() {
 /// One list without a majority is enough for a refusal, and for a loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_majority_of_each_list_is_needed() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let joint = both(&cluster).await;
     let mut guard = joint.try_acquire("k").await.expect("acquired");
     cluster.key_on_all("k", SOON).await;
@@ -82,7 +82,7 @@ async fn a_majority_of_each_list_is_needed() {
 /// Clients that are one step apart wait for each other's locks, and not in vain.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_one_reconfiguration_step_apart_wait_for_each_other() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let (before, joint, after) = (only(&cluster, OLD).await, both(&cluster).await, only(&cluster, NEW).await);
     for (holder, waiter) in [(&before, &joint), (&joint, &before), (&joint, &after), (&after, &joint)] {
         let guard = holder.try_acquire("k").await.expect("free");
@@ -103,7 +103,7 @@ async fn clients_one_reconfiguration_step_apart_wait_for_each_other() {
 /// vain, although the first client wants the lock again at once, each time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn releases_wake_waiters_in_the_next_lists_queue() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let (joint, after) = (both(&cluster).await, only(&cluster, NEW).await);
     clients::all_vote(&joint).await;
     for number in 0..8 {
@@ -129,7 +129,7 @@ async fn releases_wake_waiters_in_the_next_lists_queue() {
 /// covers this, so no client needs another list.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replacing_a_node_under_the_same_name_allows_no_second_holder() {
-    let cluster = Cluster::start(4);
+    let cluster = ServerSet::start(4);
     let proxies: Vec<Proxy> = cluster[..3].iter().map(Proxy::start).collect();
     let client = || {
         let nodes = proxies.iter().map(Proxy::url).collect::<Vec<_>>();
@@ -158,7 +158,7 @@ async fn replacing_a_node_under_the_same_name_allows_no_second_holder() {
 /// A running client takes all steps of a change while its locks are in use. Then it leaves the old nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_client_follows_every_reconfiguration_step() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let (redlock, before) = (only(&cluster, OLD).await, only(&cluster, OLD).await);
     let (old, new) = (urls(&cluster, OLD), urls(&cluster, NEW));
     let connected = |name: String| {
@@ -206,7 +206,7 @@ async fn a_running_client_follows_every_reconfiguration_step() {
 /// In both halves of a change, clients with two lists get their share beside clients with one.
 #[tokio::test]
 async fn clients_with_both_node_lists_are_not_starved() {
-    let cluster = Cluster::start(6);
+    let cluster = ServerSet::start(6);
     let urls = cluster.urls();
     let (old, new) = urls.split_at(3);
     let builder = |nodes| redquorum::Redlock::builder().nodes(nodes);

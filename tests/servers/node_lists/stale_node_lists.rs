@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clients::{SOON, builder, ms};
-use harness::{Cluster, Server, eventually};
+use harness::{Server, ServerSet, eventually};
 use redquorum::{BuildError, Redlock, RedlockBuilder};
 
 /// One node is replaced: the first one leaves, and the last one is new.
@@ -16,11 +16,11 @@ const NEW: [usize; 3] = [1, 2, 3];
 /// A start that does not have to wait for the record of other clients.
 const AT_ONCE: Duration = Duration::from_secs(3);
 
-fn nodes(cluster: &Cluster, list: [usize; 3]) -> RedlockBuilder {
+fn nodes(cluster: &ServerSet, list: [usize; 3]) -> RedlockBuilder {
     builder(list.map(|node| cluster[node].url()))
 }
 
-fn both(cluster: &Cluster) -> RedlockBuilder {
+fn both(cluster: &ServerSet) -> RedlockBuilder {
     nodes(cluster, OLD).next_nodes(NEW.map(|node| cluster[node].url()))
 }
 
@@ -36,7 +36,7 @@ fn last_start(server: &Server) -> Option<String> {
 
 /// Builds a client, takes a lock, and waits until its next probe has recorded it on its nodes as the last to
 /// start.
-async fn working(cluster: &Cluster, list: [usize; 3], builder: RedlockBuilder) -> Redlock {
+async fn working(cluster: &ServerSet, list: [usize; 3], builder: RedlockBuilder) -> Redlock {
     let before = list.map(|node| last_start(&cluster[node]));
     let redlock = builder.build().await.expect("nodes");
     redlock.try_acquire("work").await.expect("free").release().await.expect("released");
@@ -54,7 +54,7 @@ async fn working(cluster: &Cluster, list: [usize; 3], builder: RedlockBuilder) -
 /// that the others exclude start at once, however their addresses are written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_with_an_outdated_list_is_refused() {
-    let cluster = Cluster::start(4);
+    let cluster = ServerSet::start(4);
     let working = working(&cluster, NEW, nodes(&cluster, NEW)).await;
 
     let refused = nodes(&cluster, OLD).build().await;
@@ -88,7 +88,7 @@ async fn a_client_with_an_outdated_list_is_refused() {
 /// After all clients were stopped, one forgotten client with the old list does not keep those with the new list away.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_outdated_client_does_not_block_the_new_list() {
-    let cluster = Cluster::start(4);
+    let cluster = ServerSet::start(4);
     let forgotten = working(&cluster, OLD, nodes(&cluster, OLD)).await;
     let changing = working(&cluster, OLD, both(&cluster)).await;
     let new = working(&cluster, NEW, nodes(&cluster, NEW)).await;
@@ -104,7 +104,7 @@ async fn one_outdated_client_does_not_block_the_new_list() {
 /// A false record on one node blocks no client. Nor does a missing or malformed record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_list_record_on_a_single_node_cannot_block_a_client() {
-    let cluster = Arc::new(Cluster::start(4));
+    let cluster = Arc::new(ServerSet::start(4));
     let _working = working(&cluster, NEW, nodes(&cluster, NEW)).await;
     let over = Arc::new(AtomicBool::new(false));
     let lying = std::thread::spawn({
@@ -144,7 +144,7 @@ async fn a_node_list_record_on_a_single_node_cannot_block_a_client() {
 /// A user without the permissions for the record takes locks as before, and leaves none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_work_without_permission_for_the_list_record() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for server in cluster.iter() {
         let rules = ["on", ">secret", "~*", "&*", "+@all", "-zadd", "-zrevrange"];
         server.command(&[&["ACL", "SETUSER", "app", "reset"][..], &rules].concat());
@@ -162,7 +162,7 @@ async fn locks_work_without_permission_for_the_list_record() {
 /// Both clients have read the record before either wrote to it, as when two hosts start the same job.
 #[tokio::test]
 async fn node_lists_that_share_only_a_minority_cause_a_warning_at_the_first_lock() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let first = nodes(&cluster, [0, 1, 2]).build().await.expect("nodes");
     let second = nodes(&cluster, [2, 3, 4]).build().await.expect("nodes");
     let (logs, _capturing) = harness::LogCapture::start();

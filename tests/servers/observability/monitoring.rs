@@ -1,7 +1,7 @@
 //! The alert rules and the dashboard in `deploy/` name only metrics that a client emits.
 
 use clients::{SOON, TTL, connected, held_on_all, until_waiting};
-use harness::{Cluster, eventually};
+use harness::{ServerSet, eventually};
 use metrics_exporter_prometheus::PrometheusBuilder;
 
 const ALERTS: &str = include_str!("../../../deploy/prometheus/alerts.yml");
@@ -13,7 +13,7 @@ async fn alerts_and_dashboard_use_only_metrics_that_are_emitted() {
     serde_json::from_str::<serde_json::Value>(DASHBOARD).expect("valid JSON");
     let recorder = PrometheusBuilder::new().set_buckets(&[1.0]).expect("a bucket").build_recorder();
     let _counting = metrics::set_default_local_recorder(&recorder);
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = connected(builder(cluster.urls())).await;
     let _with_restart_delay =
         redquorum::Redlock::builder().nodes(cluster.urls()).build().await.expect("nodes");

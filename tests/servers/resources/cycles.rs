@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clients::{SLACK, SOON, builder, client, keys_left, lock_keys, ms, scripts, sets};
-use harness::{Cluster, Server, eventually};
+use harness::{Server, ServerSet, eventually};
 use redis::FromRedisValue;
 
 /// This long after the last call, no key is left.
 const CLEAN: Duration = Duration::from_secs(1);
 
 /// Waits until no key is left, and returns how long that took.
-async fn clean(cluster: &Cluster) -> Duration {
+async fn clean(cluster: &ServerSet) -> Duration {
     let started = Instant::now();
     eventually(CLEAN + SLACK, "no key is left on any node", || keys_left(cluster) == 0).await;
     started.elapsed()
@@ -22,7 +22,7 @@ async fn clean(cluster: &Cluster) -> Duration {
 async fn cycles_leave_no_key(cycles: u64) {
     const TASKS: u64 = 64;
     const KEYS: u64 = 48;
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let redlock = client(cluster.urls()).await;
     let next = Arc::new(AtomicU64::new(0));
     let held = Arc::new(AtomicU64::new(0));
@@ -71,7 +71,7 @@ async fn no_key_is_left_after_100_000_cycles() {
 
 /// Acquires that are dropped, each at a different moment, leave no key on any node.
 async fn dropped_acquires_leave_no_key(acquires: u64) {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let redlock = client(cluster.urls()).await;
     // How long a batch takes on this machine. The moments are spread over twice that time.
     let started = Instant::now();
@@ -147,7 +147,7 @@ fn commands(server: &Server) -> Vec<(String, u64)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_uncontended_lock_costs_two_commands_per_node() {
     const CYCLES: u64 = 200;
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let redlock = builder(cluster.urls()).build().await.expect("nodes");
     let started = Instant::now();
     clients::all_vote(&redlock).await;

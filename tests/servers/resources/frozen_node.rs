@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use clients::{SOON, client, keys_left, resident};
-use harness::{Cluster, alone, eventually};
+use harness::{ServerSet, alone, eventually};
 
 const MIB: u64 = 1 << 20;
 
 /// Acquires and releases with one of three nodes frozen all the time.
 async fn cycle_with_a_frozen_node(cycles: u64) {
     const TASKS: u64 = 16;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     cluster[2].freeze();
     let run = async |cycles: u64| {

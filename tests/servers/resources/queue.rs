@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use clients::{SLACK, SOON, builder, client, connected, held_on_all, keys_left, ms, scripts, until_waiting};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use harness::{Cluster, eventually};
+use harness::{ServerSet, eventually};
 use redquorum::Redlock;
 
 const KEY: &str = "turns";
@@ -29,7 +29,7 @@ fn at(sorted: &[Duration], share: f64) -> Duration {
 /// While the lock is held, all waiters of one client share one poll a second.
 #[tokio::test]
 async fn idle_waiters_poll_once_a_second() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let clients = [client(cluster.urls()).await, client(cluster.urls()).await];
     let holder = held_on_all(&clients[0], KEY).await;
     let waiters: Vec<_> = (0..20)
@@ -55,7 +55,7 @@ async fn idle_waiters_poll_once_a_second() {
 /// storm of attempts.
 #[tokio::test]
 async fn a_wiped_queue_node_causes_no_retry_storm() {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let redlock = client(cluster.urls()).await;
     let holder = held_on_all(&redlock, KEY).await;
     let waiters: Vec<_> = (0..4)
@@ -86,7 +86,7 @@ async fn a_wiped_queue_node_causes_no_retry_storm() {
 
 /// Makes this number of hand-overs while connections are killed at random. Returns how long each took, the longest last.
 async fn hand_overs_with_killed_connections(count: usize) -> Vec<Duration> {
-    let cluster = Arc::new(Cluster::start(5));
+    let cluster = Arc::new(ServerSet::start(5));
     let left = Arc::new(AtomicUsize::new(count));
     let holders = Arc::new(AtomicUsize::new(0));
     // Counted from the release call to the next grant, for any pair of clients.
@@ -162,7 +162,7 @@ async fn killed_connections_delay_500_hand_overs_by_at_most_a_second_each() {
 fn simultaneous_starts(rounds: usize) -> Vec<Duration> {
     const CLIENTS: usize = 4;
     const TASKS: usize = 8;
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let barrier = Arc::new(Barrier::new(CLIENTS));
     let threads: Vec<_> = (0..CLIENTS)
         .map(|_| {
@@ -233,7 +233,7 @@ fn one_of_many_simultaneous_acquires_succeeds_quickly_in_200_runs() {
 
 /// This number of waiters for one key in one process all get their turn, and leave no key.
 async fn crowd(waiters: usize) {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let redlock = client(cluster.urls()).await;
     let other = client(cluster.urls()).await;
     let holder = held_on_all(&other, KEY).await;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clients::{SOON, connected, keys_left, resident, scripts};
-use harness::{Cluster, Server, alone, eventually};
+use harness::{Server, ServerSet, alone, eventually};
 use redquorum::{LockGuard, Redlock};
 
 /// Bytes by which buffers and the allocator may still grow after the first round of extensions.
@@ -43,7 +43,7 @@ async fn take(redlock: &Redlock, prefix: &'static str, locks: u64) -> Vec<Vec<Lo
 
 /// Takes locks on five servers and keeps them for three TTLs.
 async fn keep(locks: u64, ttl: Duration) {
-    let cluster = Cluster::start(5);
+    let cluster = ServerSet::start(5);
     let redlock = connected(Redlock::builder().nodes(cluster.urls()).ttl(ttl)).await;
     // Buffers and the allocator's arenas grow to their size first.
     for _ in 0..10 {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clients::{SOON, TTL, builder, client, connected, ms};
 use futures::StreamExt as _;
 
-use harness::{Cluster, Server, eventually};
+use harness::{Server, ServerSet, eventually};
 use redis::Value;
 use redquorum::{AcquireError, Redlock, ReleaseError};
 
@@ -23,13 +23,13 @@ async fn round_trip(redlock: &Redlock, key: &str) {
 }
 
 /// Gives a user of every server exactly these access rules.
-fn set_user<'a>(cluster: &Cluster, name: &'a str, rules: impl IntoIterator<Item = &'a str>) {
+fn set_user<'a>(cluster: &ServerSet, name: &'a str, rules: impl IntoIterator<Item = &'a str>) {
     let command: Vec<_> = ["ACL", "SETUSER", name, "reset"].into_iter().chain(rules).collect();
     cluster.command(&command);
 }
 
 /// The same for the user whose addresses are [`urls_of_user`].
-fn user(cluster: &Cluster, rules: &[&str]) {
+fn user(cluster: &ServerSet, rules: &[&str]) {
     set_user(cluster, "app", ["on", ">s3cret"].iter().chain(rules).copied());
 }
 
@@ -37,7 +37,7 @@ fn user(cluster: &Cluster, rules: &[&str]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_falls_back_to_resp2_without_hello() {
     use clients::undelayed::client;
-    let cluster = Cluster::start_with(3, |_| {
+    let cluster = ServerSet::start_with(3, |_| {
         Server::builder().args(["--rename-command", "HELLO", "", "--requirepass", "p@ss/w:rd %"])
     });
     let redlock = client(cluster.iter().map(|server| server.url_with(None, Some("p@ss/w:rd %"), 2))).await;
@@ -56,7 +56,7 @@ async fn the_client_falls_back_to_resp2_without_hello() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plain_lock_needs_few_permissions() {
     use clients::undelayed::builder;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for rules in [
         &["~*", "+@all", "-client", "-info"][..],
         &["~*", "+@all", "-client", "-info", "-script", "-ping"],
@@ -80,7 +80,7 @@ async fn a_plain_lock_needs_few_permissions() {
 /// lock free.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_released_by_script_is_free_for_the_next_attempt() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let mut rules = vec!["~*", "&*", "+@all"];
     rules.extend(["-delex", "-delifeq"].iter().filter(|rule| knows(&cluster[0], rule)));
     user(&cluster, &rules);
@@ -99,7 +99,7 @@ async fn a_lock_released_by_script_is_free_for_the_next_attempt() {
 /// pattern, and commands that the user may not run.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_name_missing_permissions() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     user(&cluster, &["~app:*", "+@all"]);
     let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
     let refused = redlock.try_acquire("elsewhere").await;
@@ -136,7 +136,7 @@ async fn errors_name_missing_permissions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn release_works_without_access_to_the_queue() {
     use clients::undelayed::{builder, client};
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     user(&cluster, &["~*", "&*", "+@all", "-@sortedset", "-@hash"]);
     let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
     let others = client(cluster.urls()).await;
@@ -165,7 +165,7 @@ async fn release_works_without_access_to_the_queue() {
 /// The release on the queue node names the queue's keys, which such an ACL refuses.
 #[tokio::test]
 async fn release_works_with_access_to_the_key_alone() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     user(&cluster, &["~k", "~redquorum:*", "&*", "+@all"]);
     let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("a node");
 
@@ -186,7 +186,7 @@ fn knows(server: &Server, rule: &str) -> bool {
 /// Scripts that a server forgot are sent again, in every operation that needs them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flushed_scripts_are_sent_again() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let flush = || cluster.command(&["SCRIPT", "FLUSH"]);
 
@@ -207,7 +207,7 @@ async fn flushed_scripts_are_sent_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kind_of_address_works() {
     use clients::undelayed::client;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     user(&cluster, &["~*", "+@all"]);
     let nodes = [
         cluster[0].unix_url(),
@@ -232,7 +232,7 @@ async fn every_kind_of_address_works() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_info_is_accepted_as_an_address() {
     use redis::IntoConnectionInfo;
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let infos = cluster.iter().map(|server| server.url().into_connection_info().expect("a url"));
 
     round_trip(&client(infos.collect::<Vec<_>>()).await, "k").await;
@@ -241,7 +241,7 @@ async fn connection_info_is_accepted_as_an_address() {
 /// The client names its connections, so that an operator finds them on the servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_carry_the_client_name() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let _redlock = builder(cluster.urls()).client_name("billing-7").build().await.expect("nodes");
 
     let list = || format!("{:?}", cluster[0].command(&["CLIENT", "LIST"]));
@@ -261,7 +261,7 @@ pub fn documented_rules() -> Vec<String> {
 /// them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_documented_permissions_are_enough() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let mut rules = documented_rules();
     rules.extend(
         ["delex", "delifeq"]
@@ -390,17 +390,15 @@ const EVERYTHING: [&str; 11] =
 
 /// Whether a client with a restart delay is notified at once when a node's marker is deleted, and whether
 /// every node has a probe counter.
-async fn watched(cluster: &Cluster, user: &str, prefix: &str) -> (bool, bool) {
+async fn watched(cluster: &ServerSet, user: &str, prefix: &str) -> (bool, bool) {
     let urls: Vec<_> = cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
     let builder = redquorum::Redlock::builder().nodes(urls).prefix(prefix).without_wait_queue();
     let _redlock = builder.reply_timeout(ms(2_000)).connect_timeout(SOON).build().await.expect("nodes");
     let marker = format!("{prefix}redquorum:node");
     let marked = || cluster.iter().all(|server| server.exists(&marker));
     let within = |limit| async move {
-        let started = std::time::Instant::now();
-        while started.elapsed() < limit && !marked() {
-            tokio::time::sleep(harness::poll_pause(started)).await;
-        }
+        let mut poller = harness::Poller::new(limit);
+        while !marked() && poller.again().await {}
         marked()
     };
     // The next regular probe is five seconds away.
@@ -412,7 +410,7 @@ async fn watched(cluster: &Cluster, user: &str, prefix: &str) -> (bool, bool) {
 }
 
 /// Tries everything as this user, under a prefix of its own, and returns what works.
-async fn probe(cluster: &Cluster, user: &str, prefix: &str) -> BTreeSet<&'static str> {
+async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'static str> {
     use clients::undelayed::builder;
     let urls: Vec<_> = cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
     let builder = builder(urls).prefix(prefix).client_name(user).reply_timeout(ms(2_000));
@@ -565,7 +563,7 @@ fn refused(server: &Server, user: &str) -> BTreeSet<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_documented_permission_is_needed_for_its_stated_feature() {
     use clients::undelayed::builder;
-    let cluster = Cluster::start_with(3, |_| Server::builder().aof().args(["--acllog-max-len", "100000"]));
+    let cluster = ServerSet::start_with(3, |_| Server::builder().aof().args(["--acllog-max-len", "100000"]));
     let documented = documented_rules();
     let rights: Vec<_> = documented.iter().filter_map(|rule| rule.strip_prefix('+')).collect();
     let probes = [""].iter().chain(&rights).enumerate().map(|(number, right)| {
@@ -640,7 +638,7 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_queue_key_is_written_without_permission_to_expire_it() {
     use clients::undelayed::builder;
-    let cluster = Cluster::just_started(3);
+    let cluster = ServerSet::just_started(3);
     let rules = documented_rules();
     set_user(&cluster, "app", rules.iter().map(String::as_str).filter(|rule| *rule != "+expire"));
     cluster.command(&["SET", "app:k", "somebody's", "PX", "60000"]);
@@ -695,7 +693,7 @@ fn is_documented(right: &str, lost: &BTreeSet<&str>) -> bool {
 /// password, the client gets the right error, or loses exactly what is documented.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_documented_acl_patterns_and_password_are_all_required() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let allow = |rules: &[String]| {
         for server in cluster.iter() {
             let words = ["ACL", "SETUSER", "app", "reset"].map(str::to_owned);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use clients::ms;
 use futures::future::try_join_all;
-use harness::{Cluster, Server};
+use harness::{Server, ServerSet};
 use redquorum::{BuildError, Credentials, Redlock};
 
 #[tokio::test]
@@ -22,7 +22,7 @@ async fn locks_survive_rotating_passwords_for_a_minute() {
 
 /// 100 renewed locks survive a new password and killed connections every second.
 async fn rotate_passwords(seconds: u64) {
-    let (cluster, current) = (Cluster::start(3), Arc::<AtomicU64>::default());
+    let (cluster, current) = (ServerSet::start(3), Arc::<AtomicU64>::default());
     let set_password = |number: u64| {
         for server in cluster.iter() {
             server.command(&[

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clients::{SOON, builder, ms, until_votes};
 use harness::LogCapture;
-use harness::{Cluster, Proxy, Server};
+use harness::{Proxy, Server, ServerSet};
 use redquorum::{IntoNode, Outcome, Redlock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -49,7 +49,7 @@ async fn passwords_never_appear_in_output() {
     let counting = metrics::set_default_local_recorder(&recorder);
     let metrics = recorder.handle();
     let (logs, listening) = LogCapture::start();
-    let cluster = Cluster::start_with(4, |i| {
+    let cluster = ServerSet::start_with(4, |i| {
         let server = Server::builder().args(["--requirepass", if i == 1 { "another" } else { SECRET }]);
         if i == 2 { server.args(["--rename-command", "HELLO", ""]) } else { server }
     });
@@ -127,7 +127,7 @@ async fn passwords_never_appear_in_output() {
 async fn percent_encoded_passwords_are_hidden_too() {
     let password = "S3nt:@/inel %41";
     let (logs, _listening) = LogCapture::start();
-    let cluster = Cluster::start_with(2, |i| {
+    let cluster = ServerSet::start_with(2, |i| {
         let server = Server::builder().args(["--requirepass", if i == 0 { password } else { "another" }]);
         if i == 1 { server.args(["--rename-command", "HELLO", ""]) } else { server }
     });

@@ -2,7 +2,7 @@
 
 use clients::fixed_timeout::{builder, client};
 use clients::{REPLY, SLACK, SOON, ms, timed};
-use harness::{Certificate, Cluster, Server, eventually};
+use harness::{Certificate, Server, ServerSet, eventually};
 use redis::{Client, ConnectionInfo, IntoConnectionInfo, TlsCertificates};
 use redquorum::{AcquireError, BuildError, Health, NodeAddress};
 
@@ -33,7 +33,8 @@ async fn locks_work_over_tls() {
     if !tls_is_there() {
         return;
     }
-    let cluster = Cluster::start_with(3, |i| if i < 2 { Server::builder().tls() } else { Server::builder() });
+    let cluster =
+        ServerSet::start_with(3, |i| if i < 2 { Server::builder().tls() } else { Server::builder() });
     let node =
         |info: ConnectionInfo| -> NodeAddress { redquorum::IntoNode::into_node(info).expect("an address") };
     let plain = redquorum::IntoNode::into_node(cluster[2].url()).expect("an address");
@@ -54,7 +55,8 @@ async fn tls_mismatches_are_reported_with_their_cause() {
     if !tls_is_there() {
         return;
     }
-    let cluster = Cluster::start_with(3, |i| if i < 2 { Server::builder().tls() } else { Server::builder() });
+    let cluster =
+        ServerSet::start_with(3, |i| if i < 2 { Server::builder().tls() } else { Server::builder() });
     let plain_to_tls = cluster[0].url().replace("rediss:", "redis:");
     let distrusted = cluster[1].url();
     let tls_to_plain = cluster[2].url().replace("redis:", "rediss:");
@@ -96,7 +98,7 @@ async fn an_invalid_certificate_is_refused_with_its_cause() {
         return;
     }
     let kinds = [Certificate::Good, Certificate::OtherName, Certificate::Expired];
-    let cluster = Cluster::start_with(3, |i| Server::builder().tls_with(kinds[i]));
+    let cluster = ServerSet::start_with(3, |i| Server::builder().tls_with(kinds[i]));
     let good = trusting(&cluster[0]);
     for (what, node, cause) in [
         ("another authority", trusting_that_of(&cluster[1], &cluster[0]), "BadSignature"),
@@ -164,7 +166,7 @@ async fn tls_with_platform_roots_works_and_limits_reply_size() {
     if !tls_is_there() {
         return;
     }
-    let cluster = Cluster::start_with(1, |_| Server::builder().tls());
+    let cluster = ServerSet::start_with(1, |_| Server::builder().tls());
     cluster[0].command(&["SETRANGE", "long", "20000000", "x"]);
     let mut child = std::process::Command::new(std::env::current_exe().expect("this program"));
     child.args([

@@ -23,7 +23,7 @@ impl Drill {
 /// A rival with the default TTL may start 10 s after the restart.
 #[test]
 fn run_kills_its_command_within_the_restart_delay_after_data_loss() {
-    let nodes = harness::Cluster::start(1);
+    let nodes = harness::ServerSet::start(1);
     let script = "trap '' TERM; echo started >&2; sleep 60";
     let mut job = spawn(cli(&nodes, &["run", "--ttl", "55s", "job", "--", "sh", "-c", script]));
     job.wait_for_stderr("started");

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use harness::{Cluster, Network, Server, server_where};
+use harness::{Network, Server, ServerSet, server_where};
 use redquorum::Credentials;
 
 use super::Drill;
@@ -15,7 +15,7 @@ fn a_rolling_upgrade_does_not_pause_locks() {
     let Some(network) = Network::enter() else { return };
     let hosts = ["node-0", "node-1", "node-2"];
     hosts.iter().for_each(|host| network.plug_in(host));
-    let nodes = Cluster::start_with(3, |index| Server::builder().host(hosts[index]));
+    let nodes = ServerSet::start_with(3, |index| Server::builder().host(hosts[index]));
     let present = nodes[0].version();
     let Some(other) = server_where(|version| version != present) else {
         return harness::skip("needs a second server version");
@@ -42,7 +42,7 @@ fn a_rolling_upgrade_does_not_pause_locks() {
 
 #[test]
 fn backups_do_not_pause_locks() {
-    let nodes = Cluster::start(3);
+    let nodes = ServerSet::start(3);
     let drill = Drill::start(nodes.urls());
 
     for node in nodes.iter() {
@@ -63,7 +63,7 @@ fn locks_survive_password_and_certificate_rotation() {
     if !Server::supports_tls() {
         return harness::skip("needs TLS");
     }
-    let nodes = Cluster::start_with(3, |_| Server::builder().tls());
+    let nodes = ServerSet::start_with(3, |_| Server::builder().tls());
     let issuer = Server::builder().tls().start();
     let scratch = Scratch::new();
     let [password, roots] = ["password", "roots.pem"].map(|name| scratch.path(name));

@@ -93,32 +93,32 @@ pub fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Finding {
 
 /// The purpose of all rules: there is no true moment at which two leases of one key are valid by their holders' clocks,
 /// unless both are readers. Checked whenever a lease becomes valid or is lengthened, or a clock steps.
-pub fn mutual_exclusion(world: &World, tenure: usize) -> Finding {
-    let holds = |tenure: usize| {
-        let holder = &world.tenures[tenure];
+pub fn mutual_exclusion(world: &World, driver: usize) -> Finding {
+    let holds = |driver: usize| {
+        let holder = &world.drivers[driver];
         // A client whose clock was paused cannot know that before it has probed a quorum.
         !world.is_excused(holder.client)
             && holder.valid_until.is_some_and(|until| world.client_now(holder.client) < until)
     };
-    if !holds(tenure) {
+    if !holds(driver) {
         return Ok(());
     }
-    let own = &world.owners[world.tenures[tenure].owner];
+    let own = &world.owners[world.drivers[driver].owner];
     let same_key = |other: usize| {
-        let other = &world.owners[world.tenures[other].owner];
+        let other = &world.owners[world.drivers[other].owner];
         other.key == own.key && !(other.is_reader && own.is_reader)
     };
     let rival =
-        world.holders.iter().copied().find(|other| *other != tenure && same_key(*other) && holds(*other));
-    let owner = |tenure: usize| world.tenures[tenure].owner;
-    rival.map_or(Ok(()), |rival| Err(format!("o{} and o{} are both valid", owner(tenure), owner(rival))))
+        world.holders.iter().copied().find(|other| *other != driver && same_key(*other) && holds(*other));
+    let owner = |driver: usize| world.drivers[driver].owner;
+    rival.map_or(Ok(()), |rival| Err(format!("o{} and o{} are both valid", owner(driver), owner(rival))))
 }
 
 /// Rule 1: the validity never ends after the keys of a quorum. Q nodes really keep the key for this owner until the
 /// holder's deadline has really passed. A server that lost its memory or was demoted since the round began does not
 /// break this invariant, since the restart delay protects the lock.
-pub fn validity_is_covered(world: &mut World, tenure: usize, until: Instant) -> Finding {
-    let holder = &world.tenures[tenure];
+pub fn validity_is_covered(world: &mut World, driver: usize, until: Instant) -> Finding {
+    let holder = &world.drivers[driver];
     if world.is_excused(holder.client) {
         return Ok(());
     }

@@ -34,7 +34,7 @@ pub fn one_late_attempt(acquiring: &Acquiring, index: usize) -> Finding {
 /// A request fails only when the nodes that granted have deleted its keys, or have had a reply timeout to do so.
 pub fn failure_awaits_undo(world: &World, task: usize) -> Finding {
     let (acquiring, client) = (&world.tasks[task].acquiring, world.tasks[task].client);
-    let is_own = |tenure| acquiring.leases.contains(&Some(tenure)) || acquiring.forgotten.contains(&tenure);
+    let is_own = |driver| acquiring.leases.contains(&Some(driver)) || acquiring.forgotten.contains(&driver);
     // A clock that is advanced after a pause ends the timeout early.
     let is_excused = world.clients[client].client_clock.paused().is_some();
     let timeout = world.plan.reply_timeout.as_nanos() as u64 * 9 / 10;
@@ -42,7 +42,7 @@ pub fn failure_awaits_undo(world: &World, task: usize) -> Finding {
     for (node, call) in
         connections.flat_map(|line| line.outstanding.iter().map(|call| (line.node, &world.calls[*call])))
     {
-        let is_undo = matches!(call.purpose, Purpose::Lease { tenure, .. } if is_own(tenure))
+        let is_undo = matches!(call.purpose, Purpose::Lease { driver, .. } if is_own(driver))
             && call.operation.releases();
         let is_awaited =
             is_undo && world.owners[call.owner].nodes[node].heard_grant && world.now - call.sent < timeout;
@@ -54,7 +54,7 @@ pub fn failure_awaits_undo(world: &World, task: usize) -> Finding {
 /// A request that waits for a key holds no later one, so waiting requests form no cycle.
 pub fn holds_only_earlier_keys(world: &World, task: usize, waiter: usize) -> Finding {
     let held =
-        world.holders.iter().map(|tenure| &world.tenures[*tenure]).filter(|holder| holder.task == Some(task));
+        world.holders.iter().map(|driver| &world.drivers[*driver]).filter(|holder| holder.task == Some(task));
     let latest = held.map(|holder| world.owners[holder.owner].key).max();
     require(latest.is_none_or(|key| key < world.waiters[waiter].key), || {
         format!("w{waiter} holds key {latest:?}")

@@ -10,7 +10,7 @@ use redquorum::protocol::time::Instant;
 
 use super::counters::Seen;
 use super::invariants::{self, Invariant};
-use crate::simulation::client::leases::Tenure;
+use crate::simulation::client::leases::Driver;
 use crate::simulation::engine::clock::TrueTime;
 use crate::simulation::engine::world::World;
 use crate::simulation::nodes::network::{Call, Purpose, connection_id};
@@ -259,9 +259,9 @@ impl World {
 
     /// A lease sends a request. A new call ID begins a new round. The claims with which an extension heals have the
     /// extension's ID.
-    pub fn witness_call(&mut self, tenure: usize, node: NodeId, call: CallId, operation: &Operation) {
-        let (started, started_locally) = (self.now, self.client_now(self.tenures[tenure].client));
-        let Tenure { owner, round, valid_until, resuming, .. } = &mut self.tenures[tenure];
+    pub fn witness_call(&mut self, driver: usize, node: NodeId, call: CallId, operation: &Operation) {
+        let (started, started_locally) = (self.now, self.client_now(self.drivers[driver].client));
+        let Driver { owner, round, valid_until, resuming, .. } = &mut self.drivers[driver];
         let kind = match operation {
             Operation::Release { .. } | Operation::HandOver { .. } => RoundKind::Release,
             Operation::Extend { .. } => RoundKind::Extend,
@@ -300,7 +300,7 @@ impl World {
         asked.insert(node);
         // A client that was paused between two sends had no chance to check its clock.
         let (until, resuming) = (*valid_until, *resuming);
-        self.see_raise(tenure, operation);
+        self.see_raise(driver, operation);
         self.demand(Invariant::AskedOnce, once);
         if let (RoundKind::Extend, Some(until), false) = (kind, until, resuming) {
             let finding = invariants::expired_is_not_extended(started_locally, until);
@@ -310,21 +310,21 @@ impl World {
 
     /// Checks a claim that is sent after the acquire, which heals a missing key.
     pub fn witness_healing(&mut self, purpose: Purpose, operation: &Operation) {
-        let Purpose::Lease { tenure, call } = purpose else { return };
-        let holder = &self.tenures[tenure];
+        let Purpose::Lease { driver, call } = purpose else { return };
+        let holder = &self.drivers[driver];
         if operation.creates() && call != FIRST_CALL && !holder.resuming {
             let now = self.client_now(holder.client);
             let finding = invariants::heals_only_while_valid(now, holder.valid_until);
             self.demand(Invariant::HealsOnlyWhileValid, finding);
-            let Tenure { ref round, client, .. } = self.tenures[tenure];
+            let Driver { ref round, client, .. } = self.drivers[driver];
             let finding = invariants::heals_after_quorum(round, self.plan.quorums[client]);
             self.demand(Invariant::HealsAfterQuorum, finding);
         }
     }
 
     /// A lease sends a release.
-    pub fn witness_release(&mut self, tenure: usize, node: NodeId, cleanup: Option<&Cleanup>) {
-        let holder = &self.tenures[tenure];
+    pub fn witness_release(&mut self, driver: usize, node: NodeId, cleanup: Option<&Cleanup>) {
+        let holder = &self.drivers[driver];
         let (now, owner) = (self.client_now(holder.client), holder.owner);
         let undone = holder.lease.end() == Some(End::NotAcquired);
         self.demand(
@@ -365,11 +365,11 @@ impl World {
     /// A client learned the result of a call.
     ///
     /// `told` is the fencing counter in the reply, even if its grant does not count.
-    pub fn witness_reply(&mut self, tenure: usize, node: usize, call: usize, reply: &Reply, told: u64) {
-        let now = self.client_now(self.tenures[tenure].client);
+    pub fn witness_reply(&mut self, driver: usize, node: usize, call: usize, reply: &Reply, told: u64) {
+        let now = self.client_now(self.drivers[driver].client);
         let answered = &self.calls[call];
         let Purpose::Lease { call: number, .. } = answered.purpose else { return };
-        let Tenure { round, owner, patient, .. } = &mut self.tenures[tenure];
+        let Driver { round, owner, patient, .. } = &mut self.drivers[driver];
         let votes = match round.kind {
             RoundKind::Acquire => answered.operation.creates(),
             RoundKind::Extend => answered.operation.extends(),

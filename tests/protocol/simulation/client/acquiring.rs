@@ -15,7 +15,7 @@ use redquorum::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
 use redquorum::protocol::wait_strategy::{Availability, End, Wait};
 
 use super::host::Actor;
-use super::leases::Tenure;
+use super::leases::Driver;
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};
 use crate::simulation::checks::{queue_invariants, request_invariants};
@@ -32,7 +32,7 @@ pub struct Acquiring {
     /// `None` while one of its methods runs.
     request: Option<Request>,
     pub target: Option<Target>,
-    /// The tenure of each lease.
+    /// The lease of each driver.
     pub leases: Vec<Option<usize>>,
     /// Leases that an injected bug hides from the request.
     pub forgotten: Vec<usize>,
@@ -155,8 +155,8 @@ impl World {
                 return self.forget_lease(task);
             } else if let Some(outcome) = request.poll_outcome() {
                 return self.finish(task, request, outcome);
-            } else if let Some((tenure, event)) = self.tasks[task].acquiring.inbox.pop_front() {
-                self.handle_lease(task, &mut request, tenure, event);
+            } else if let Some((driver, event)) = self.tasks[task].acquiring.inbox.pop_front() {
+                self.handle_lease(task, &mut request, driver, event);
             } else if let Some(waiter) = waiter.filter(|waiter| !self.waiters[*waiter].signals.is_empty()) {
                 let queued = &mut self.waiters[waiter];
                 let (signals, node) = (std::mem::take(&mut queued.signals), queued.node);
@@ -203,28 +203,28 @@ impl World {
     }
 
     /// A lease of a request has had replies, and possibly an event.
-    pub fn tell_request(&mut self, task: usize, tenure: usize, event: Option<LeaseEvent>) {
-        self.tasks[task].acquiring.inbox.push_back((tenure, event));
+    pub fn tell_request(&mut self, task: usize, driver: usize, event: Option<LeaseEvent>) {
+        self.tasks[task].acquiring.inbox.push_back((driver, event));
         self.drive(task, |_, _| {});
     }
 
-    fn handle_lease(&mut self, task: usize, request: &mut Request, tenure: usize, event: Option<LeaseEvent>) {
+    fn handle_lease(&mut self, task: usize, request: &mut Request, driver: usize, event: Option<LeaseEvent>) {
         let Acquiring { ref leases, waiter, .. } = self.tasks[task].acquiring;
-        let Some(index) = leases.iter().position(|lease| *lease == Some(tenure)) else { return };
-        let claimant = waiter.filter(|waiter| self.waiters[*waiter].claim == Some(tenure));
+        let Some(index) = leases.iter().position(|lease| *lease == Some(driver)) else { return };
+        let claimant = waiter.filter(|waiter| self.waiters[*waiter].claim == Some(driver));
         match (event, claimant) {
             (Some(LeaseEvent::Held(_)), Some(waiter)) => self.grant_in_queue(waiter),
             (Some(LeaseEvent::Held(_)), None) => {
-                self.grant_beside_the_queue(self.owners[self.tenures[tenure].owner].key);
+                self.grant_beside_the_queue(self.owners[self.drivers[driver].owner].key);
             }
-            (Some(LeaseEvent::Failed(failure)), _) => self.see_failure(task, index, tenure, failure),
+            (Some(LeaseEvent::Failed(failure)), _) => self.see_failure(task, index, driver, failure),
             (Some(LeaseEvent::Extended(_)), _) => self.counters.add(Seen::EarlyKeyExtended),
             _ => {}
         }
         let failed = claimant.filter(|_| matches!(event, Some(LeaseEvent::Failed(_))));
         if let Some(waiter) = failed {
             self.waiters[waiter].claim = None;
-            self.falsify_failed_claim(tenure);
+            self.falsify_failed_claim(driver);
         }
         self.tasks[task].handles_failed_claim = failed.is_some();
         let owner = failed.and_then(|waiter| self.waiters[waiter].owner);
@@ -282,9 +282,9 @@ impl World {
         };
         let replies: Vec<_> = self.links[first..first + self.plan.nodes].iter().map(reply).collect();
         self.counters.add(Seen::SlotsProbed);
-        let attempts = self.tenures.len();
+        let attempts = self.drivers.len();
         self.drive(task, |request, host| request.handle_probe(&replies, host));
-        if self.broken == Some(Bug::FreeSlotIsGrant) && self.tenures.len() > attempts {
+        if self.broken == Some(Bug::FreeSlotIsGrant) && self.drivers.len() > attempts {
             let quorum = self.plan.quorums[self.tasks[task].client];
             quorum.all().for_each(|node| self.grant_falsely(attempts, node));
             self.drain(attempts);
@@ -409,8 +409,8 @@ impl World {
     }
 
     /// A round has failed. What the request must do next follows from the nodes' real replies.
-    fn see_failure(&mut self, task: usize, index: usize, tenure: usize, failure: Failure) {
-        let Tenure { round, client, ref lease, ref bypasses, .. } = self.tenures[tenure];
+    fn see_failure(&mut self, task: usize, index: usize, driver: usize, failure: Failure) {
+        let Driver { round, client, ref lease, ref bypasses, .. } = self.drivers[driver];
         let majority = lease.round().majority_holder();
         if matches!(majority, Some(HolderValue::Foreign(_))) {
             self.counters.add(Seen::ForeignHolder);
@@ -427,7 +427,7 @@ impl World {
         let back: NodeSet = round.cut_off.filter(|node| self.is_usable(client, node.index())).collect();
         let can_succeed = !back.is_empty()
             && quorum.is_reached_by(back | lease.round().granted())
-            && !self.tenures[tenure].raises;
+            && !self.drivers[driver].raises;
         let queues = self.clients[client].in_queue;
         let may_be_stale = |node: NodeId| match self.eligibility(client, node.index()) {
             Eligibility::Confirmed { from, .. } => lease.round().started() < from,

@@ -121,8 +121,8 @@ impl World {
     }
 
     fn may_repeat(&self, set: usize) -> bool {
-        let Purpose::Lease { tenure, .. } = self.calls[set].purpose else { return false };
-        self.tenures[tenure].lease.may_resend_writes() || self.broken == Some(Bug::SetRepeatedAfterRelease)
+        let Purpose::Lease { driver, .. } = self.calls[set].purpose else { return false };
+        self.drivers[driver].lease.may_resend_writes() || self.broken == Some(Bug::SetRepeatedAfterRelease)
     }
 
     /// Writes a set again, behind all that its connection has sent since. Its lease does not learn of that.

@@ -15,7 +15,7 @@ pub enum Topic {
     Inspection(usize),
     Revocation(usize),
     RepeatedRelease {
-        tenure: usize,
+        driver: usize,
         was_valid: bool,
     },
     Tombstones,
@@ -66,7 +66,7 @@ impl World {
         let mut pending = 0;
         for (index, (nodes, operation)) in operations.into_iter().enumerate() {
             let owner = match topic {
-                Topic::RepeatedRelease { tenure, .. } => self.tenures[tenure].owner,
+                Topic::RepeatedRelease { driver, .. } => self.drivers[driver].owner,
                 _ => NO_OWNER,
             };
             for node in nodes.map(|node| node.index()) {
@@ -116,11 +116,11 @@ impl World {
         match topic {
             Topic::Inspection(owner) => self.revoke_inspected(client, owner, &replies[0]),
             Topic::Revocation(owner) => self.revocation_answered(client, owner, &replies[0]),
-            Topic::RepeatedRelease { tenure, was_valid } => {
-                self.repetition_answered(tenure, was_valid, &replies[0])
+            Topic::RepeatedRelease { driver, was_valid } => {
+                self.repetition_answered(driver, was_valid, &replies[0])
             }
             Topic::Tombstones => self.tombstones_cleared(&replies[0]),
-            Topic::QueueEntry(tenure) => self.left_queue(tenure, &replies[0]),
+            Topic::QueueEntry(driver) => self.left_queue(driver, &replies[0]),
             Topic::JobInspection { task, cycle } if self.tasks[task].cycle == cycle => {
                 self.job_inspected(task, &replies[0])
             }

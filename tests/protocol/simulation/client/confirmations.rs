@@ -207,7 +207,7 @@ impl World {
     }
 
     /// Counts what a group's reply to a lease covers.
-    pub fn see_group_reply(&mut self, tenure: usize, call: usize, weighed: &Reply) {
+    pub fn see_group_reply(&mut self, driver: usize, call: usize, weighed: &Reply) {
         if !self.groups.has_failed_over {
             return;
         }
@@ -215,7 +215,7 @@ impl World {
         let server = self.connections[connection].server;
         let promoted = self.servers[server].membership.promoted;
         let grants = weighed.is_granted() && operation.creates();
-        let holder = &self.tenures[tenure];
+        let holder = &self.drivers[driver];
         let survives = self.plan.nodes == 1 && operation.extends() && promoted > Some(holder.began);
         let seen = [
             (Seen::PrimaryUnconfirmed, *weighed == Reply::Uncounted(Uncounted::Unconfirmed)),

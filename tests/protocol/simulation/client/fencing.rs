@@ -215,7 +215,7 @@ impl World {
     /// Records the value of a node's counter, and how it got there, after the node executed a command of a lease.
     pub fn witness_counter(&mut self, server: usize, call: usize, reply: &Reply) {
         let Call { owner, ref operation, purpose, .. } = self.calls[call];
-        let Purpose::Lease { tenure, call: number } = purpose else { return };
+        let Purpose::Lease { driver, call: number } = purpose else { return };
         let fenced = matches!(
             operation,
             Operation::SetFenced { .. }
@@ -235,15 +235,15 @@ impl World {
         if let Operation::Claim { fence: Some(Fence::Carry(_)), .. } = operation {
             self.counters.add(Seen::CounterHealed);
         }
-        let round = &mut self.tenures[tenure].round;
+        let round = &mut self.drivers[driver].round;
         if carries && round.call == number {
             round.stands[place.node] = stands;
         }
     }
 
     /// Checks the token of a lease that was just acquired.
-    pub fn judge_token(&mut self, tenure: usize) {
-        let holder = &self.tenures[tenure];
+    pub fn judge_token(&mut self, driver: usize) {
+        let holder = &self.drivers[driver];
         let (owner, began, round, client) = (holder.owner, holder.began, holder.round, holder.client);
         let Some(token) = holder.lease.fencing_token() else { return };
         let key = self.owners[owner].key;
@@ -266,8 +266,8 @@ impl World {
     }
 
     /// Checks the token of a lease that was just extended.
-    pub fn judge_carried_token(&mut self, tenure: usize) {
-        let holder = &self.tenures[tenure];
+    pub fn judge_carried_token(&mut self, driver: usize) {
+        let holder = &self.drivers[driver];
         let Some(token) = holder.lease.fencing_token() else { return };
         let finding = token_stands_at_quorum(&holder.round, token, self.plan.quorums[holder.client]);
         self.demand(Invariant::TokenStandsAtQuorum, finding);
@@ -304,11 +304,11 @@ impl World {
     }
 
     /// Counts that a lease needs a second round for its token.
-    pub fn see_raise(&mut self, tenure: usize, operation: &Operation) {
+    pub fn see_raise(&mut self, driver: usize, operation: &Operation) {
         let raises = matches!(operation, Operation::Raise { .. });
-        if raises && !std::mem::replace(&mut self.tenures[tenure].raises, true) {
+        if raises && !std::mem::replace(&mut self.drivers[driver].raises, true) {
             self.counters.add(Seen::RaiseNeeded);
-            if let Some(task) = self.tenures[tenure].task {
+            if let Some(task) = self.drivers[driver].task {
                 self.tasks[task].acquiring.raises = true;
             }
         }

@@ -8,7 +8,7 @@ use redquorum::protocol::request::{Retries, Retry};
 use redquorum::protocol::validity::Ttl;
 
 use super::broadcast::Topic;
-use super::leases::Tenure;
+use super::leases::Driver;
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{Invariant, require};
 use crate::simulation::engine::world::World;
@@ -25,35 +25,35 @@ pub struct Extension {
 
 impl World {
     /// Repeats an unconfirmed extension, waits for silent nodes, or gives up.
-    pub fn retry_extension(&mut self, task: usize, tenure: usize, mut extension: Extension) {
+    pub fn retry_extension(&mut self, task: usize, driver: usize, mut extension: Extension) {
         let client = self.tasks[task].client;
         let (quorum, timeouts, now) =
             (self.plan.quorums[client], self.plan.timeouts(), self.client_now(client));
-        let round = self.tenures[tenure].lease.round().clone();
+        let round = self.drivers[driver].lease.round().clone();
         let retry = extension.retries.after(&round, quorum, timeouts, &self.actor(task), now);
         let pause = match retry {
             Retry::CheckAt(at) => self.client_when(client, at).saturating_sub(self.now).max(1),
-            Retry::Now | Retry::No => self.hold_time(task, tenure),
+            Retry::Now | Retry::No => self.hold_time(task, driver),
         };
         self.wake_after(task, pause);
         extension.has_failed = retry != Retry::Now;
         self.tasks[task].extension = (retry != Retry::No).then_some(extension);
         if retry == Retry::Now {
             self.counters.add(Seen::ExtensionRetried);
-            let now = self.lease_now(tenure);
-            self.tenures[tenure].lease.extend(extension.ttl, now);
-            self.drain(tenure);
+            let now = self.lease_now(driver);
+            self.drivers[driver].lease.extend(extension.ttl, now);
+            self.drain(driver);
         }
     }
 
-    pub fn follow_up_release(&mut self, tenure: usize, released: Released, was_valid: bool) {
-        let Tenure { client, ref lease, .. } = self.tenures[tenure];
+    pub fn follow_up_release(&mut self, driver: usize, released: Released, was_valid: bool) {
+        let Driver { client, ref lease, .. } = self.drivers[driver];
         match FollowUp::of(released, lease.round()) {
             Some(FollowUp::Repeat(nodes)) => {
                 self.broadcast(
                     client,
                     vec![(nodes, lease.plain_release())],
-                    Topic::RepeatedRelease { tenure, was_valid },
+                    Topic::RepeatedRelease { driver, was_valid },
                 );
             }
             Some(FollowUp::ClearTombstones) => {
@@ -69,8 +69,8 @@ impl World {
     }
 
     /// Checks that a quorum has executed a release that its repetition confirms.
-    pub fn repetition_answered(&mut self, tenure: usize, was_valid: bool, replies: &[Reply]) {
-        let Tenure { client, owner, ref lease, .. } = self.tenures[tenure];
+    pub fn repetition_answered(&mut self, driver: usize, was_valid: bool, replies: &[Reply]) {
+        let Driver { client, owner, ref lease, .. } = self.drivers[driver];
         let eligibility = |node: NodeId| self.eligibility(client, node.index());
         if is_repetition_confirmed(lease.round(), replies, was_valid, eligibility, self.client_now(client))
             || self.broken == Some(Bug::RepetitionAlwaysConfirms)

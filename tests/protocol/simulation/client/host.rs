@@ -16,7 +16,7 @@ use redquorum::protocol::wait_queue::rank::{self, NodeName, QueueNodes, Ranks};
 use redquorum::protocol::wait_queue::signal::Signals;
 use redquorum::protocol::wait_queue::waiter::{ToSend, Waiter};
 
-use super::leases::Tenure;
+use super::leases::Driver;
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::Invariant;
 use crate::simulation::checks::queue_invariants;
@@ -111,7 +111,7 @@ impl World {
     pub fn attempts_in_flight(&self, client: usize, queue: &Key) -> u32 {
         let tasks = self.tasks.iter().filter(|task| task.client == client);
         let leases =
-            tasks.flat_map(|task| task.acquiring.leases.iter().flatten()).map(|lease| &self.tenures[*lease]);
+            tasks.flat_map(|task| task.acquiring.leases.iter().flatten()).map(|lease| &self.drivers[*lease]);
         let attempts = leases.filter(|lease| !lease.round.decided && lease.bypasses.as_ref() == Some(queue));
         // Scaled so that two attempts reach the limit.
         attempts.count() as u32 * MAX_DIRECT_ATTEMPTS.div_ceil(2)
@@ -131,7 +131,7 @@ impl Actor<'_> {
         self.world.tasks[self.task].acquiring.waiter
     }
 
-    fn tenure(&self, index: usize) -> Option<usize> {
+    fn driver(&self, index: usize) -> Option<usize> {
         *self.world.tasks[self.task].acquiring.leases.get(index)?
     }
 
@@ -176,7 +176,7 @@ impl Actor<'_> {
         world.witness_turn(number);
         world.waiters[number].over = true;
         let claim = world.waiters[number].claim.take();
-        world.witness_leaving(number, claim.is_some_and(|claim| world.tenures[claim].waiter.is_some()));
+        world.witness_leaving(number, claim.is_some_and(|claim| world.drivers[claim].waiter.is_some()));
     }
 }
 
@@ -260,51 +260,51 @@ impl Host for Actor<'_> {
         note!(world, "c{} task {task} asks for {} as o{owner}, from {waiter:?}", self.client, lease.key());
         world.see_attempt(task, index, queue);
         (world.owners[owner].key, world.owners[owner].is_reader) = (key, world.tasks[task].reads);
-        let (tenure, ttl) = (world.tenures.len(), lease.longest_ttl().as_millis());
-        let mut holder = Tenure::new(lease, self.client, task, owner, ttl, world.now);
+        let (driver, ttl) = (world.drivers.len(), lease.longest_ttl().as_millis());
+        let mut holder = Driver::new(lease, self.client, task, owner, ttl, world.now);
         holder.round.expected = world.tasks[task].acquiring.expected.take().unwrap_or(u64::MAX);
         holder.bypasses = queue.cloned();
         if let Some(waiter) = waiter {
             holder.waiter = world.owners[owner].waiter;
-            world.waiters[waiter].claim = Some(tenure);
+            world.waiters[waiter].claim = Some(driver);
         } else {
             world.tasks[task].last_owner = Some(owner);
             world.grow_impatient(task, 8 * world.plan.latency);
         }
         holder.patient = holder.lease.retries_refusals();
-        world.tenures.push(holder);
+        world.drivers.push(holder);
         let leases = &mut world.tasks[task].acquiring.leases;
         leases.resize(leases.len().max(index + 1), None);
-        leases[index] = Some(tenure);
-        world.drain(tenure);
-        world.falsify_claim(tenure);
+        leases[index] = Some(driver);
+        world.drain(driver);
+        world.falsify_claim(driver);
     }
 
     fn lease(&self, index: usize) -> Option<&Lease> {
-        Some(&self.world.tenures[self.tenure(index)?].lease)
+        Some(&self.world.drivers[self.driver(index)?].lease)
     }
 
     fn update_lease<T>(&mut self, index: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T> {
-        let tenure = self.tenure(index)?;
-        let result = change(&mut self.world.tenures[tenure].lease);
-        self.world.drain(tenure);
-        if self.world.broken == Some(Bug::UndoNotAwaited) && self.world.tenures[tenure].lease.end().is_some()
+        let driver = self.driver(index)?;
+        let result = change(&mut self.world.drivers[driver].lease);
+        self.world.drain(driver);
+        if self.world.broken == Some(Bug::UndoNotAwaited) && self.world.drivers[driver].lease.end().is_some()
         {
-            self.world.tasks[self.task].acquiring.forgotten.push(tenure);
+            self.world.tasks[self.task].acquiring.forgotten.push(driver);
             self.drop_lease(index);
         }
         Some(result)
     }
 
     fn drop_lease(&mut self, index: usize) {
-        let Some(tenure) = self.tenure(index) else { return };
+        let Some(driver) = self.driver(index) else { return };
         if self.world.broken == Some(Bug::WaitsHoldingLaterKey)
-            && self.world.tenures[tenure].valid_until.is_some()
+            && self.world.drivers[driver].valid_until.is_some()
         {
             return;
         }
         self.world.tasks[self.task].acquiring.leases[index] = None;
-        self.world.drop_tenure(tenure);
+        self.world.drop_driver(driver);
     }
 
     fn listen(&mut self, subject: Owner, key: &Key, node: NodeId) {
@@ -329,7 +329,7 @@ impl Host for Actor<'_> {
     fn stop_listening(&mut self) {
         let Some(owner) = self.world.tasks[self.task].acquiring.listens.take() else { return };
         let claim = self.waiter().and_then(|waiter| self.world.waiters[waiter].claim);
-        let lease_listens = claim.is_some_and(|claim| self.world.tenures[claim].owner == owner);
+        let lease_listens = claim.is_some_and(|claim| self.world.drivers[claim].owner == owner);
         if !lease_listens && self.world.broken != Some(Bug::ListensAfterRelease) {
             self.world.listen_no_more(self.client, owner);
         }

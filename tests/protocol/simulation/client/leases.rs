@@ -95,7 +95,7 @@ impl Client {
 
 /// One lease, and its holder's view of it.
 #[derive(Debug)]
-pub struct Tenure {
+pub struct Driver {
     pub lease: Lease,
     pub client: usize,
     /// The task that gets its events. `None` once the lease was abandoned.
@@ -135,7 +135,7 @@ pub struct Tenure {
     pub withheld: Vec<Answer>,
 }
 
-impl Tenure {
+impl Driver {
     pub fn new(
         lease: Lease,
         client: usize,
@@ -174,61 +174,61 @@ impl Tenure {
 impl World {
     /// Takes all outputs of a lease, as its contract says: first the sends, then the event, until there are none. A
     /// client may be stopped in the middle, or its caller may go away.
-    pub fn drain(&mut self, tenure: usize) {
-        self.tenures[tenure].resuming = std::mem::take(&mut self.tenures[tenure].interrupted);
+    pub fn drain(&mut self, driver: usize) {
+        self.drivers[driver].resuming = std::mem::take(&mut self.drivers[driver].interrupted);
         loop {
-            self.see_validity(tenure);
-            while let Some(send) = self.tenures[tenure].lease.poll_send() {
+            self.see_validity(driver);
+            while let Some(send) = self.drivers[driver].lease.poll_send() {
                 if self.broken == Some(Bug::AsksTwice) {
-                    self.hand_over(tenure, send.clone());
+                    self.hand_over(driver, send.clone());
                 }
-                self.hand_over(tenure, send);
-                if self.draw.chance(1) && self.interrupt(tenure) {
+                self.hand_over(driver, send);
+                if self.draw.chance(1) && self.interrupt(driver) {
                     return;
                 }
             }
-            self.tenures[tenure].resuming = false;
-            self.see_validity(tenure);
-            self.announce_release(tenure);
-            match self.tenures[tenure].lease.poll_event() {
-                Some(event) => self.happened(tenure, event),
+            self.drivers[driver].resuming = false;
+            self.see_validity(driver);
+            self.announce_release(driver);
+            match self.drivers[driver].lease.poll_event() {
+                Some(event) => self.happened(driver, event),
                 None => break,
             }
         }
-        self.check_drained(tenure);
-        self.stop_listening(tenure);
-        self.set_lease_timer(tenure);
+        self.check_drained(driver);
+        self.stop_listening(driver);
+        self.set_lease_timer(driver);
     }
 
     /// Injects a fault between two sends, at random. Returns whether the client is now paused.
-    fn interrupt(&mut self, tenure: usize) -> bool {
-        let holder = &self.tenures[tenure];
+    fn interrupt(&mut self, driver: usize) -> bool {
+        let holder = &self.drivers[driver];
         let client = holder.client;
         if self.owners[holder.owner].retired || self.healed || self.plan.calm {
             return false;
         }
         if self.draw.chance(500) {
             self.counters.add(Seen::AbandonedMidFanOut);
-            self.abandon(tenure);
+            self.abandon(driver);
             return false;
         }
         self.counters.add(Seen::PausedMidFanOut);
-        self.tenures[tenure].interrupted = true;
+        self.drivers[driver].interrupted = true;
         let longest = self.plan.guard();
         let pause = self.draw.spread(self.plan.latency, longest);
         self.pause(client, pause);
-        self.schedule(self.now, Event::Drain(tenure));
+        self.schedule(self.now, Event::Drain(driver));
         true
     }
 
     /// The future or guard is dropped: open requests become cleanups, and no task listens to the lease.
-    pub fn abandon(&mut self, tenure: usize) {
-        note!(self, "o{} is abandoned", self.tenures[tenure].owner);
-        self.note_queues(tenure);
-        let now = self.lease_now(tenure);
-        self.tenures[tenure].lease.abandon(now);
-        self.see_validity(tenure);
-        match self.tenures[tenure].task.take() {
+    pub fn abandon(&mut self, driver: usize) {
+        note!(self, "o{} is abandoned", self.drivers[driver].owner);
+        self.note_queues(driver);
+        let now = self.lease_now(driver);
+        self.drivers[driver].lease.abandon(now);
+        self.see_validity(driver);
+        match self.drivers[driver].task.take() {
             Some(task) if self.tasks[task].state == State::Acquiring => {
                 self.tasks[task].acquiring.walks_away = true;
                 self.schedule(self.now, Event::RequestTimer(task));
@@ -239,8 +239,8 @@ impl World {
     }
 
     /// Once the releases of a lock have been sent, the next waiter may claim if it belongs to the same client.
-    fn announce_release(&mut self, tenure: usize) {
-        let Tenure { client, ref lease, ref mut announced, .. } = self.tenures[tenure];
+    fn announce_release(&mut self, driver: usize) {
+        let Driver { client, ref lease, ref mut announced, .. } = self.drivers[driver];
         let is_contended = self.clients[client].contended_keys.contains(lease.key());
         if lease.end() == Some(End::Released) && !std::mem::replace(announced, true) && is_contended {
             let (owner, key, now) = (lease.owner(), lease.key().clone(), self.client_now(client));
@@ -252,17 +252,17 @@ impl World {
     }
 
     /// Updates the queue nodes before a release: a node's name may have changed, and with it the ranking.
-    pub fn note_queues(&mut self, tenure: usize) {
-        let Tenure { client, owner, ref lease, .. } = self.tenures[tenure];
+    pub fn note_queues(&mut self, driver: usize) {
+        let Driver { client, owner, ref lease, .. } = self.drivers[driver];
         let key = self.owners[owner].key;
         if let (Some(_), Some(queues)) = (lease.validity(), self.queues(client, key)) {
-            self.tenures[tenure].lease.note_queues(queues);
+            self.drivers[driver].lease.note_queues(queues);
         }
     }
 
     /// The client listens for an owner that waited in the queue until its releases have been handed to the nodes.
-    fn stop_listening(&mut self, tenure: usize) {
-        let Tenure { waiter, client, ref lease, .. } = self.tenures[tenure];
+    fn stop_listening(&mut self, driver: usize) {
+        let Driver { waiter, client, ref lease, .. } = self.drivers[driver];
         if waiter.is_some() && lease.end().is_some() {
             let now = self.client_now(client);
             match self.broken {
@@ -274,8 +274,8 @@ impl World {
         }
     }
 
-    fn check_drained(&mut self, tenure: usize) {
-        let holder = &self.tenures[tenure];
+    fn check_drained(&mut self, driver: usize) {
+        let holder = &self.drivers[driver];
         if self.owners[holder.owner].retired {
             let record = &self.owners[holder.owner];
             let gave_back = record.nodes.iter().any(|node| node.given_back);
@@ -296,57 +296,57 @@ impl World {
         }
     }
 
-    fn set_lease_timer(&mut self, tenure: usize) {
-        let holder = &self.tenures[tenure];
+    fn set_lease_timer(&mut self, driver: usize) {
+        let holder = &self.drivers[driver];
         let Some(deadline) = holder.lease.poll_timeout() else { return };
         let at = self.client_when(holder.client, deadline).max(self.now);
         if at != holder.timer {
-            self.tenures[tenure].timer = at;
+            self.drivers[driver].timer = at;
             // Timers end late, never early.
             let late = self.draw.between(0, self.plan.latency);
-            self.schedule(at + late, Event::LeaseTimer(tenure));
+            self.schedule(at + late, Event::LeaseTimer(driver));
         }
     }
 
-    pub fn lease_timer(&mut self, tenure: usize) {
-        if self.tenures[tenure].dropped || self.tenures[tenure].interrupted {
+    pub fn lease_timer(&mut self, driver: usize) {
+        if self.drivers[driver].dropped || self.drivers[driver].interrupted {
             return;
         }
-        let now = self.lease_now(tenure);
-        let waiting = self.tenures[tenure].lease.poll_timeout();
+        let now = self.lease_now(driver);
+        let waiting = self.drivers[driver].lease.poll_timeout();
         if waiting.is_some_and(|deadline| deadline <= now) {
-            note!(self, "o{}: no more waiting", self.tenures[tenure].owner);
-            if self.tenures[tenure].lease.reply_deadline().is_some_and(|deadline| deadline <= now) {
-                self.falsify_timeout(tenure);
-                let holder = &mut self.tenures[tenure];
+            note!(self, "o{}: no more waiting", self.drivers[driver].owner);
+            if self.drivers[driver].lease.reply_deadline().is_some_and(|deadline| deadline <= now) {
+                self.falsify_timeout(driver);
+                let holder = &mut self.drivers[driver];
                 holder.round.answered = self.plan.quorums[holder.client].all();
             }
-            self.tenures[tenure].lease.handle_timeout(now);
+            self.drivers[driver].lease.handle_timeout(now);
         }
-        self.tenures[tenure].timer = TrueTime::MAX;
-        self.drain(tenure);
+        self.drivers[driver].timer = TrueTime::MAX;
+        self.drain(driver);
     }
 
     /// Makes one call of a lease.
-    fn hand_over(&mut self, tenure: usize, send: ToSend) {
+    fn hand_over(&mut self, driver: usize, send: ToSend) {
         let ToSend { node, call, mut operation, cleanup } = send;
-        let Tenure { client, owner, .. } = self.tenures[tenure];
-        self.witness_call(tenure, node, call, &exclusive_form(&operation));
+        let Driver { client, owner, .. } = self.drivers[driver];
+        self.witness_call(driver, node, call, &exclusive_form(&operation));
         let finding = invariants::extension_covers_validity(
             &exclusive_form(&operation),
-            self.lease_now(tenure),
-            self.tenures[tenure].valid_until,
+            self.lease_now(driver),
+            self.drivers[driver].valid_until,
         );
         self.demand(Invariant::ExtensionNeverShortens, finding);
         if self.skips_raise(&operation) {
-            return self.grant_falsely(tenure, node);
+            return self.grant_falsely(driver, node);
         }
         let releases = operation.releases();
         if releases {
-            self.witness_release(tenure, node, cleanup.as_ref());
-            self.falsify_release_in_queue(tenure, &mut operation);
+            self.witness_release(driver, node, cleanup.as_ref());
+            self.falsify_release_in_queue(driver, &mut operation);
             if let (Some(waiter), Some(End::Released)) =
-                (self.tenures[tenure].waiter, self.tenures[tenure].lease.end())
+                (self.drivers[driver].waiter, self.drivers[driver].lease.end())
                 && self.waiters[waiter].node == node.index()
             {
                 self.demand(
@@ -354,13 +354,13 @@ impl World {
                     queue_invariants::own_queue_is_served(&operation, node),
                 );
             }
-            self.falsify_undo(tenure, &mut operation);
+            self.falsify_undo(driver, &mut operation);
             if self.swallows_release(owner, node) {
                 return;
             }
         }
         let pending_cleanup = cleanup.clone();
-        let purpose = Purpose::Lease { tenure, call };
+        let purpose = Purpose::Lease { driver, call };
         // Half of the releases are in no batch. There the hand-over replaces a release script.
         if owner.is_multiple_of(2)
             && !self.servers[node.index()].deletes_natively
@@ -371,16 +371,16 @@ impl World {
             operation = hand_over;
         }
         let admitted = self.send(client, node.index(), owner, operation, purpose, cleanup);
-        let (now, went) = (self.lease_now(tenure), admitted.is_ok());
+        let (now, went) = (self.lease_now(driver), admitted.is_ok());
         if !releases && matches!(admitted, Err(NotSent::Down(_) | NotSent::Suspect)) {
-            self.tenures[tenure].round.cut_off.insert(node);
+            self.drivers[driver].round.cut_off.insert(node);
         }
-        self.tenures[tenure].lease.handle_sent(node, call, admitted, now);
+        self.drivers[driver].lease.handle_sent(node, call, admitted, now);
         if releases {
             self.release_went(client, owner, node, pending_cleanup, went);
-            self.falsify_release(tenure, node, call);
-        } else if !went && call == self.tenures[tenure].round.call {
-            self.tenures[tenure].round.answered.insert(node);
+            self.falsify_release(driver, node, call);
+        } else if !went && call == self.drivers[driver].round.call {
+            self.drivers[driver].round.answered.insert(node);
         }
     }
 
@@ -423,7 +423,7 @@ impl World {
         self.note_queue(client, node, call, &reply);
         match self.calls[call].purpose {
             Purpose::Settlement { cleanup } => self.settlement_answered(client, cleanup, connection, reply),
-            Purpose::Lease { tenure, .. } => self.feed(tenure, node, call, reply),
+            Purpose::Lease { driver, .. } => self.feed(driver, node, call, reply),
             Purpose::Line { waiter, .. } => self.feed_waiter(waiter, call, reply),
             Purpose::Broadcast { number, index } => self.broadcast_answered(number, index, call, reply),
             Purpose::Nobody => {}
@@ -431,13 +431,13 @@ impl World {
     }
 
     /// Feeds a reply to its lease, if the lease still has a driver.
-    fn feed(&mut self, tenure: usize, node: usize, call: usize, reply: Reply) {
+    fn feed(&mut self, driver: usize, node: usize, call: usize, reply: Reply) {
         let Purpose::Lease { call: number, .. } = self.calls[call].purpose else { return };
-        if self.tenures[tenure].lease.end() == Some(End::Transferred) {
+        if self.drivers[driver].lease.end() == Some(End::Transferred) {
             // The owner's record may be another client's by now.
             return;
         }
-        let client = self.tenures[tenure].client;
+        let client = self.drivers[driver].client;
         let answer = Answer {
             node: NodeId::new(node),
             call: number,
@@ -447,36 +447,36 @@ impl World {
             eligibility: self.eligibility(client, node),
             read: self.client_now(client),
         };
-        let weighed = self.tenures[tenure].lease.weighed(&answer);
-        self.see_group_reply(tenure, call, &weighed);
+        let weighed = self.drivers[driver].lease.weighed(&answer);
+        self.see_group_reply(driver, call, &weighed);
         let told = if let Reply::Fenced(number) = answer.reply { number.as_u64() } else { 0 };
-        self.witness_reply(tenure, node, call, &weighed, told);
-        let answer = self.falsify_answer(tenure, call, answer, &weighed);
-        if self.tenures[tenure].dropped {
+        self.witness_reply(driver, node, call, &weighed, told);
+        let answer = self.falsify_answer(driver, call, answer, &weighed);
+        if self.drivers[driver].dropped {
             return;
         }
         if let Some(answer) = answer {
-            self.feed_lease(tenure, answer);
+            self.feed_lease(driver, answer);
         }
-        self.falsify_round(tenure);
-        if !self.tenures[tenure].interrupted {
-            self.drain(tenure);
+        self.falsify_round(driver);
+        if !self.drivers[driver].interrupted {
+            self.drain(driver);
         }
         if let Some(task) =
-            self.tenures[tenure].task.filter(|task| self.tasks[*task].state == State::Acquiring)
+            self.drivers[driver].task.filter(|task| self.tasks[*task].state == State::Acquiring)
         {
-            self.tell_request(task, tenure, None);
+            self.tell_request(task, driver, None);
         }
     }
 
-    pub fn feed_lease(&mut self, tenure: usize, answer: Answer) {
-        let now = self.lease_now(tenure);
-        self.tenures[tenure].lease.handle_answer(answer, now);
+    pub fn feed_lease(&mut self, driver: usize, answer: Answer) {
+        let now = self.lease_now(driver);
+        self.drivers[driver].lease.handle_answer(answer, now);
     }
 
     /// Notes what the lease says about its validity, and checks it whenever it begins or grows.
-    fn see_validity(&mut self, tenure: usize) {
-        let holder = &mut self.tenures[tenure];
+    fn see_validity(&mut self, driver: usize) {
+        let holder = &mut self.drivers[driver];
         if self.broken == Some(Bug::LossIsTakenBack)
             && holder.lease.validity().map(|validity| validity.until()) > holder.valid_until
         {
@@ -486,22 +486,22 @@ impl World {
         let finding =
             request_invariants::loss_is_final(holder.loss_reported, holder.view.validity().is_some());
         self.demand(Invariant::LossIsFinal, finding);
-        let holder = &self.tenures[tenure];
+        let holder = &self.drivers[driver];
         if holder.min_hold.is_some() {
             return;
         }
         let (told, before) = (holder.lease.validity(), holder.valid_until);
-        let Some(until) = self.falsify_validity(tenure, told.map(|validity| validity.until())) else {
-            self.tenures[tenure].valid_until = None;
-            return self.holders.retain(|other| *other != tenure);
+        let Some(until) = self.falsify_validity(driver, told.map(|validity| validity.until())) else {
+            self.drivers[driver].valid_until = None;
+            return self.holders.retain(|other| *other != driver);
         };
         if before == Some(until) {
             return;
         }
-        let now = self.client_now(self.tenures[tenure].client);
-        self.tenures[tenure].valid_until = Some(until);
+        let now = self.client_now(self.drivers[driver].client);
+        self.drivers[driver].valid_until = Some(until);
         match before {
-            None => self.holders.push(tenure),
+            None => self.holders.push(driver),
             Some(old) => {
                 self.demand(Invariant::ExpiredIsNotExtended, invariants::expired_is_not_extended(now, old));
                 self.demand(
@@ -510,15 +510,15 @@ impl World {
                 );
             }
         }
-        let finding = invariants::validity_is_covered(self, tenure, until);
+        let finding = invariants::validity_is_covered(self, driver, until);
         self.demand(Invariant::ValidityIsCovered, finding);
-        self.demand(Invariant::MutualExclusion, invariants::mutual_exclusion(self, tenure));
+        self.demand(Invariant::MutualExclusion, invariants::mutual_exclusion(self, driver));
     }
 
     /// Compares the verdict of a round with the nodes' real replies.
-    fn happened(&mut self, tenure: usize, event: LeaseEvent) {
-        self.tenures[tenure].round.decided = true;
-        let holder = &self.tenures[tenure];
+    fn happened(&mut self, driver: usize, event: LeaseEvent) {
+        self.drivers[driver].round.decided = true;
+        let holder = &self.drivers[driver];
         let (round, quorum) = (holder.round, self.plan.quorums[holder.client]);
         note!(self, "c{} o{}: {event:?}", holder.client, holder.owner);
         let is_resumed = matches!(event, LeaseEvent::Held(_)) && holder.parts.is_some();
@@ -528,21 +528,21 @@ impl World {
                 let finding = invariants::minimum_validity(now, validity.until(), holder.ttl_millis);
                 self.demand(Invariant::MinimumValidity, finding);
                 self.demand(Invariant::OnlyGrantsCount, invariants::only_grants_count(&round, quorum));
-                let owner = self.tenures[tenure].owner;
+                let owner = self.drivers[driver].owner;
                 let finding = queue_invariants::not_held_when_released(&self.owners[owner], owner);
                 self.demand(Invariant::OwnerIsRetired, finding);
-                self.judge_token(tenure);
-                if !self.is_excused(self.tenures[tenure].client) {
+                self.judge_token(driver);
+                if !self.is_excused(self.drivers[driver].client) {
                     self.last_holders[self.owners[owner].key] = Some(owner);
                 }
             }
             LeaseEvent::Failed(_) if holder.raises => self.counters.add(Seen::RaiseFailed),
             LeaseEvent::Extended(_) | LeaseEvent::Held(_) => {
                 if is_resumed {
-                    self.see_continuity(tenure);
+                    self.see_continuity(driver);
                 }
-                self.see_not_revoked(tenure);
-                self.judge_carried_token(tenure);
+                self.see_not_revoked(driver);
+                self.judge_carried_token(driver);
                 self.demand(Invariant::StillHeldByQuorum, invariants::still_held_by_quorum(&round, quorum));
                 self.demand(
                     Invariant::ForgottenVotesEnd,
@@ -551,6 +551,6 @@ impl World {
             }
             _ => {}
         }
-        self.tell_task(tenure, event);
+        self.tell_task(driver, event);
     }
 }

@@ -255,7 +255,7 @@ impl World {
     }
 
     /// A node's invalidation reaches a client.
-    pub fn hear_of_loss(&mut self, connection: usize) {
+    pub fn receive_invalidation(&mut self, connection: usize) {
         let line = &self.connections[connection];
         if line.closed || self.broken == Some(Bug::FlushUnheard) {
             return;
@@ -339,9 +339,9 @@ impl World {
 
     /// Fires the timers that were set before the clock was advanced, so that they are checked again.
     fn wake_all(&mut self, client: usize) {
-        for tenure in 0..self.tenures.len() {
-            if self.tenures[tenure].client == client && !self.tenures[tenure].dropped {
-                self.schedule(self.now, Event::LeaseTimer(tenure));
+        for driver in 0..self.drivers.len() {
+            if self.drivers[driver].client == client && !self.drivers[driver].dropped {
+                self.schedule(self.now, Event::LeaseTimer(driver));
             }
         }
         for task in 0..self.tasks.len() {

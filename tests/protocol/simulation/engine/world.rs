@@ -23,7 +23,7 @@ use crate::simulation::client::batches::{self, Batch};
 use crate::simulation::client::broadcast::Broadcast;
 use crate::simulation::client::fencing::Fencing;
 use crate::simulation::client::host::Queued;
-use crate::simulation::client::leases::{Client, Tenure};
+use crate::simulation::client::leases::{Client, Driver};
 use crate::simulation::client::probes::{Probed, Probes};
 use crate::simulation::client::wakeups::Publication;
 use crate::simulation::injection::bugs::Bug;
@@ -142,11 +142,11 @@ const MOST_EVENTS: u64 = 200_000;
 
 /// After the last fault, every task must get its lock within the settling time plus this time, which is for many tasks
 /// that retry in random order.
-const CROWD: TrueTime = 3_000 * MILLI;
+const RETRY_ALLOWANCE: TrueTime = 3_000 * MILLI;
 
-/// Like `CROWD`, for tasks that wait in the queue. A hung waiter or a lost wake-up costs one reservation and one poll
+/// Like `RETRY_ALLOWANCE`, for tasks that wait in the queue. A hung waiter or a lost wake-up costs one reservation and one poll
 /// interval. If the first waiters of two nodes block each other, one of them gives way after eight claims.
-const LINE: TrueTime = 6_000 * MILLI;
+const QUEUE_ALLOWANCE: TrueTime = 6_000 * MILLI;
 
 /// The error messages for replies, allocated once.
 #[derive(Debug)]
@@ -175,7 +175,7 @@ pub struct World {
     pub connections: Vec<Connection>,
     pub calls: Vec<Call>,
     pub batches: Vec<Batch>,
-    pub tenures: Vec<Tenure>,
+    pub drivers: Vec<Driver>,
     pub waiters: Vec<Queued>,
     pub publications: Vec<Publication>,
     /// What happened in the queues, by key and node.
@@ -266,7 +266,7 @@ impl World {
             connections: Vec::with_capacity(64),
             calls: Vec::with_capacity(1_024),
             batches: Vec::new(),
-            tenures: Vec::with_capacity(128),
+            drivers: Vec::with_capacity(128),
             waiters: Vec::with_capacity(64),
             publications: Vec::new(),
             queue_records: vec![QueueWitness::default(); plan.keys.len() * plan.nodes],
@@ -370,7 +370,7 @@ impl World {
             let enough = self.operations >= self.plan.operations || self.now >= LONGEST_SAFETY_PHASE;
             if enough && !self.healed {
                 self.heal();
-                let crowd = if self.plan.in_queue > 0 { LINE } else { CROWD };
+                let crowd = if self.plan.in_queue > 0 { QUEUE_ALLOWANCE } else { RETRY_ALLOWANCE };
                 let still = self.clients.iter().filter_map(|client| client.stood).map(|(until, _)| until);
                 let all_there = still.fold(self.now, TrueTime::max);
                 self.schedule(all_there + self.settling_time() + crowd, Event::Deadline);
@@ -409,15 +409,15 @@ impl World {
             Event::Lost(connection) => self.lose_connection(connection),
             Event::Watch(connection) => self.look_at(connection),
             Event::Connect(link) => self.connect(link),
-            Event::LeaseTimer(tenure) => self.lease_timer(tenure),
+            Event::LeaseTimer(driver) => self.lease_timer(driver),
             Event::CleanupTimer(client) => self.drive_cleanup_queue(client),
-            Event::Drain(tenure) => self.drain(tenure),
+            Event::Drain(driver) => self.drain(driver),
             Event::WakeUp(publication) => self.hear(publication),
             Event::Cohorts(client) => self.cohorts_timer(client),
             Event::Signal(waiter) => self.drive(self.waiters[waiter].task, |_, _| {}),
             Event::RequestTimer(task) => self.request_timer(task),
             Event::SlotsProbed(task) => self.slots_probed(task),
-            Event::LossAlarm(tenure) => self.report_loss(tenure),
+            Event::LossAlarm(driver) => self.report_loss(driver),
             Event::BroadcastEnds(number) => self.end_broadcast(number),
             Event::Task { task, alarm } => self.wake(task, alarm),
             Event::GroupFault => self.strike_group(),
@@ -435,7 +435,7 @@ impl World {
             Event::Probe(link) => self.probe_regularly(link),
             Event::ProbeAgain(link) => self.probe_again(link),
             Event::ProbeAnswered(probe) => self.probe_answered(probe),
-            Event::ToldOfLoss(connection) => self.hear_of_loss(connection),
+            Event::ToldOfLoss(connection) => self.receive_invalidation(connection),
         }
     }
 
@@ -452,8 +452,8 @@ impl World {
             Event::Connect(link) | Event::Probe(link) | Event::ProbeAgain(link) => {
                 Some(link / self.plan.nodes)
             }
-            Event::LeaseTimer(tenure) | Event::Drain(tenure) | Event::LossAlarm(tenure) => {
-                Some(self.tenures[tenure].client)
+            Event::LeaseTimer(driver) | Event::Drain(driver) | Event::LossAlarm(driver) => {
+                Some(self.drivers[driver].client)
             }
             Event::CleanupTimer(client) | Event::Cohorts(client) => Some(client),
             Event::WakeUp(number) => Some(self.connections[self.publications[number].connection].client),

@@ -18,7 +18,7 @@ use super::bugs::Bug;
 use super::inject_queue::keep_queue_falsely;
 use crate::simulation::checks::witness::RoundKind;
 use crate::simulation::client::fencing::count_falsely;
-use crate::simulation::client::leases::Tenure;
+use crate::simulation::client::leases::Driver;
 use crate::simulation::engine::clock::TrueTime;
 use crate::simulation::engine::world::World;
 use crate::simulation::nodes::network::Purpose;
@@ -65,8 +65,8 @@ impl World {
     }
 
     /// The time that a lease is given.
-    pub fn lease_now(&self, tenure: usize) -> Instant {
-        let holder = &self.tenures[tenure];
+    pub fn lease_now(&self, driver: usize) -> Instant {
+        let holder = &self.drivers[driver];
         let now = self.client_now(holder.client);
         match (self.broken, holder.valid_until) {
             (Some(Bug::ExpiredRevived), Some(until)) if until <= now => {
@@ -101,8 +101,8 @@ impl World {
     }
 
     /// The end of validity, as the holder sees it.
-    pub fn falsify_validity(&self, tenure: usize, told: Option<Instant>) -> Option<Instant> {
-        let holder = &self.tenures[tenure];
+    pub fn falsify_validity(&self, driver: usize, told: Option<Instant>) -> Option<Instant> {
+        let holder = &self.drivers[driver];
         match self.broken {
             Some(Bug::ValidityFromReplies) if holder.valid_until.is_none() => {
                 let took = self.client_now(holder.client).since(holder.round.started_locally);
@@ -125,7 +125,7 @@ impl World {
     /// The reply that a lease gets, with the weight of its grant. `None` if it gets none.
     pub fn falsify_answer(
         &mut self,
-        tenure: usize,
+        driver: usize,
         call: usize,
         answer: Answer,
         weighed: &Reply,
@@ -140,13 +140,13 @@ impl World {
                 Some(Answer { eligibility: Eligibility::COUNTS, ..answer })
             }
             Some(Bug::HealsAfterRelease | Bug::HealsExpired | Bug::HealsUnconfirmed) if absent => {
-                self.heal_regardless(tenure, answer.node.index(), call);
+                self.heal_regardless(driver, answer.node.index(), call);
                 Some(answer)
             }
             Some(Bug::ReaderCountsRestartedNode) if self.owners[self.calls[call].owner].is_reader => {
                 Some(Answer { eligibility: Eligibility::COUNTS, ..answer })
             }
-            Some(Bug::WaitsForAll) => self.withhold(tenure, answer),
+            Some(Bug::WaitsForAll) => self.withhold(driver, answer),
             _ => Some(answer),
         }
     }
@@ -193,32 +193,32 @@ impl World {
     }
 
     /// Called before a timeout. The injected bug counts nodes that have not replied as grants.
-    pub fn falsify_timeout(&mut self, tenure: usize) {
+    pub fn falsify_timeout(&mut self, driver: usize) {
         if self.broken == Some(Bug::UnknownCounts) {
-            let Tenure { round, client, .. } = self.tenures[tenure];
+            let Driver { round, client, .. } = self.drivers[driver];
             for node in self.plan.quorums[client].all() - round.answered {
-                self.grant_falsely(tenure, node);
+                self.grant_falsely(driver, node);
             }
         }
     }
 
     /// Called after a reply. The injected bug treats one grant too few as a quorum.
-    pub fn falsify_round(&mut self, tenure: usize) {
-        let Tenure { round, client, .. } = self.tenures[tenure];
+    pub fn falsify_round(&mut self, driver: usize) {
+        let Driver { round, client, .. } = self.drivers[driver];
         let (granted, quorum) = (round.granted, self.plan.quorums[client]);
         let one_short = !granted.is_empty() && !quorum.is_reached_by(granted);
         let acquiring = round.kind == RoundKind::Acquire && !round.decided;
         if self.broken == Some(Bug::QuorumLessOne) && acquiring && one_short {
             let suffices = |node: &NodeId| quorum.is_reached_by(granted | NodeSet::from_iter([*node]));
             if let Some(node) = (quorum.all() - round.answered).find(suffices) {
-                self.grant_falsely(tenure, node);
+                self.grant_falsely(driver, node);
             }
         }
     }
 
-    pub fn grant_falsely(&mut self, tenure: usize, node: NodeId) {
-        let now = self.lease_now(tenure);
-        let Tenure { lease, round, .. } = &mut self.tenures[tenure];
+    pub fn grant_falsely(&mut self, driver: usize, node: NodeId) {
+        let now = self.lease_now(driver);
+        let Driver { lease, round, .. } = &mut self.drivers[driver];
         lease.handle_answer(
             Answer {
                 node,
@@ -233,12 +233,12 @@ impl World {
         );
     }
 
-    fn heal_regardless(&mut self, tenure: usize, node: usize, call: usize) {
-        let (owner, client) = (self.tenures[tenure].owner, self.tenures[tenure].client);
+    fn heal_regardless(&mut self, driver: usize, node: usize, call: usize) {
+        let (owner, client) = (self.drivers[driver].owner, self.drivers[driver].client);
         let over = match self.broken {
             Some(Bug::HealsAfterRelease) => self.owners[owner].retired,
-            Some(Bug::HealsUnconfirmed) => !self.tenures[tenure].round.decided,
-            _ => self.tenures[tenure].valid_until.is_some_and(|until| until <= self.client_now(client)),
+            Some(Bug::HealsUnconfirmed) => !self.drivers[driver].round.decided,
+            _ => self.drivers[driver].valid_until.is_some_and(|until| until <= self.client_now(client)),
         };
         if over {
             let key = self.calls[call].operation.key().clone();
@@ -254,25 +254,25 @@ impl World {
     }
 
     /// Called after a release was handed to a node. The injected bug follows it with an extension.
-    pub fn falsify_release(&mut self, tenure: usize, node: NodeId, call: CallId) {
-        let Tenure { client, owner, ref lease, .. } = self.tenures[tenure];
+    pub fn falsify_release(&mut self, driver: usize, node: NodeId, call: CallId) {
+        let Driver { client, owner, ref lease, .. } = self.drivers[driver];
         if self.broken == Some(Bug::ExtendsAfterRelease) && lease.end() == Some(End::Released) {
             let (key, ttl) = (lease.key().clone(), self.plan.longest_ttl());
             let extension = Operation::Extend { key, owner: self.owners[owner].owner, ttl, carry: None };
-            let _ = self.send(client, node.index(), owner, extension, Purpose::Lease { tenure, call }, None);
+            let _ = self.send(client, node.index(), owner, extension, Purpose::Lease { driver, call }, None);
         }
     }
 
     /// Holds back the replies to an acquire until all nodes have replied.
-    fn withhold(&mut self, tenure: usize, answer: Answer) -> Option<Answer> {
-        let holder = &mut self.tenures[tenure];
+    fn withhold(&mut self, driver: usize, answer: Answer) -> Option<Answer> {
+        let holder = &mut self.drivers[driver];
         if holder.round.kind != RoundKind::Acquire {
             return Some(answer);
         }
         holder.withheld.push(answer);
         if (self.plan.quorums[holder.client].all() - holder.round.answered).is_empty() {
             for answer in std::mem::take(&mut holder.withheld) {
-                self.feed_lease(tenure, answer);
+                self.feed_lease(driver, answer);
             }
         }
         None

@@ -80,11 +80,11 @@ impl World {
 
     /// Makes a failed claim show one holder on all nodes that did not refuse it, so that its waiter sees no reason to
     /// give way.
-    pub fn falsify_failed_claim(&mut self, tenure: usize) {
+    pub fn falsify_failed_claim(&mut self, driver: usize) {
         if self.broken != Some(Bug::HeadsNeverGiveWay) {
             return;
         }
-        let (now, holder) = (self.lease_now(tenure), &mut self.tenures[tenure]);
+        let (now, holder) = (self.lease_now(driver), &mut self.drivers[driver]);
         let refusal = holder
             .lease
             .votes()
@@ -99,17 +99,17 @@ impl World {
     }
 
     /// Alters the release of a lock that was acquired through a queue.
-    pub fn falsify_release_in_queue(&self, tenure: usize, operation: &mut Operation) {
+    pub fn falsify_release_in_queue(&self, driver: usize, operation: &mut Operation) {
         if let (Some(Bug::OwnQueueForgotten), Some(_), Operation::HandOver { key, owner, .. }) =
-            (self.broken, self.tenures[tenure].waiter, &*operation)
+            (self.broken, self.drivers[driver].waiter, &*operation)
         {
             *operation = Operation::Release { key: key.clone(), owner: *owner, asks: false };
         }
     }
 
     /// Alters an undo.
-    pub fn falsify_undo(&self, tenure: usize, operation: &mut Operation) {
-        let undo = self.tenures[tenure].lease.end() == Some(End::NotAcquired);
+    pub fn falsify_undo(&self, driver: usize, operation: &mut Operation) {
+        let undo = self.drivers[driver].lease.end() == Some(End::NotAcquired);
         if let (Some(Bug::UndoWithoutHandOver), true, Operation::HandOver { key, owner, .. }) =
             (self.broken, undo, &*operation)
         {
@@ -125,22 +125,22 @@ impl World {
     }
 
     /// Called after a claim was sent. An injected bug may count grants before their replies arrive.
-    pub fn falsify_claim(&mut self, tenure: usize) {
-        let Some(waiter) = self.tenures[tenure].waiter else { return };
-        let over = |world: &Self| world.waiters[waiter].claim != Some(tenure);
+    pub fn falsify_claim(&mut self, driver: usize) {
+        let Some(waiter) = self.drivers[driver].waiter else { return };
+        let over = |world: &Self| world.waiters[waiter].claim != Some(driver);
         match self.broken {
             Some(Bug::WakeUpIsGrant) => {
-                for node in self.plan.quorums[self.tenures[tenure].client].all() {
+                for node in self.plan.quorums[self.drivers[driver].client].all() {
                     if !over(self) {
-                        self.grant_falsely(tenure, node);
+                        self.grant_falsely(driver, node);
                     }
                 }
-                self.drain(tenure);
+                self.drain(driver);
             }
             Some(Bug::VoteIsGrant) if !over(self) => {
                 let node = NodeId::new(self.waiters[waiter].node);
-                self.grant_falsely(tenure, node);
-                self.drain(tenure);
+                self.grant_falsely(driver, node);
+                self.drain(driver);
             }
             _ => {}
         }

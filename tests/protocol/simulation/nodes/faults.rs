@@ -303,11 +303,11 @@ impl World {
         for task in self.tasks.iter_mut().filter(|task| task.client == client) {
             task.state = State::Done;
         }
-        for tenure in self.tenures.iter_mut().filter(|tenure| tenure.client == client) {
-            (tenure.valid_until, tenure.dropped, tenure.task) = (None, true, None);
+        for driver in self.drivers.iter_mut().filter(|driver| driver.client == client) {
+            (driver.valid_until, driver.dropped, driver.task) = (None, true, None);
         }
-        let tenures = &self.tenures;
-        self.holders.retain(|tenure| tenures[*tenure].client != client);
+        let drivers = &self.drivers;
+        self.holders.retain(|driver| drivers[*driver].client != client);
         for waiter in self.waiters.iter_mut().filter(|waiter| waiter.client == client) {
             waiter.over = true;
         }

@@ -88,7 +88,7 @@ pub struct Connection {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
     Lease {
-        tenure: usize,
+        driver: usize,
         call: CallId,
     },
     Settlement {

@@ -404,7 +404,7 @@ impl World {
         let (before, life) = seen(holder_for(&mut place.store, key, subject, local));
         let operation = &self.calls[call].operation;
         // A reader that comes from the gate's queue, or heals its key, may pass the gate.
-        let is_attempt = matches!(self.calls[call].purpose, Purpose::Lease { tenure, call: FIRST_CALL } if self.tenures[tenure].bypasses.is_some());
+        let is_attempt = matches!(self.calls[call].purpose, Purpose::Lease { driver, call: FIRST_CALL } if self.drivers[driver].bypasses.is_some());
         let is_gated = is_attempt && meets_writer(&mut place.store, operation, &self.keys[0], local);
         let released = match self.broken {
             Some(Bug::HandsOverToReleased) => self.retired_before(owner),

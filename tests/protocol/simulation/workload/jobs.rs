@@ -91,7 +91,7 @@ impl World {
             return self.plan.longest_ttl().duration();
         }
         let now = self.client_now(self.tasks[task].client);
-        let until = self.run_of(task).lock.and_then(|tenure| self.tenures[tenure].valid_until);
+        let until = self.run_of(task).lock.and_then(|driver| self.drivers[driver].valid_until);
         until.unwrap_or_default().since(now)
     }
 
@@ -124,9 +124,9 @@ impl World {
         match handle(&mut self.run_of(task).job, context) {
             Step::Connect => unreachable!("only the first step"),
             Step::Lock => {
-                if let Some(tenure) = self.run_of(task).lock.take() {
+                if let Some(driver) = self.run_of(task).lock.take() {
                     self.counters.add(Seen::JobRelocked);
-                    self.drop_tenure(tenure);
+                    self.drop_driver(driver);
                 }
                 self.lock_for_job(task, true);
             }
@@ -166,9 +166,9 @@ impl World {
         self.advance_job(task, |job, context| job.handle_replies(replies, context));
     }
 
-    pub fn job_locked(&mut self, task: usize, tenure: usize) {
-        self.run_of(task).lock = Some(tenure);
-        let owner = self.tenures[tenure].lease.owner().to_hex();
+    pub fn job_locked(&mut self, task: usize, driver: usize) {
+        self.run_of(task).lock = Some(driver);
+        let owner = self.drivers[driver].lease.owner().to_hex();
         self.advance_job(task, |job, context| job.handle_lock(Some(&owner), context));
     }
 
@@ -262,15 +262,15 @@ impl World {
             End::InProgress | End::Unknown(_) | End::StartUnrecorded(_) => {}
         }
         match self.tasks[task].job.take().and_then(|run| run.lock) {
-            Some(tenure) => self.release(task, tenure),
+            Some(driver) => self.release(task, driver),
             None => self.think(task),
         }
     }
 
     /// Forgets a task's job, and drops its lock.
     pub fn drop_job(&mut self, task: usize) {
-        if let Some(tenure) = self.tasks[task].job.take().and_then(|run| run.lock) {
-            self.drop_tenure(tenure);
+        if let Some(driver) = self.tasks[task].job.take().and_then(|run| run.lock) {
+            self.drop_driver(driver);
         }
     }
 }

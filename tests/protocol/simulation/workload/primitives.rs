@@ -136,7 +136,7 @@ impl World {
     /// Records the features of a request that has succeeded with these leases.
     pub fn see_features(&mut self, task: usize, leases: &[usize]) {
         let target = &self.tasks[task].acquiring.target;
-        for holder in leases.iter().map(|tenure| &self.tenures[*tenure]) {
+        for holder in leases.iter().map(|driver| &self.drivers[*driver]) {
             let used = [
                 (Feature::Queue, holder.waiter.is_some()),
                 (Feature::MultiKey, matches!(target, Some(Target::All(_)))),
@@ -156,8 +156,8 @@ impl World {
     /// The valid leases of other owners whose keys this node keeps until their deadlines.
     pub fn protected_by(&mut self, server: usize, subject: Option<usize>) -> Vec<usize> {
         let mut holders = self.holders.clone();
-        holders.retain(|tenure| {
-            let holder = &self.tenures[*tenure];
+        holders.retain(|driver| {
+            let holder = &self.drivers[*driver];
             let (record, now) = (&self.owners[holder.owner], self.now);
             let end = self.clients[holder.client].clock.when(holder.valid_until.unwrap_or_default());
             let kept = self.servers[server].keeps_until(&self.keys[record.key], record.owner, now);
@@ -169,7 +169,7 @@ impl World {
     /// Checks that neither a reader nor a revocation removed a key that another valid lease relies on.
     pub fn see_still_protected(&mut self, server: usize, subject: Option<usize>, before: &[usize]) {
         let after = self.protected_by(server, subject);
-        let finding = require(before.iter().all(|tenure| after.contains(tenure)), || {
+        let finding = require(before.iter().all(|driver| after.contains(driver)), || {
             format!("s{server} protected the leases {before:?}, and now {after:?}")
         });
         self.demand(Invariant::OthersAreUntouched, finding);

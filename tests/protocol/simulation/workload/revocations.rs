@@ -53,8 +53,8 @@ impl World {
     }
 
     /// Checks a confirmed extension or resume: none that begins after a confirmed revocation succeeds.
-    pub fn see_not_revoked(&mut self, tenure: usize) {
-        let holder = &self.tenures[tenure];
+    pub fn see_not_revoked(&mut self, driver: usize) {
+        let holder = &self.drivers[driver];
         let revoked = self.owners[holder.owner].revoked;
         let finding = require(revoked.is_none_or(|at| holder.round.started <= at), || {
             format!("o{} is extended after its revocation", holder.owner)

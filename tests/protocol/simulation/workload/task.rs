@@ -12,7 +12,7 @@ use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::witness::RoundKind;
 use crate::simulation::client::acquiring::Acquiring;
 use crate::simulation::client::follow_ups::Extension;
-use crate::simulation::client::leases::Tenure;
+use crate::simulation::client::leases::Driver;
 use crate::simulation::engine::clock::TrueTime;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
@@ -26,12 +26,12 @@ pub enum State {
     Acquiring,
     Holding(usize),
     Releasing {
-        tenure: usize,
+        driver: usize,
         was_valid: bool,
     },
     /// It waits for its writes to be answered, at most until the deadline.
     Transferring {
-        tenure: usize,
+        driver: usize,
         deadline: TrueTime,
     },
     Resuming(usize),
@@ -97,13 +97,13 @@ impl World {
         match self.tasks[task].state {
             State::Thinking => self.set_out(task),
             State::Acquiring => self.drop_request(task),
-            State::Holding(tenure) => self.act_as_holder(task, tenure),
-            State::Transferring { tenure, deadline } => self.transfer(task, tenure, deadline),
-            State::Resuming(tenure) => self.walk_away(tenure),
+            State::Holding(driver) => self.act_as_holder(task, driver),
+            State::Transferring { driver, deadline } => self.transfer(task, driver, deadline),
+            State::Resuming(driver) => self.drop_guard(driver),
             State::RunningJob => self.job_timer(task),
-            State::Releasing { tenure, .. } => {
+            State::Releasing { driver, .. } => {
                 self.counters.add(Seen::ReleaseAbandoned);
-                self.walk_away(tenure);
+                self.drop_guard(driver);
             }
             State::Done => {}
         }
@@ -125,20 +125,20 @@ impl World {
     }
 
     fn drop_others(&mut self, task: usize) {
-        std::mem::take(&mut self.tasks[task].others).into_iter().for_each(|tenure| self.drop_tenure(tenure));
+        std::mem::take(&mut self.tasks[task].others).into_iter().for_each(|driver| self.drop_driver(driver));
     }
 
     /// An event of a lease reaches its task.
-    pub fn tell_task(&mut self, tenure: usize, event: LeaseEvent) {
-        let Some(task) = self.tenures[tenure].task else { return };
+    pub fn tell_task(&mut self, driver: usize, event: LeaseEvent) {
+        let Some(task) = self.drivers[driver].task else { return };
         match (self.tasks[task].state, event) {
-            (State::Acquiring, _) => self.tell_request(task, tenure, Some(event)),
-            (State::Resuming(_), _) => self.resume_ended(task, tenure, event),
+            (State::Acquiring, _) => self.tell_request(task, driver, Some(event)),
+            (State::Resuming(_), _) => self.resume_ended(task, driver, event),
             (State::Transferring { .. }, _) => {}
-            _ if self.tasks[task].others.contains(&tenure) => {}
+            _ if self.tasks[task].others.contains(&driver) => {}
             (_, LeaseEvent::Extended(_)) => {
                 self.counters.add(Seen::Extended);
-                self.keep_on(task, tenure, event);
+                self.keep_on(task, driver, event);
             }
             (_, LeaseEvent::NotExtended(NotExtended::Unconfirmed)) => {
                 self.counters.add(Seen::ExtensionUnconfirmed);
@@ -146,7 +146,7 @@ impl World {
                     extension.has_failed = true;
                     self.wake_after(task, 0);
                 }
-                self.keep_on(task, tenure, event);
+                self.keep_on(task, driver, event);
             }
             (_, LeaseEvent::NotExtended(why)) => {
                 let lost = why == NotExtended::Lost;
@@ -155,7 +155,7 @@ impl World {
             }
             (state, LeaseEvent::Released(how)) => {
                 self.follow_up_release(
-                    tenure,
+                    driver,
                     how,
                     matches!(state, State::Releasing { was_valid: true, .. }),
                 );
@@ -167,11 +167,11 @@ impl World {
 
     /// The request has succeeded with these leases.
     pub fn begin_to_hold(&mut self, task: usize, mut leases: Vec<usize>) {
-        let tenure = leases.pop().expect("a lease");
+        let driver = leases.pop().expect("a lease");
         self.counters.add(Seen::Granted);
-        let Tenure { ref round, client, .. } = self.tenures[tenure];
+        let Driver { ref round, client, .. } = self.drivers[driver];
         let readers =
-            self.holders.iter().filter(|holder| self.owners[self.tenures[**holder].owner].is_reader);
+            self.holders.iter().filter(|holder| self.owners[self.drivers[**holder].owner].is_reader);
         let seen = [
             (Seen::HeldWithSilentNode, !(self.plan.quorums[client].all() - round.answered).is_empty()),
             (Seen::SeveralKeysHeld, !leases.is_empty()),
@@ -183,42 +183,42 @@ impl World {
         let renews = self.draw.chance(300) && (may_extend || self.healed);
         let extends = may_extend && (renews || self.draw.chance(250));
         let extensions = if extends { self.draw.between(1, if renews { 8 } else { 2 }) } else { 0 };
-        let (random, lease) = (self.draw.next() as u32, &self.tenures[tenure].lease);
+        let (random, lease) = (self.draw.next() as u32, &self.drivers[driver].lease);
         let actor = &mut self.tasks[task];
         actor.extension = None;
         actor.renewal = renews.then(|| Renewal::new(lease, lease.longest_ttl(), random));
-        (actor.state, actor.others, actor.extensions_left) = (State::Holding(tenure), leases, extensions);
-        let hold = self.hold_time(task, tenure);
+        (actor.state, actor.others, actor.extensions_left) = (State::Holding(driver), leases, extensions);
+        let hold = self.hold_time(task, driver);
         self.wake_after(task, hold);
     }
 
     /// After the verdict on an extension of a renewed lock: plans the next one, unless the holder is about to release.
-    fn keep_on(&mut self, task: usize, tenure: usize, event: LeaseEvent) {
+    fn keep_on(&mut self, task: usize, driver: usize, event: LeaseEvent) {
         let (random, now) = (self.draw.next() as u32, self.client_now(self.tasks[task].client));
-        let Tenure { lease, view, .. } = &self.tenures[tenure];
+        let Driver { lease, view, .. } = &self.drivers[driver];
         let Some(renewal) = &mut self.tasks[task].renewal else { return };
         renewal.handle_event(event, lease, random, now);
         if view.is_outlived_by(lease, now) {
             self.counters.add(Seen::ExtendedAfterLoss);
-            self.abandon(tenure);
+            self.abandon(driver);
         } else if self.tasks[task].extensions_left > 0 {
-            let pause = self.hold_time(task, tenure);
+            let pause = self.hold_time(task, driver);
             self.wake_after(task, pause);
         }
     }
 
     /// The holder is told of the loss of a lock that ends within a round trip.
-    pub fn report_loss(&mut self, tenure: usize) {
+    pub fn report_loss(&mut self, driver: usize) {
         let soon = std::time::Duration::from_nanos(2 * self.plan.latency);
-        let deadline = self.client_now(self.tenures[tenure].client).after(soon);
-        let holder = &mut self.tenures[tenure];
+        let deadline = self.client_now(self.drivers[driver].client).after(soon);
+        let holder = &mut self.drivers[driver];
         holder.loss_reported |= holder.view.expire_by(deadline).is_some();
     }
 
     /// The time until the holder does something again. It is mostly short, and at times up to the end of validity or
     /// beyond.
-    pub fn hold_time(&mut self, task: usize, tenure: usize) -> u64 {
-        let holder = &self.tenures[tenure];
+    pub fn hold_time(&mut self, task: usize, driver: usize) -> u64 {
+        let holder = &self.drivers[driver];
         let until = holder.valid_until.map_or(self.now, |until| self.client_when(holder.client, until));
         let left = until.saturating_sub(self.now);
         let round_trip = 2 * self.plan.latency;
@@ -227,7 +227,7 @@ impl World {
         {
             // At times the renewal is so late that it races with the report of the loss.
             if !self.plan.calm && self.draw.chance(100) {
-                self.schedule(self.now + left.saturating_sub(round_trip), Event::LossAlarm(tenure));
+                self.schedule(self.now + left.saturating_sub(round_trip), Event::LossAlarm(driver));
                 return left.saturating_sub(round_trip + self.draw.below(round_trip));
             }
             return self.client_when(holder.client, due).saturating_sub(self.now).min(left);
@@ -243,50 +243,50 @@ impl World {
         }
     }
 
-    fn act_as_holder(&mut self, task: usize, tenure: usize) {
-        let holder = &self.tenures[tenure];
+    fn act_as_holder(&mut self, task: usize, driver: usize) {
+        let holder = &self.drivers[driver];
         let now = self.client_now(holder.client);
         let valid = holder.valid_until.is_some_and(|until| now < until);
         if !valid && self.clients[holder.client].paused_until == self.now {
             self.counters.add(Seen::PausedBeyondValidity);
         }
         if let Some(extension) = self.tasks[task].extension.take().filter(|extension| extension.has_failed) {
-            return self.retry_extension(task, tenure, extension);
+            return self.retry_extension(task, driver, extension);
         }
         if self.tasks[task].extensions_left > 0 {
             self.tasks[task].extensions_left -= 1;
-            return self.extend(task, tenure);
+            return self.extend(task, driver);
         }
         let is_plain =
             matches!(self.tasks[task].acquiring.target, Some(Target::Lock(_))) || holder.parts.is_some();
         if is_plain && !self.healed && !holder.loss_reported && self.draw.chance(self.plan.transfers) {
-            return self.prepare_transfer(task, tenure);
+            return self.prepare_transfer(task, driver);
         }
         if self.draw.chance(250) && !self.healed {
             if valid && !self.plan.calm && self.draw.chance(200) {
-                self.hold_at_least(tenure);
+                self.hold_at_least(driver);
             }
-            return self.walk_away(tenure);
+            return self.drop_guard(driver);
         }
-        self.release(task, tenure);
+        self.release(task, driver);
     }
 
-    pub fn release(&mut self, task: usize, tenure: usize) {
-        note!(self, "task {task} releases o{}", self.tenures[tenure].owner);
-        let was_valid = self.tenures[tenure].valid_until > Some(self.client_now(self.tasks[task].client));
-        self.tasks[task].state = State::Releasing { tenure, was_valid };
-        self.note_queues(tenure);
-        let now = self.lease_now(tenure);
-        self.tenures[tenure].lease.release(now);
+    pub fn release(&mut self, task: usize, driver: usize) {
+        note!(self, "task {task} releases o{}", self.drivers[driver].owner);
+        let was_valid = self.drivers[driver].valid_until > Some(self.client_now(self.tasks[task].client));
+        self.tasks[task].state = State::Releasing { driver, was_valid };
+        self.note_queues(driver);
+        let now = self.lease_now(driver);
+        self.drivers[driver].lease.release(now);
         self.grow_impatient(task, 4 * self.plan.latency);
-        self.drain(tenure);
+        self.drain(driver);
         self.drop_others(task);
     }
 
     /// Gives a lock a minimum hold that outlasts its guard.
-    fn hold_at_least(&mut self, tenure: usize) {
+    fn hold_at_least(&mut self, driver: usize) {
         self.counters.add(Seen::MinimumHold);
-        let holder = &mut self.tenures[tenure];
+        let holder = &mut self.drivers[driver];
         holder.min_hold = holder.valid_until;
         self.features[self.owners[holder.owner].key].insert(Feature::MinimumHold);
         if self.broken != Some(Bug::CloseReleasesMinimumHold) {
@@ -295,17 +295,17 @@ impl World {
         self.owners[holder.owner].nodes.iter_mut().for_each(|node| node.left_to_ttl = true);
     }
 
-    fn extend(&mut self, task: usize, tenure: usize) {
+    fn extend(&mut self, task: usize, driver: usize) {
         let ttl = self.draw.pick(&self.plan.ttls);
-        let ttl = self.tasks[task].renewal.map_or(ttl, |_| self.tenures[tenure].lease.longest_ttl());
-        note!(self, "task {task} extends o{} by {} ms", self.tenures[tenure].owner, ttl.as_millis());
-        if self.tenures[tenure].round.kind == RoundKind::Extend && !self.tenures[tenure].round.decided {
+        let ttl = self.tasks[task].renewal.map_or(ttl, |_| self.drivers[driver].lease.longest_ttl());
+        note!(self, "task {task} extends o{} by {} ms", self.drivers[driver].owner, ttl.as_millis());
+        if self.drivers[driver].round.kind == RoundKind::Extend && !self.drivers[driver].round.decided {
             self.counters.add(Seen::ExtensionReplaced);
         }
-        let record = &mut self.owners[self.tenures[tenure].owner];
+        let record = &mut self.owners[self.drivers[driver].owner];
         record.longest_ttl = record.longest_ttl.max(ttl.as_millis());
         if self.tasks[task].renewal.is_none() {
-            let again = self.hold_time(task, tenure);
+            let again = self.hold_time(task, driver);
             self.wake_after(task, again);
         } else if self.tasks[task].extensions_left == 0 {
             // It releases while its last extension may still be under way.
@@ -315,10 +315,10 @@ impl World {
             // The task goes on after the verdict.
             self.tasks[task].alarm += 1;
         }
-        let now = self.lease_now(tenure);
+        let now = self.lease_now(driver);
         // A client checks its leases whenever it suspects data loss, which may be at any moment.
         let is_check = self.draw.chance(150);
-        let lease = &mut self.tenures[tenure].lease;
+        let lease = &mut self.drivers[driver].lease;
         match &mut self.tasks[task].renewal {
             Some(renewal) => renewal.extend(lease, now),
             None if is_check => lease.check(now),
@@ -328,7 +328,7 @@ impl World {
                     Some(Extension { ttl, retries: Retries::default(), has_failed: false });
             }
         }
-        self.drain(tenure);
+        self.drain(driver);
     }
 
     fn released(&mut self, task: usize, how: Released) {
@@ -343,15 +343,15 @@ impl World {
     }
 
     /// Drops a lease without notifying its task.
-    pub fn drop_tenure(&mut self, tenure: usize) {
-        self.tenures[tenure].task = None;
-        self.walk_away(tenure);
+    pub fn drop_driver(&mut self, driver: usize) {
+        self.drivers[driver].task = None;
+        self.drop_guard(driver);
     }
 
-    pub fn walk_away(&mut self, tenure: usize) {
-        self.abandon(tenure);
-        self.drain(tenure);
-        self.tenures[tenure].dropped = self.draw.chance(700);
+    pub fn drop_guard(&mut self, driver: usize) {
+        self.abandon(driver);
+        self.drain(driver);
+        self.drivers[driver].dropped = self.draw.chance(700);
     }
 
     /// A task whose lease was abandoned goes on with its next work.

@@ -12,7 +12,7 @@ use crate::features::Feature;
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{Invariant, require};
 use crate::simulation::client::broadcast::Topic;
-use crate::simulation::client::leases::Tenure;
+use crate::simulation::client::leases::Driver;
 use crate::simulation::engine::clock::TrueTime;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::World;
@@ -35,38 +35,38 @@ pub struct Parts {
 
 impl World {
     /// Tries to make the lease portable: removes its queue entry, and waits for the replies to its writes.
-    pub fn prepare_transfer(&mut self, task: usize, tenure: usize) {
+    pub fn prepare_transfer(&mut self, task: usize, driver: usize) {
         let timeout = self.plan.reply_timeout.as_nanos() as u64;
-        self.tasks[task].state = State::Transferring { tenure, deadline: self.now + timeout };
-        let Tenure { client, ref lease, .. } = self.tenures[tenure];
+        self.tasks[task].state = State::Transferring { driver, deadline: self.now + timeout };
+        let Driver { client, ref lease, .. } = self.drivers[driver];
         let Some(node) = lease.queue_entry() else { return self.wake_after(task, 0) };
         let request = Auxiliary::LeaveQueue { owner: lease.owner(), client: self.clients[client].id };
         let operation = Operation::Auxiliary { key: lease.key().clone(), request };
-        self.broadcast(client, vec![(NodeSet::from_iter([node]), operation)], Topic::QueueEntry(tenure));
+        self.broadcast(client, vec![(NodeSet::from_iter([node]), operation)], Topic::QueueEntry(driver));
         self.wake_after(task, 2 * timeout);
     }
 
-    pub fn left_queue(&mut self, tenure: usize, replies: &[Reply]) {
-        let Some(task) = self.tenures[tenure].task else { return };
-        if !matches!(self.tasks[task].state, State::Transferring { tenure: own, .. } if own == tenure) {
+    pub fn left_queue(&mut self, driver: usize, replies: &[Reply]) {
+        let Some(task) = self.drivers[driver].task else { return };
+        if !matches!(self.tasks[task].state, State::Transferring { driver: own, .. } if own == driver) {
             return;
         }
         if replies.iter().any(Reply::is_granted) {
             self.counters.add(Seen::LeftQueueForTransfer);
-            self.tenures[tenure].lease.handle_left_queue();
+            self.drivers[driver].lease.handle_left_queue();
         }
         self.wake_after(task, 0);
     }
 
     /// Ends the lease without a release, once its writes are answered or the deadline has passed.
-    pub fn transfer(&mut self, task: usize, tenure: usize, deadline: TrueTime) {
-        let Tenure { client, owner, ref lease, .. } = self.tenures[tenure];
+    pub fn transfer(&mut self, task: usize, driver: usize, deadline: TrueTime) {
+        let Driver { client, owner, ref lease, .. } = self.drivers[driver];
         if !lease.is_answered() && self.now < deadline {
             return self.wake_after(task, self.plan.latency.min(deadline - self.now));
         }
         let validity = lease.validity().filter(|validity| validity.holds_at(self.client_now(client)));
         let Some(validity) = validity.filter(|_| !self.is_excused(client)) else {
-            return self.walk_away(tenure);
+            return self.drop_guard(driver);
         };
         let parts = Parts {
             owner,
@@ -80,14 +80,14 @@ impl World {
         };
         note!(self, "task {task} transfers {parts:?}");
         self.owners[owner].is_transferred = true;
-        self.leave_to_ttl(tenure);
-        self.drain(tenure);
+        self.leave_to_ttl(driver);
+        self.drain(driver);
         self.forget_lease(task);
         self.send_parts(parts);
     }
 
-    fn leave_to_ttl(&mut self, tenure: usize) {
-        let holder = &mut self.tenures[tenure];
+    fn leave_to_ttl(&mut self, driver: usize) {
+        let holder = &mut self.drivers[driver];
         holder.lease.transfer();
         (holder.task, holder.dropped) = (None, true);
         self.owners[holder.owner].nodes.iter_mut().for_each(|node| node.left_to_ttl = true);
@@ -138,13 +138,13 @@ impl World {
         let lease =
             Lease::resume(params, self.keys[key].clone(), self.owners[owner].owner, resumed, options, now);
         self.witness_resume(client, parts, ttl);
-        let tenure = self.tenures.len();
-        let mut holder = Tenure::new(lease, client, task, owner, ttl.as_millis(), self.now);
+        let driver = self.drivers.len();
+        let mut holder = Driver::new(lease, client, task, owner, ttl.as_millis(), self.now);
         holder.parts = Some(parts);
-        self.tenures.push(holder);
-        self.tasks[task].state = State::Resuming(tenure);
+        self.drivers.push(holder);
+        self.tasks[task].state = State::Resuming(driver);
         self.grow_impatient(task, 4 * self.plan.latency);
-        self.drain(tenure);
+        self.drain(driver);
     }
 
     /// The receiver takes over the owner's keys on the nodes that it knows.
@@ -163,16 +163,16 @@ impl World {
         }
     }
 
-    pub fn resume_ended(&mut self, task: usize, tenure: usize, event: LeaseEvent) {
-        match (event, self.tenures[tenure].parts) {
+    pub fn resume_ended(&mut self, task: usize, driver: usize, event: LeaseEvent) {
+        match (event, self.drivers[driver].parts) {
             (LeaseEvent::Held(_), Some(parts)) => {
                 self.counters.add(if parts.is_portable { Seen::Resumed } else { Seen::ResumedInDoubt });
                 self.features[self.owners[parts.owner].key].insert(Feature::Transfer);
-                self.begin_to_hold(task, vec![tenure]);
+                self.begin_to_hold(task, vec![driver]);
             }
             (LeaseEvent::Failed(Failure::Unavailable), Some(parts)) => {
                 self.counters.add(Seen::ResumeUnconfirmed);
-                self.leave_to_ttl(tenure);
+                self.leave_to_ttl(driver);
                 self.forget_lease(task);
                 if self.draw.chance(700) {
                     self.send_parts(parts);
@@ -180,14 +180,14 @@ impl World {
             }
             _ => {
                 self.counters.add(Seen::ResumeRefused);
-                self.abandon(tenure);
+                self.abandon(driver);
             }
         }
     }
 
     /// Checks that nobody else has held a resumed lock's key since its acquire.
-    pub fn see_continuity(&mut self, tenure: usize) {
-        let Tenure { owner, client, .. } = self.tenures[tenure];
+    pub fn see_continuity(&mut self, driver: usize) {
+        let Driver { owner, client, .. } = self.drivers[driver];
         let last = self.last_holders[self.owners[owner].key];
         let finding = require(last == Some(owner) || self.is_excused(client), || {
             format!("o{owner} is resumed, and o{last:?} held the lock in between")

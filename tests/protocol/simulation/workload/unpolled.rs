@@ -63,8 +63,8 @@ impl World {
         let task = self.waiters[number].task;
         self.tasks[task].state = State::Done;
         let mut owners = self.waiters[number].owners.clone();
-        for tenure in self.tasks[task].acquiring.leases.iter().flatten() {
-            let holder = &mut self.tenures[*tenure];
+        for driver in self.tasks[task].acquiring.leases.iter().flatten() {
+            let holder = &mut self.drivers[*driver];
             (holder.task, holder.dropped) = (None, true);
             owners.push(holder.owner);
         }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use clients::{SOON, held_on_all, keys_left, ms};
-use harness::{Cluster, Mode, Proxy, eventually};
+use harness::{Mode, Proxy, ServerSet, eventually};
 use redquorum::{AcquireError, BuildError, Health, Redlock, RedlockBuilder};
 
 fn defaults(urls: impl IntoIterator<Item = String>) -> RedlockBuilder {
     Redlock::builder().nodes(urls)
 }
 
-fn distant(cluster: &Cluster, round_trips: &[u64]) -> Vec<Proxy> {
+fn distant(cluster: &ServerSet, round_trips: &[u64]) -> Vec<Proxy> {
     let proxies = cluster.proxies();
     for (proxy, round_trip) in proxies.iter().zip(round_trips) {
         proxy.slow_connect(ms(*round_trip));
@@ -36,7 +36,7 @@ fn runtimes() -> [tokio::runtime::Runtime; 2] {
 #[tokio::test]
 async fn locks_work_on_distant_nodes() {
     let at = async |round_trip: u64| {
-        let cluster = Cluster::start(3);
+        let cluster = ServerSet::start(3);
         let proxies = distant(&cluster, &[round_trip; 3]);
         let redlock = all_up(Redlock::builder().nodes(proxies.iter().map(Proxy::url)).ttl(ms(3_000))).await;
         let mut guard = redlock.lock("k").wait(SOON).await.expect("granted");
@@ -52,7 +52,7 @@ async fn locks_work_on_distant_nodes() {
 /// If a near node refuses, the round waits for the distant one.
 #[tokio::test]
 async fn an_acquire_waits_for_a_distant_node_if_a_near_one_refuses() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = distant(&cluster, &[0, 0, 300]);
     let redlock = all_up(defaults(proxies.iter().map(Proxy::url))).await;
     cluster[0].command(&["SET", "k", "left over"]);
@@ -63,7 +63,7 @@ async fn an_acquire_waits_for_a_distant_node_if_a_near_one_refuses() {
 /// A renewed lock survives a network that becomes slow, also with one node down.
 #[tokio::test]
 async fn renewal_survives_a_slowdown() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
     let redlock = all_up(defaults(proxies.iter().map(Proxy::url)).ttl(ms(3_000)).keep_alive()).await;
     let guard = held_on_all(&redlock, "k").await;
@@ -78,7 +78,7 @@ async fn renewal_survives_a_slowdown() {
 /// Replies that arrived while the runtime was blocked are read before a timeout is declared.
 #[tokio::test]
 async fn replies_received_while_the_runtime_is_blocked_do_not_time_out() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let proxies = cluster.proxies();
     let redlock = all_up(defaults([proxies[0].url()]).reply_timeout(ms(1_000))).await;
     proxies[0].replies(Mode::Hold);
@@ -93,7 +93,7 @@ async fn replies_received_while_the_runtime_is_blocked_do_not_time_out() {
 /// Requests wait for one reconnect, whether or not the client has noticed that the connections ended.
 #[tokio::test]
 async fn requests_wait_for_a_reconnect() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = all_up(defaults(cluster.urls())).await;
     let kill = || cluster.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
     let up = || redlock.nodes().iter().filter(|node| node.health == Health::Up).count();
@@ -114,7 +114,7 @@ async fn requests_wait_for_a_reconnect() {
 /// A failed acquire has deleted its keys when it returns.
 #[tokio::test]
 async fn a_failed_acquire_releases_its_grants_before_returning() {
-    let cluster = Cluster::just_started(1);
+    let cluster = ServerSet::just_started(1);
     let proxies = cluster.proxies();
     proxies[0].requests(Mode::Delay(ms(100)));
     let ttl = Duration::from_secs(300);
@@ -129,7 +129,7 @@ async fn a_failed_acquire_releases_its_grants_before_returning() {
 /// A guard that is dropped at the end of `main` is released, renewed or not.
 #[test]
 fn deletes_are_flushed_at_runtime_shutdown() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     for (round, runtime) in (0..8).flat_map(|_| runtimes()).enumerate() {
         runtime.block_on(async {
             let builder = defaults(cluster.urls()).ttl(Duration::from_secs(300));
@@ -143,7 +143,7 @@ fn deletes_are_flushed_at_runtime_shutdown() {
 /// `build` does not wait for nodes that have rejected the password.
 #[tokio::test]
 async fn a_wrong_password_fails_at_once() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     cluster.command(&["CONFIG", "SET", "requirepass", "right"]);
     for password in [Some("mistyped"), None] {
         let urls = cluster.iter().map(|server| server.url_with(None, password, 0));
@@ -159,7 +159,7 @@ async fn a_wrong_password_fails_at_once() {
 /// An error that distance causes names the round trip and the setting to change.
 #[tokio::test]
 async fn timeout_errors_name_the_round_trip_time_and_the_setting() {
-    let cluster = Cluster::start(1);
+    let cluster = ServerSet::start(1);
     let proxies = distant(&cluster, &[400]);
     let builder = || defaults([proxies[0].url()]);
     for (builder, setting) in

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clients::{SOON, ms};
 use harness::Quirk::{self, *};
-use harness::{Cluster, Kvrocks, Server, StandIn};
+use harness::{Kvrocks, Server, ServerSet, StandIn};
 use redquorum::{AcquireError, Redlock};
 
 const TTL: Duration = Duration::from_secs(3);
@@ -103,7 +103,7 @@ async fn dragonfly_gets_a_marker_and_no_empty_listing() {
 
 #[tokio::test]
 async fn locks_work_with_an_acl_that_denies_dangerous_commands() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     cluster.command(&["ACL", "SETUSER", "default", "+@all", "-@dangerous"]);
     suite(&cluster.urls(), Supports { uptime: false, ..ALL }).await;
 }
@@ -156,7 +156,7 @@ async fn one_wrong_node_clock_does_not_exhaust_fencing_tokens() {
     const FORGED: u64 = 8_999_999_999_999_996;
     let liar = StandIn::start(&[Time(FORGED / 1_000_000)]);
     liar.server.set_fencing_counter("{k}:redquorum:fence", FORGED);
-    let honest = Cluster::start(4);
+    let honest = ServerSet::start(4);
     let proxies = honest.proxies();
     let redlock = client(proxies.iter().map(harness::Proxy::url).chain([liar.url()])).await;
     // The liar replies first.
@@ -179,7 +179,7 @@ async fn a_redirect_is_explained_as_a_sharded_cluster() {
         return harness::skip_version("needs cluster-port (Redis 7.0)");
     }
     let bus = |shard: usize| ports[shard].number().to_string();
-    let shards = Cluster::start_with(2, |shard| {
+    let shards = ServerSet::start_with(2, |shard| {
         Server::builder().args(["--cluster-enabled", "yes", "--cluster-port", &bus(shard)])
     });
     shards[0].command(&["CLUSTER", "ADDSLOTS", "0"]);

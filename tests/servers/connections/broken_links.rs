@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use clients::fixed_timeout::{builder, client};
 use clients::{REPLY, SLACK, SOON, keys_left, ms, resident, sets, timed, until_votes};
-use harness::{Cluster, Proxy, Server, alone, eventually};
+use harness::{Proxy, Server, ServerSet, alone, eventually};
 use redquorum::{AcquireError, Outcome, Redlock};
 
 /// A node that is back is used again within this time.
@@ -17,11 +17,11 @@ const BACK: Duration = Duration::from_secs(1);
 /// memory. After the thaw it votes again, and no key is left of the requests that were sent meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_frozen_node_adds_no_latency() {
-    if !alone("connections::transport::one_frozen_node_adds_no_latency") {
+    if !alone("connections::broken_links::one_frozen_node_adds_no_latency") {
         return;
     }
     let cycles: usize = harness::repeats(2_000, 20_000);
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let before = resident();
     cluster[0].freeze();
@@ -53,7 +53,7 @@ async fn one_frozen_node_adds_no_latency() {
 /// reached.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_black_holed_node_adds_no_latency() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxy = Proxy::start(&cluster[0]);
     proxy.black_hole();
     let nodes = [proxy.url(), cluster[1].url(), cluster[2].url()];
@@ -83,7 +83,7 @@ async fn a_black_holed_node_adds_no_latency() {
 /// node votes again soon after it recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reconnect_attempts_are_rate_limited() {
-    let cluster = Cluster::start_with(5, |_| Server::builder().args(["--requirepass", "one"]));
+    let cluster = ServerSet::start_with(5, |_| Server::builder().args(["--requirepass", "one"]));
     let hole = Proxy::start(&cluster[1]);
     let mut nodes: Vec<_> = cluster.iter().map(|server| server.url_with(None, Some("one"), 0)).collect();
     nodes[1] = cluster[1].url_at(hole.port(), None, Some("one"), 0);
@@ -144,7 +144,7 @@ async fn reconnects_to_an_overloaded_server_back_off() {
 /// them.
 #[test]
 fn dropped_clients_leak_no_resources() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let dead = Proxy::start(&cluster[0]);
     dead.refuse();
     let hole = Proxy::start(&cluster[0]);
@@ -194,7 +194,7 @@ fn dropped_clients_leak_no_resources() {
 /// One client has one connection per node, however many tasks use it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_connection_per_node_and_client() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let before: Vec<_> = cluster.iter().map(Server::total_connections_received).collect();
     let redlock = client(cluster.urls()).await;
 
@@ -220,7 +220,7 @@ async fn one_connection_per_node_and_client() {
 /// no call meanwhile.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_reply_timeout_does_not_apply_to_connecting() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let proxy = Proxy::start(&cluster[0]);
     proxy.slow_connect(ms(500));
     let nodes = [proxy.url(), cluster[1].url(), cluster[2].url()];
@@ -251,7 +251,7 @@ async fn the_reply_timeout_does_not_apply_to_connecting() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarts_under_load_leave_no_key() {
     use clients::fixed_timeout::undelayed::client;
-    let cluster = Arc::new(Cluster::start(3));
+    let cluster = Arc::new(ServerSet::start(3));
     let redlock = client(cluster.urls()).await;
     let over = Arc::new(AtomicBool::new(false));
     let tasks: Vec<_> = (0..8)
@@ -294,7 +294,7 @@ async fn restarts_under_load_leave_no_key() {
 /// A runtime of one thread serves as well as many, also while it is busy with other work.
 #[tokio::test]
 async fn locks_work_on_a_busy_single_threaded_runtime() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let redlock: Redlock = client(cluster.urls()).await;
     let busy = tokio::spawn(async {
         loop {

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clients::{SLACK, SOON, TTL, all_vote, builder, client, connected, ms, quorum_value, timed};
-use harness::{Cluster, Mode, Server, eventually};
+use harness::{Mode, Server, ServerSet, eventually};
 use redquorum::{AcquireError, Outcome, Redlock};
 
 /// For clients that must not give up on a busy machine.
@@ -47,8 +47,8 @@ fn lines() -> Option<Vec<Line>> {
 }
 
 /// `n` servers, of each version in turn.
-fn mixed(lines: &[Line], n: usize) -> Cluster {
-    Cluster::start_with(n, |i| Server::builder().binary(&lines[i % lines.len()].program))
+fn mixed(lines: &[Line], n: usize) -> ServerSet {
+    ServerSet::start_with(n, |i| Server::builder().binary(&lines[i % lines.len()].program))
 }
 
 /// Whether this value is the holder that the client shows, which is only its beginning.
@@ -164,7 +164,7 @@ async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     };
     // Three refusals decide, so at least one of them is from a node that names the holder.
     let of = |i: usize| if i < 2 { unable } else { able[i % able.len()] };
-    let cluster = Cluster::start_with(5, |i| Server::builder().binary(&of(i).program));
+    let cluster = ServerSet::start_with(5, |i| Server::builder().binary(&of(i).program));
     let (one, other) = tokio::join!(client(cluster.urls()), client(cluster.urls()));
     let guard = one.try_acquire("k").await.expect("free");
     cluster.key_on_all("k", SOON).await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clients::{SOON, builder, connected, ms};
 use futures::future::join_all;
-use harness::{Cluster, Server, Version, eventually, server_binary, server_where};
+use harness::{Server, ServerSet, Version, eventually, server_binary, server_where};
 use redquorum::{AcquireError, Redlock, RedlockBuilder, Scripts};
 
 /// How scripts are refused.
@@ -24,8 +24,8 @@ enum Refused {
 
 const WAYS: [Refused; 4] = [Refused::Renamed, Refused::Forbidden, Refused::Unknown, Refused::ByProxy];
 
-fn servers(program: &Path, way: Refused) -> Cluster {
-    Cluster::start_with(3, |_| match way {
+fn servers(program: &Path, way: Refused) -> ServerSet {
+    ServerSet::start_with(3, |_| match way {
         Refused::Renamed => Server::builder()
             .binary(program)
             .args(["EVAL", "EVALSHA", "SCRIPT"].iter().flat_map(|name| ["--rename-command", name, ""])),
@@ -33,7 +33,7 @@ fn servers(program: &Path, way: Refused) -> Cluster {
     })
 }
 
-fn urls(cluster: &Cluster, way: Refused) -> Vec<String> {
+fn urls(cluster: &ServerSet, way: Refused) -> Vec<String> {
     let url = |server: &Server| match way {
         Refused::Renamed => server.url(),
         Refused::Forbidden | Refused::Unknown => {
@@ -48,7 +48,7 @@ fn urls(cluster: &Cluster, way: Refused) -> Vec<String> {
     cluster.iter().map(url).collect()
 }
 
-fn client(cluster: &Cluster, way: Refused) -> RedlockBuilder {
+fn client(cluster: &ServerSet, way: Refused) -> RedlockBuilder {
     // Long enough for a machine that builds.
     builder(urls(cluster, way)).reply_timeout(ms(1_000))
 }
@@ -126,7 +126,7 @@ fn has_set_ifeq(version: Version) -> bool {
     version.at_least((8, 4), (8, 1))
 }
 
-async fn clean(cluster: &Cluster) {
+async fn clean(cluster: &ServerSet) {
     let none_left = || cluster.iter().all(|server| clients::lock_keys(server).is_empty());
     eventually(ms(2_000), "no key is left", none_left).await;
 }
@@ -191,7 +191,7 @@ async fn locks_work_without_scripts() {
     }
 }
 
-async fn refused_before_a_set(cluster: &Cluster, redlock: &Redlock) {
+async fn refused_before_a_set(cluster: &ServerSet, redlock: &Redlock) {
     let before: Vec<_> = cluster.iter().map(clients::sets).collect();
     for _ in 0..3 {
         let refused = redlock.try_acquire("k").await;

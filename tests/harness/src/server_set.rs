@@ -4,14 +4,14 @@ use std::ops::Deref;
 use std::thread;
 use std::time::Duration;
 
-use crate::{Proxy, Server, ServerBuilder, eventually};
+use crate::{Poller, Proxy, Server, ServerBuilder, eventually};
 
 /// N independent servers. Derefs to a slice of [`Server`].
-pub struct Cluster {
+pub struct ServerSet {
     servers: Vec<Server>,
 }
 
-impl Cluster {
+impl ServerSet {
     /// Starts `n` servers in parallel.
     pub fn start(n: usize) -> Self {
         Self::start_with(n, |_| Server::builder())
@@ -91,22 +91,18 @@ impl Cluster {
     ///
     /// Reads over the harness's own connections, which bypass all proxies. No server may be frozen.
     pub async fn no_key(&self, key: &str, within: Duration) {
-        let mut values = Vec::new();
-        let gone = async {
-            while {
-                values = self.values(key);
-                values.iter().any(Option::is_some)
-            } {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        };
-        if tokio::time::timeout(within, gone).await.is_err() {
-            panic!("key {key:?} not gone within {within:?}, the servers hold {values:?}");
+        let mut poller = Poller::new(within);
+        while self.values(key).iter().any(Option::is_some) {
+            assert!(
+                poller.again().await,
+                "key {key:?} not gone within {within:?}, the servers hold {:?}",
+                self.values(key)
+            );
         }
     }
 }
 
-impl Deref for Cluster {
+impl Deref for ServerSet {
     type Target = [Server];
 
     fn deref(&self) -> &[Server] {

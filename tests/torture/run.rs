@@ -1,4 +1,4 @@
-//! The storm: servers, clients and the faults between them, drawn from a seed.
+//! One torture run: servers, clients and the faults between them, drawn from a seed.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -31,8 +31,8 @@ const STEP: i64 = 800;
 /// A pause between two faults, in milliseconds, that outlasts all effects of the first.
 const LONG_CALM: u64 = 8_000;
 
-/// The results of a storm.
-pub struct Aftermath {
+/// The results of a run.
+pub struct RunRecord {
     pub faults: Vec<Fault>,
     pub lives: Lives,
     pub from: Nanos,
@@ -46,7 +46,7 @@ pub struct Aftermath {
     pub memory: Vec<u64>,
 }
 
-impl Aftermath {
+impl RunRecord {
     /// How often there was a fault of this kind, and how many locks were held at the time.
     pub fn count(&self, kind: Kind, requests: &[Request]) -> (usize, usize) {
         let mut moments: Vec<Nanos> =
@@ -62,8 +62,8 @@ impl Aftermath {
     }
 }
 
-/// A storm: servers, clients, and the proxies between them.
-pub struct Storm {
+/// A run: servers, clients, and the proxies between them.
+pub struct Torture {
     pub nodes: Nodes,
     /// One row of proxies for every second client: two clients may see the same node differently.
     pub proxies: [Vec<Proxy>; 2],
@@ -93,55 +93,55 @@ pub struct Client {
     step: f64,
 }
 
-/// Runs a storm of this length on these nodes. The faults of `first` come before all others. If `changing`, the clients
+/// Executes a run of this length on these nodes. The faults of `first` come before all others. If `changing`, the clients
 /// change their nodes meanwhile.
-pub fn blow(
+pub fn execute(
     nodes: Nodes,
     length: Duration,
     seed: u64,
     first: &[Kind],
     changing: bool,
     folder: &Path,
-) -> Aftermath {
-    let mut storm = Storm::new(nodes, folder, seed, changing);
-    storm.wait_for_age();
+) -> RunRecord {
+    let mut torture = Torture::new(nodes, folder, seed, changing);
+    torture.wait_for_age();
     let changes = changing.then(|| Changes::begin(folder));
     for place in 0..CLIENTS {
-        storm.start(place);
+        torture.start(place);
     }
-    let memory = watch_memory(storm.clients[0].child.id());
-    let from = storm.time.now();
+    let memory = watch_memory(torture.clients[0].child.id());
+    let from = torture.time.now();
     let until = Instant::now() + length;
     // There is a calm time at the beginning, and at times later: order in the queue is promised only then.
     thread::sleep(ms(1_000));
     if !changing {
-        storm.begin_copies();
+        torture.begin_copies();
     }
     thread::sleep(ms(6_500));
     let mut first = first.iter().copied();
     let mut is_calm = first.len() == 0;
-    let has_outages = !changing && plan(&storm.nodes, changing).contains(&Kind::Frozen);
-    while (Instant::now() < until || first.len() > 0) && storm.all_clients_run() {
+    let has_outages = !changing && plan(&torture.nodes, changing).contains(&Kind::Frozen);
+    while (Instant::now() < until || first.len() > 0) && torture.all_clients_run() {
         let hit = match first.next() {
-            Some(kind) => storm.hit(kind).unwrap_or_else(|| panic!("{} was not possible", kind.name())),
+            Some(kind) => torture.hit(kind).unwrap_or_else(|| panic!("{} was not possible", kind.name())),
             // Chance alone hardly ever brings an outage whose end no other fault overlaps.
-            None if is_calm && has_outages => storm.outage(),
-            None => storm.squall(),
+            None if is_calm && has_outages => torture.outage(),
+            None => torture.squall(),
         };
-        let calm = match storm.random.random_range(0..30) {
+        let calm = match torture.random.random_range(0..30) {
             0 if first.len() == 0 => LONG_CALM,
             // The time until a client has a lock again can be measured only if no other fault comes in between.
             _ if hit > NODES / 2 => 2_500,
-            _ => storm.random.random_range(50..600),
+            _ => torture.random.random_range(50..600),
         };
         is_calm = calm == LONG_CALM;
         thread::sleep(ms(calm).min(until.saturating_duration_since(Instant::now())));
     }
     let steps = changes.map(Changes::end);
-    Aftermath { steps, ..storm.end(from, memory) }
+    RunRecord { steps, ..torture.end(from, memory) }
 }
 
-impl Storm {
+impl Torture {
     fn new(nodes: Nodes, folder: &Path, seed: u64, changing: bool) -> Self {
         let proxies = [nodes.proxies(), nodes.proxies()];
         let random = StdRng::seed_from_u64(seed);
@@ -355,7 +355,7 @@ impl Storm {
     }
 
     /// All clients finish and close. After that no key may be left.
-    fn end(mut self, from: Nanos, memory: MemoryWatch) -> Aftermath {
+    fn end(mut self, from: Nanos, memory: MemoryWatch) -> RunRecord {
         thread::sleep(ms(500));
         File::create(self.folder.join("over")).expect("a file");
         for (place, mut client) in self.clients.drain(..).enumerate() {
@@ -389,7 +389,7 @@ impl Storm {
         };
         let errors = fs::read_to_string(self.folder.join("errors")).unwrap_or_default();
         self.failed.extend(errors.lines().filter(|line| line.contains("panicked")).map(str::to_owned));
-        Aftermath {
+        RunRecord {
             faults: std::mem::take(&mut self.faults),
             lives: Lives(std::mem::take(&mut self.ended)),
             from,
@@ -401,7 +401,7 @@ impl Storm {
     }
 }
 
-impl Drop for Storm {
+impl Drop for Torture {
     fn drop(&mut self) {
         for client in &mut self.clients {
             let _ = client.child.kill();
@@ -415,7 +415,7 @@ impl Drop for Storm {
 pub fn plan(nodes: &Nodes, changing: bool) -> Vec<Kind> {
     let named = |name: &str| {
         let kind = Kind::ALL.into_iter().find(|kind| format!("{kind:?}") == name);
-        kind.unwrap_or_else(|| panic!("REDQUORUM_STORM_KINDS: {name:?} is none of {:?}", Kind::ALL))
+        kind.unwrap_or_else(|| panic!("REDQUORUM_TORTURE_KINDS: {name:?} is none of {:?}", Kind::ALL))
     };
     let is_possible = |kind: &Kind| {
         nodes.suffers(*kind)
@@ -427,7 +427,7 @@ pub fn plan(nodes: &Nodes, changing: bool) -> Vec<Kind> {
     };
     let asked: Vec<_> = names.split(',').map(named).collect();
     for kind in &asked {
-        assert!(is_possible(kind), "REDQUORUM_STORM_KINDS: {kind:?} is not possible in this run");
+        assert!(is_possible(kind), "REDQUORUM_TORTURE_KINDS: {kind:?} is not possible in this run");
     }
     asked
 }

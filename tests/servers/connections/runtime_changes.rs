@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use clients::{SOON, builder, client, connected, ms};
-use harness::{Cluster, Server, eventually};
+use harness::{Server, ServerSet, eventually};
 use redquorum::AcquireError;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -15,7 +15,7 @@ const KEY: &str = "surrounded";
 /// They work again on the same client once it is restored. Revoking it on a single node has no effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn permissions_can_be_revoked_and_restored_at_runtime() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     cluster.command(&["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
     let redlock =
         connected(builder(cluster.urls_as("app", "s3cret")).ttl(ms(3_000)).drift_ppm(200_000)).await;
@@ -57,7 +57,7 @@ async fn permissions_can_be_revoked_and_restored_at_runtime() {
 /// set again, the client connects by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_reconnects_once_its_password_is_valid_again() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     cluster.command(&["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
     let redlock = connected(builder(cluster.urls_as("app", "s3cret"))).await;
     cluster.command(&["ACL", "SETUSER", "app", "resetpass", ">other"]);
@@ -81,7 +81,7 @@ async fn the_client_reconnects_once_its_password_is_valid_again() {
 /// Two clients take two locks in opposite orders. They wait for each other only until the limits of their waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locking_in_opposite_orders_times_out() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let (one, two) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let (a, b) = (one.acquire("a").await.expect("free"), two.acquire("b").await.expect("free"));
     let started = Instant::now();
@@ -135,11 +135,11 @@ async fn child_process_exhausts_its_file_descriptors() {
 /// A process without a free file descriptor reports that no node is reachable, and recovers once it has some.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_recovers_from_file_descriptor_exhaustion() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let mut command = Command::new(std::env::current_exe().expect("this program"));
     command.args([
         "--exact",
-        "connections::environment::child_process_exhausts_its_file_descriptors",
+        "connections::runtime_changes::child_process_exhausts_its_file_descriptors",
         "--nocapture",
     ]);
     command.env("REDQUORUM_SURROUNDED_NODES", cluster.urls().join(","));
@@ -183,7 +183,7 @@ fn drip(server: &Server) -> u16 {
 /// A network that delivers bytes one by one makes the client slow, and has no other effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replies_may_arrive_one_byte_at_a_time() {
-    let cluster = Cluster::start(3);
+    let cluster = ServerSet::start(3);
     let urls: Vec<_> = cluster.iter().map(|server| format!("redis://127.0.0.1:{}", drip(server))).collect();
     let patient = builder(urls).connect_timeout(SOON).reply_timeout(Duration::from_secs(2));
     let redlock = connected(patient).await;
