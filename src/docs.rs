@@ -6,27 +6,34 @@
 // Pages link to each other by reference labels that resolve to file names. The first definition of a label wins in
 // Markdown, so these definitions redirect the links to modules without a build script.
 macro_rules! document {
-    ($(#[doc = $summary:literal] $name:ident $file:literal)*) => {$(
+    ($(#[doc = $summary:literal] $name:ident $file:literal $({ $($below:tt)* })?)*) => {$(
         #[doc = $summary]
         ///
         /// [acl.md]: crate::docs::acl
+        /// [acl.md#replicated-groups]: crate::docs::acl#replicated-groups
         /// [acl.md#without-scripts]: crate::docs::acl#without-scripts
         /// [benchmarks.md]: crate::docs::benchmarks
         /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
         /// [cli.md]: crate::docs::cli
         /// [cli.md#bench]: crate::docs::cli#bench
         /// [defaults.md]: crate::docs::defaults
+        /// [defaults.md#timeouts]: crate::docs::defaults#timeouts
         /// [design.md#2-rules]: crate::docs::design#2-rules
-        /// [design.md#detecting-data-loss]: crate::docs::design#detecting-data-loss
-        /// [design.md#replicated-groups]: crate::docs::design#replicated-groups
+        /// [design/connections.md]: crate::docs::design::connections
+        /// [design/data-loss.md]: crate::docs::design::data_loss
+        /// [design/fencing.md]: crate::docs::design::fencing
+        /// [design/fencing.md#implausible-counters]: crate::docs::design::fencing#implausible-counters
+        /// [design/groups.md]: crate::docs::design::groups
+        /// [design/guard.md]: crate::docs::design::guard
+        /// [design/primitives.md]: crate::docs::design::primitives
+        /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
+        /// [design/waiting.md]: crate::docs::design::waiting
+        /// [design/wire.md]: crate::docs::design::wire
         /// [failover.md]: crate::docs::failover
         /// [failover.md#how-long-locking-pauses]: crate::docs::failover#how-long-locking-pauses
         /// [failover.md#measurements]: crate::docs::failover#measurements
-        /// [failover.md#the-guarantee]: crate::docs::failover#the-guarantee
         /// [fencing.md]: crate::docs::fencing
-        /// [fencing.md#algorithm]: crate::docs::fencing#algorithm
         /// [fencing.md#exactly-once]: crate::docs::fencing#exactly-once
-        /// [fencing.md#implausible-counters]: crate::docs::fencing#implausible-counters
         /// [fencing.md#the-guarantee]: crate::docs::fencing#the-guarantee
         /// [guide.md#addresses]: crate::docs::guide#addresses
         /// [guide.md#from-a-long-ttl-to-renewal]: crate::docs::guide#from-a-long-ttl-to-renewal
@@ -47,6 +54,7 @@ macro_rules! document {
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
         /// [safety.md#cancellation]: crate::docs::safety#cancellation
         /// [safety.md#data-loss-on-a-node]: crate::docs::safety#data-loss-on-a-node
+        /// [safety.md#replicated-groups]: crate::docs::safety#replicated-groups
         /// [safety.md#transferring-a-lock]: crate::docs::safety#transferring-a-lock
         /// [safety.md#undetected-cases]: crate::docs::safety#undetected-cases
         /// [security.md]: crate::docs::security
@@ -57,7 +65,9 @@ macro_rules! document {
         /// [troubleshooting.md]: crate::docs::troubleshooting
         ///
         #[doc = include_str!($file)]
-        pub mod $name {}
+        pub mod $name {
+            $(document! { $($below)* })?
+        }
     )*};
 }
 
@@ -72,8 +82,27 @@ document! {
     cli "../docs/cli.md"
     /// Settings and fixed limits.
     defaults "../docs/defaults.md"
-    /// Layers, rules and wire format.
-    design "../docs/design.md"
+    /// Layers, rules and mechanisms.
+    design "../docs/design.md" {
+        /// The handshake, timeouts and reconnection.
+        connections "../docs/design/connections.md"
+        /// Detecting data loss and faulty clocks.
+        data_loss "../docs/design/data-loss.md"
+        /// The fencing algorithm and its proof.
+        fencing "../docs/design/fencing.md"
+        /// Confirming the primary of a replicated group.
+        groups "../docs/design/groups.md"
+        /// Releasing, renewal and resuming.
+        guard "../docs/design/guard.md"
+        /// How the primitives are built from leases.
+        primitives "../docs/design/primitives.md"
+        /// Quorums of two node lists.
+        reconfiguration "../docs/design/reconfiguration.md"
+        /// The wait queue.
+        waiting "../docs/design/waiting.md"
+        /// Commands, batches and scripts.
+        wire "../docs/design/wire.md"
+    }
     /// Sentinel, Redis Cluster and hosted primaries.
     failover "../docs/failover.md"
     /// Using fencing tokens, and why they rise.

@@ -164,16 +164,35 @@ fn reference_links_are_defined() {
 #[test]
 fn links_between_pages_resolve_in_rustdoc() {
     let known = fs::read_to_string(top().join("src/docs.rs")).expect("the module");
-    let links = found(r"(?m)^\[([^\]]+)\]: [a-z]+\.md", |page| page.text.clone());
+    let links = found(r"(?m)^\[([^\]]+)\]: [a-z./-]+\.md", |page| page.text.clone());
     all(links, |name| known.contains(&format!("/// [{name}]: crate::docs::")));
     let mut wrong = Vec::new();
-    let inline = regex(r"\]\([a-z]+\.md");
+    let inline = regex(r"\]\([a-z./-]+\.md");
     for page in pages().iter().filter(|page| page.path.starts_with("docs")) {
         wrong.extend(
             inline.find_iter(&page.prose()).map(|link| format!("{}: {}", page.path.display(), link.as_str())),
         );
     }
     none(wrong);
+}
+
+/// Rustdoc checks that a link's module exists, but not its heading.
+#[test]
+fn headings_that_rustdoc_names_exist() {
+    let pages = pages();
+    let link = regex(r"docs::([a-z_:]+)#([a-z0-9-]+)");
+    let mut links = Vec::new();
+    for path in files("src", &["rs"]) {
+        let source = fs::read_to_string(top().join(&path)).expect("a source");
+        links.extend(link.find_iter(&source).map(|link| (path.clone(), link.as_str().to_owned())));
+    }
+
+    assert!(links.len() > 10, "{links:?}");
+    all(links, |link| {
+        let (module, heading) = link.split_once('#').expect("a heading");
+        let file = PathBuf::from(module.replace("::", "/").replace('_', "-") + ".md");
+        pages.iter().any(|page| page.path == file && page.anchors().contains(heading))
+    });
 }
 
 /// A table has no gap: after an empty line, the next rows would not belong to it.

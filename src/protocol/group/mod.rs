@@ -5,7 +5,7 @@
 //! [`CONFIRMATION_VALIDITY`]. A successor's replies count only once its predecessors' confirmations, and the locks
 //! granted under them, have expired. That wait is measured from the start of the successor's [`Term`].
 //!
-//! Implements rules G1 to G5 of `docs/design.md`, which has the safety argument. The node layer sends the commands.
+//! Implements rules G1 to G5 of `docs/design/groups.md`, which has the safety argument. The node layer sends the commands.
 
 mod confirmer;
 pub mod discovery;
