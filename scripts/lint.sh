@@ -68,7 +68,7 @@ check_scripts() {
     need ruff
     need mypy
     need actionlint
-    shellcheck --external-sources .ci/run scripts/{bench-peers,compat,image-test,lint,package,soak,test,tools}.sh
+    shellcheck --external-sources .ci/run deploy/sentinel/stop-hook.sh scripts/{bench-peers,compat,image-test,lint,package,soak,test,tools}.sh
     ruff check --no-cache --extend-select ANN --line-length 120 tests/compat scripts/mutants.py
     mypy --strict --cache-dir /dev/null scripts/mutants.py
     actionlint

@@ -1,11 +1,12 @@
 //! Maintenance that replaces the primary. New locks resume after the delay.
 
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use harness::{Group, Network, Server};
 
 use super::Drill;
-use crate::support::{code, err, eventually};
+use crate::support::{code, err, eventually, run_to_end};
 
 fn start_with_long_ttl(group: &Group) -> Drill {
     Drill::start_with(vec![group.url()], &["--ttl", "30s"], |builder| builder.ttl(Duration::from_secs(30)))
@@ -16,20 +17,23 @@ fn until_replaced(group: &Group, primary: usize) -> usize {
     group.primary()
 }
 
-/// Replaces each pod by one with a new address. The primary's stop hook pauses writes and forces a failover. Until it
-/// ends, the primary pings its replicas every `ping_period` seconds.
-fn restart_pods(network: &Network, group: &Group, ping_period: &str) {
+/// Runs the shipped stop hook for a server of the group.
+fn stop_hook(group: &Group, pod: usize) -> Output {
+    let client = |server: &Server| format!("redis-cli -h {} -p {}", server.host(), server.port());
+    let mut hook = Command::new(harness::top().join("deploy/sentinel/stop-hook.sh"));
+    hook.arg(Group::NAME).env("SERVER_CLI", client(&group[pod]));
+    hook.env("SENTINEL_CLI", client(&group.sentinels()[0]));
+    run_to_end(hook)
+}
+
+/// Replaces each pod by one with a new address, after calling `before_stop` for it.
+fn restart_pods(network: &Network, group: &Group, before_stop: impl Fn(usize)) {
     // Sentinels of Redis 6.2 do not follow a name to its new address, so their pods must keep theirs.
     let changes_address = group[0].version().at_least((7, 0), (7, 2));
     for pod in [2, 1, 0] {
-        let mut primary = group.primary();
-        if pod == primary {
-            group[pod].command(&["CONFIG", "SET", "repl-ping-replica-period", ping_period]);
-            group[pod].command(&["CLIENT", "PAUSE", "22000", "WRITE"]);
-            group.fail_over();
-            primary = until_replaced(group, pod);
-            eventually("the failover ends", || group.sentinels()[0].log().contains("+failover-end"));
-        }
+        before_stop(pod);
+        let primary = group.primary();
+        assert_ne!(primary, pod, "the primary was not handed over");
         let sentinel = &group.sentinels()[pod];
         group[pod].kill9();
         sentinel.stop();
@@ -50,21 +54,36 @@ fn is_connected_to_all(sentinel: &Server) -> bool {
     !peers.contains("s_down") && !peers.contains("disconnected")
 }
 
-/// The stop hook is that of `docs/failover.md`, which suspends the pings.
 #[test]
 fn a_default_job_survives_a_rolling_restart_of_sentinel_pods() {
     let Some(network) = Network::enter() else { return };
     let group = Group::in_pods(&network);
     let drill = Drill::start(vec![group.url()]);
 
-    restart_pods(&network, &group, "3600");
+    restart_pods(&network, &group, |pod| {
+        let hook = stop_hook(&group, pod);
+        assert_eq!(code(&hook), 0, "{}", err(&hook));
+    });
 
     drill.assert_locks_resume();
     drill.finish();
 }
 
-/// A ping just after the promotion forces the other replica into a delayed full synchronisation. At one ping a second,
-/// that is the usual case instead of a rare one.
+#[test]
+fn the_stop_hook_restores_a_primary_that_has_no_successor() {
+    let group = Group::stable(1, 1);
+
+    let hook = stop_hook(&group, 0);
+
+    assert!(code(&hook) == 1 && err(&hook).contains("NOGOODSLAVE"), "{}", err(&hook));
+    // The harness gives up on a reply long before a pause of 22 s would end.
+    group[0].command(&["SET", "key", "value"]);
+    let setting = group[0].command(&["CONFIG", "GET", "repl-ping-replica-period"]);
+    assert!(!format!("{setting:?}").contains("3600"), "{setting:?}");
+}
+
+/// Without the stop hook, a ping just after the promotion forces the other replica into a delayed full synchronisation. At
+/// one ping a second, that is the usual case instead of a rare one.
 #[test]
 #[ignore = "takes two restart delays of 30 s"]
 fn a_long_ttl_lock_survives_pod_restarts_that_force_a_full_synchronisation() {
@@ -72,7 +91,15 @@ fn a_long_ttl_lock_survives_pod_restarts_that_force_a_full_synchronisation() {
     let group = Group::in_pods(&network);
     let drill = start_with_long_ttl(&group);
 
-    restart_pods(&network, &group, "1");
+    restart_pods(&network, &group, |pod| {
+        if pod == group.primary() {
+            group[pod].command(&["CONFIG", "SET", "repl-ping-replica-period", "1"]);
+            group[pod].command(&["CLIENT", "PAUSE", "22000", "WRITE"]);
+            group.fail_over();
+            eventually("the failover ends", || group.sentinels()[0].log().contains("+failover-end"));
+            until_replaced(&group, pod);
+        }
+    });
 
     drill.assert_locks_resume();
     drill.finish();
