@@ -5,9 +5,10 @@ use crate::client::guards::Guard;
 use crate::client::{LockGuard, LockRequest, Redlock};
 
 impl Redlock {
-    /// Runs fallible `work` under the lock named `key`, like [`with_lock`](Self::with_lock), and merges the errors of the
-    /// lock into the work's error type.
+    /// Acquires the lock `key`, renews it while `work` runs, and releases it. This is the usual way to use a lock; for
+    /// options, start with [`lock`](Self::lock).
     ///
+    /// If the lock is lost, the work is dropped at its next `await`. The lock's errors are returned in the work's error type.
     /// That type can be `anyhow::Error`, `Box<dyn Error>`, `io::Error`, or your own with `#[from] redquorum::Error`. If the
     /// closure uses `?` and ends in `Ok(…)`, state its return type: Rust cannot infer a type between two `?`.
     ///

@@ -12,8 +12,10 @@ use crate::protocol::time::Instant;
 use crate::runtime::loss::Lost;
 
 impl Redlock {
-    /// Acquires the lock `key`, renews it while `work` runs, releases it, and returns the work's output. For work that
-    /// returns a `Result`, [`run`](Self::run) is more convenient.
+    /// Acquires the lock `key`, renews it while `work` runs, releases it, and returns the work's output.
+    ///
+    /// Prefer [`run`](Self::run). Use this if the work's error type cannot hold a lock error, or if you need the output of
+    /// work that finished after its lock was lost.
     ///
     /// The work runs in the caller's task. If the lock is lost, the work is dropped at its next `await`; code between
     /// two `await`s cannot be interrupted. If the work finishes after the lock has ended, the error contains its
@@ -87,7 +89,9 @@ impl Redlock {
 }
 
 impl<G: Guard> LockRequest<G> {
-    /// Acquires the lock, renews it while `work` runs, and releases it. See [`Redlock::with_lock`].
+    /// Acquires the lock, renews it while `work` runs, and releases it.
+    ///
+    /// Prefer [`run`](Self::run). [`Redlock::with_lock`] says when this form is needed.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -118,8 +122,8 @@ impl<G: Guard> LockRequest<G> {
 }
 
 impl<G: Guard> LockRequest<G> {
-    /// Like [`LockRequest::with`], for work that returns a boxed future. Use it in generic functions and trait objects
-    /// that need a [`Send`] future.
+    /// Like [`LockRequest::with`], for work that returns a boxed future. It is needed only in generic functions and trait
+    /// objects that must have a [`Send`] future. Elsewhere, prefer [`run`](Self::run).
     ///
     /// ```no_run
     /// # use redquorum::{LockGuard, Redlock, WithLockError};

@@ -90,6 +90,8 @@ impl LockRequest {
     }
 
     /// Like [`OnceRequest::run`], but keeps the work's result apart from the lock's errors, as [`with`](Self::with) does.
+    ///
+    /// Prefer [`once_per`](Self::once_per), which has more options. Use this if the work's error type cannot hold a lock error.
     /// It waits for a run in progress only if the request sets [`wait`](Self::wait) or [`wait_forever`](Self::wait_forever).
     ///
     /// # Errors
@@ -105,6 +107,8 @@ impl LockRequest {
     }
 
     /// Like [`OnceRequest::begin`], but waits only as [`once`](Self::once) does.
+    ///
+    /// New code does not need it: use [`once_per`](Self::once_per) with [`without_waiting`](OnceRequest::without_waiting).
     ///
     /// # Errors
     ///
@@ -209,7 +213,8 @@ impl OnceRequest {
         self
     }
 
-    /// Runs `work` under the lock if the period is due, as [`LockRequest::run`] does. `Ok` marks the period as done.
+    /// Runs `work` under the lock if the period is due, as [`LockRequest::run`] does. `Ok` marks the period as done. This is
+    /// the usual way to run a job.
     ///
     /// After an `Err`, the history names only the error's type, unless the work called [`OnceGuard::mark_failed`].
     /// [`run_reporting`](Self::run_reporting) stores the message.
@@ -228,8 +233,8 @@ impl OnceRequest {
         merge_errors(run_if_due(self.begin().await.map_err(Error::from)?, work, error_type).await)
     }
 
-    /// Like [`run`](Self::run), and stores the first 128 bytes of the work's error in the history. Anyone who can read the
-    /// nodes can see them.
+    /// Like [`run`](Self::run), and stores the first 128 bytes of the work's error in the history. Use it if
+    /// `redquorum status` should show why a run failed, and the error contains no secret: anyone who can read the nodes can see it.
     ///
     /// # Errors
     ///
@@ -246,7 +251,7 @@ impl OnceRequest {
     }
 
     /// Returns a guard if the period is due, for work that must not be dropped when the lock is lost. Call
-    /// [`OnceGuard::mark_done`] after it has succeeded.
+    /// [`OnceGuard::mark_done`] after it has succeeded. For other work, prefer [`run`](Self::run).
     ///
     /// # Errors
     ///
