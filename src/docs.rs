@@ -1,4 +1,11 @@
-//! The manual, from `docs/` in the repository. Start with the [guide].
+//! The manual, from `docs/` in the repository.
+//!
+//! | Part | Pages |
+//! | --- | --- |
+//! | Start | [concepts] |
+//! | Tasks | [guide], [jobs], [primitives], [fencing], [failover], [operations], [migrating], [troubleshooting] |
+//! | Reference | [cli], [addresses], [defaults], [errors], [limits], [safety], [security], [servers], [acl], [keys], [metrics], [clients], [benchmarks], [changelog] |
+//! | Internals | [design], [testing] |
 //!
 //! These modules exist only in the documentation. Diagrams appear as their source text, and plots only as their captions;
 //! a Git host renders both.
@@ -12,10 +19,19 @@ macro_rules! document {
         /// [acl.md]: crate::docs::acl
         /// [acl.md#replicated-groups]: crate::docs::acl#replicated-groups
         /// [acl.md#without-scripts]: crate::docs::acl#without-scripts
+        /// [addresses.md]: crate::docs::addresses
+        /// [addresses.md#replicated-groups]: crate::docs::addresses#replicated-groups
         /// [benchmarks.md]: crate::docs::benchmarks
+        /// [benchmarks.md#capacity]: crate::docs::benchmarks#capacity
+        /// [benchmarks.md#failover]: crate::docs::benchmarks#failover
         /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
-        /// [cli.md]: crate::docs::cli
         /// [cli.md#bench]: crate::docs::cli#bench
+        /// [cli.md#configuration]: crate::docs::cli#configuration
+        /// [cli.md#exit-codes]: crate::docs::cli#exit-codes
+        /// [cli.md#scheduled-jobs]: crate::docs::cli#scheduled-jobs
+        /// [clients.md]: crate::docs::clients
+        /// [concepts.md]: crate::docs::concepts
+        /// [concepts.md#the-restart-delay]: crate::docs::concepts#the-restart-delay
         /// [defaults.md]: crate::docs::defaults
         /// [defaults.md#timeouts]: crate::docs::defaults#timeouts
         /// [design.md#2-rules]: crate::docs::design#2-rules
@@ -24,45 +40,62 @@ macro_rules! document {
         /// [design/fencing.md]: crate::docs::design::fencing
         /// [design/fencing.md#implausible-counters]: crate::docs::design::fencing#implausible-counters
         /// [design/groups.md]: crate::docs::design::groups
+        /// [design/groups.md#maintenance-without-a-pause]: crate::docs::design::groups#maintenance-without-a-pause
+        /// [design/groups.md#the-stop-hook]: crate::docs::design::groups#the-stop-hook
         /// [design/guard.md]: crate::docs::design::guard
         /// [design/primitives.md]: crate::docs::design::primitives
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
         /// [design/waiting.md]: crate::docs::design::waiting
         /// [design/wire.md]: crate::docs::design::wire
+        /// [errors.md]: crate::docs::errors
         /// [failover.md]: crate::docs::failover
         /// [failover.md#how-long-locking-pauses]: crate::docs::failover#how-long-locking-pauses
-        /// [failover.md#measurements]: crate::docs::failover#measurements
+        /// [failover.md#restart-a-sentinel-primary]: crate::docs::failover#restart-a-sentinel-primary
+        /// [failover.md#why-confirmation-is-needed]: crate::docs::failover#why-confirmation-is-needed
         /// [fencing.md]: crate::docs::fencing
         /// [fencing.md#exactly-once]: crate::docs::fencing#exactly-once
         /// [fencing.md#the-guarantee]: crate::docs::fencing#the-guarantee
-        /// [guide.md#addresses]: crate::docs::guide#addresses
+        /// [guide.md]: crate::docs::guide
+        /// [guide.md#errors]: crate::docs::guide#errors
         /// [guide.md#from-a-long-ttl-to-renewal]: crate::docs::guide#from-a-long-ttl-to-renewal
+        /// [guide.md#skip-the-work-if-the-lock-is-held]: crate::docs::guide#skip-the-work-if-the-lock-is-held
         /// [guide.md#testing-your-service]: crate::docs::guide#testing-your-service
-        /// [guide.md#waiting]: crate::docs::guide#waiting
+        /// [guide.md#work-that-must-not-be-cancelled]: crate::docs::guide#work-that-must-not-be-cancelled
         /// [jobs.md]: crate::docs::jobs
         /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
+        /// [jobs.md#minimum-hold]: crate::docs::jobs#minimum-hold
+        /// [jobs.md#monitoring]: crate::docs::jobs#monitoring
         /// [keys.md]: crate::docs::keys
+        /// [limits.md#changing-nodes]: crate::docs::limits#changing-nodes
+        /// [limits.md#fencing]: crate::docs::limits#fencing
+        /// [limits.md#primitives]: crate::docs::limits#primitives
+        /// [limits.md#replicated-groups]: crate::docs::limits#replicated-groups
+        /// [limits.md#scheduled-jobs]: crate::docs::limits#scheduled-jobs
+        /// [limits.md#waiting]: crate::docs::limits#waiting
         /// [metrics.md]: crate::docs::metrics
         /// [metrics.md#logs-and-traces]: crate::docs::metrics#logs-and-traces
         /// [migrating.md]: crate::docs::migrating
         /// [operations.md#alerts]: crate::docs::operations#alerts
         /// [operations.md#change-the-nodes]: crate::docs::operations#change-the-nodes
+        /// [operations.md#raise-a-ttl]: crate::docs::operations#raise-a-ttl
         /// [operations.md#restarts]: crate::docs::operations#restarts
         /// [operations.md#server-settings]: crate::docs::operations#server-settings
         /// [primitives.md]: crate::docs::primitives
+        /// [primitives.md#revoking-a-lock]: crate::docs::primitives#revoking-a-lock
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
-        /// [safety.md#cancellation]: crate::docs::safety#cancellation
-        /// [safety.md#data-loss-on-a-node]: crate::docs::safety#data-loss-on-a-node
         /// [safety.md#replicated-groups]: crate::docs::safety#replicated-groups
         /// [safety.md#transferring-a-lock]: crate::docs::safety#transferring-a-lock
         /// [safety.md#undetected-cases]: crate::docs::safety#undetected-cases
         /// [security.md]: crate::docs::security
+        /// [security.md#hardening]: crate::docs::security#hardening
         /// [security.md#tls]: crate::docs::security#tls
         /// [servers.md]: crate::docs::servers
         /// [servers.md#expiring-credentials]: crate::docs::servers#expiring-credentials
+        /// [servers.md#idle-traffic]: crate::docs::servers#idle-traffic
         /// [testing.md]: crate::docs::testing
         /// [troubleshooting.md]: crate::docs::troubleshooting
+        /// [troubleshooting.md#a-lock-was-lost]: crate::docs::troubleshooting#a-lock-was-lost
         ///
         #[doc = include_str!($file)]
         pub mod $name {
@@ -74,12 +107,18 @@ macro_rules! document {
 document! {
     /// ACL permissions, and what is lost without each.
     acl "../docs/acl.md"
+    /// The forms and options of a node's address.
+    addresses "../docs/addresses.md"
     /// Measurements and their method.
     benchmarks "../docs/benchmarks.md"
     /// Changes and upgrade steps.
     changelog "../CHANGELOG.md"
     /// The command line.
     cli "../docs/cli.md"
+    /// Comparison and coexistence with other clients.
+    clients "../docs/clients.md"
+    /// One lock on a timeline, and which TTL to choose.
+    concepts "../docs/concepts.md"
     /// Settings and fixed limits.
     defaults "../docs/defaults.md"
     /// Layers, rules and mechanisms.
@@ -103,21 +142,25 @@ document! {
         /// Commands, batches and scripts.
         wire "../docs/design/wire.md"
     }
+    /// Each error, and how to respond.
+    errors "../docs/errors.md"
     /// Sentinel, Redis Cluster and hosted primaries.
     failover "../docs/failover.md"
     /// Using fencing tokens, and why they rise.
     fencing "../docs/fencing.md"
-    /// Requests, waiting, errors, recipes, and testing your service.
+    /// Running work under a lock, waiting, errors, and testing your service.
     guide "../docs/guide.md"
     /// Running a job once per period.
     jobs "../docs/jobs.md"
     /// The keys that clients write on the nodes.
     keys "../docs/keys.md"
+    /// Corner cases.
+    limits "../docs/limits.md"
     /// Metrics and logs.
     metrics "../docs/metrics.md"
-    /// Comparison and coexistence with other clients.
+    /// Moving from rslock.
     migrating "../docs/migrating.md"
-    /// Server settings, restarts, reconfiguration, ACLs and metrics.
+    /// Server settings, restarts, reconfiguration and alerts.
     operations "../docs/operations.md"
     /// Multi-key locks, semaphores, read-write locks and elections.
     primitives "../docs/primitives.md"

@@ -13,8 +13,13 @@
 //! }
 //! ```
 //!
-//! [`Redlock::connect`] uses the default settings, and [`Redlock::builder`] changes them. [`Redlock::run`] covers most
-//! uses. [`Redlock::lock`] sets options for one lock, and yields a [`LockGuard`] that you can hold yourself.
+//! [`Redlock::connect`] uses the default settings, and [`Redlock::builder`] changes them.
+//!
+//! | To | Use |
+//! | --- | --- |
+//! | Run work under a lock | [`Redlock::run`], or [`Redlock::lock`] with options and then [`run`](LockRequest::run) |
+//! | Run work that must not be cancelled | A [`LockGuard`], from [`LockRequest::keep_alive`] |
+//! | Run a job once per period | [`LockRequest::once_per`], and then [`run`](OnceRequest::run) |
 //!
 //! A node is an independent server, or a whole Sentinel group, cluster or hosted primary: see [failover](docs::failover).
 //!
@@ -28,7 +33,7 @@
 //! - **Restarted nodes do not vote immediately.** A node that may have lost data waits for the longest TTL
 //!   ([`RedlockBuilder::restart_delay`]), so the first lock on new servers takes about 10 s.
 //!   [Some losses](docs::safety#undetected-cases) cannot be detected.
-//! - **Waiting is FIFO, with [exceptions](docs::guide#waiting).** A newcomer can win during a hand-over.
+//! - **Waiting is FIFO, with [exceptions](docs::limits#waiting).** A newcomer can win during a hand-over.
 //!
 //! # Primitives
 //!
@@ -50,16 +55,8 @@
 //!
 //! # Choosing a TTL
 //!
-//! A short TTL frees a crashed holder's lock sooner; a long one tolerates longer pauses.
-//!
-//! | TTL | Drift allowance | Maximum validity | Minimum validity |
-//! | --- | --- | --- | --- |
-//! | 100 ms | 3 ms | 97 ms | 10 ms |
-//! | 1 s | 12 ms | 988 ms | 100 ms |
-//! | 10 s (default) | 102 ms | 9.898 s | 1 s |
-//! | 60 s | 602 ms | 59.398 s | 6 s |
-//!
-//! For work of unknown length, keep the default and let [`Redlock::run`] or [`LockRequest::keep_alive`] renew the lock.
+//! Keep the default of 10 s however long the work takes, since [`Redlock::run`] renews the lock. On a single replicated
+//! group, use 30 s, which outlasts a failover. [Concepts](docs::concepts#which-ttl) has the reasons and other cases.
 //! A TTL above the client's needs [`RedlockBuilder::max_ttl`].
 //!
 //! # Cancellation and shutdown
@@ -82,7 +79,7 @@
 //! | `metrics` | Reporting through the `metrics` crate |
 //! | `testing` | The `testing` module: in-memory nodes with fault injection |
 //!
-//! The manual is in [`docs`]; start with the [guide](docs::guide).
+//! The manual is in [`docs`]; start with [concepts](docs::concepts) and the [guide](docs::guide).
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "blocking")]
@@ -149,6 +146,12 @@ pub use runtime::loss::Lost;
 mod manual {
     #[doc = include_str!("../README.md")]
     struct Readme;
+
+    #[doc = include_str!("../docs/clients.md")]
+    struct Clients;
+
+    #[doc = include_str!("../docs/failover.md")]
+    struct Failover;
 
     #[doc = include_str!("../docs/fencing.md")]
     struct Fencing;

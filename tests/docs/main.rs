@@ -3,6 +3,7 @@
 //! `cli/tests/cli/documentation.rs` compares the CLI's page with its output.
 
 mod blocking;
+mod examples;
 mod layers;
 
 use std::collections::BTreeSet;
@@ -269,6 +270,6 @@ fn documented_test_names_exist() {
         .collect();
     let mut named = found(r"(?:^|[^a-zA-Z0-9_.:])([a-z][a-z0-9]*(?:_[a-z0-9]+){2,})\b", Page::prose);
     // These pages name identifiers of other clients and of earlier releases.
-    named.retain(|(path, _)| !path.ends_with("migrating.md") && !path.ends_with("CHANGELOG.md"));
+    named.retain(|(path, _)| !path.ends_with("clients.md") && !path.ends_with("CHANGELOG.md"));
     all(named, |name| known.contains(name));
 }
