@@ -13,3 +13,4 @@ mod observability;
 mod resources;
 mod security;
 mod server_kinds;
+mod shared_server;

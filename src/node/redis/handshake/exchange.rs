@@ -84,7 +84,7 @@ pub(super) async fn run(
     let (greeting, subscription) =
         join(greet(connection, settings, health, pushes.is_some()), subscribe).await;
     let Greeting { mut probe, mut permissions, client_id, needs_scripts } = greeting?;
-    let subscription = subscription?;
+    let mut subscription = subscription?;
     if matches!(subscription, Subscription::Unproven(_)) {
         return Ok(Negotiated { subscription, ..Negotiated::default() });
     }
@@ -116,13 +116,14 @@ pub(super) async fn run(
     let sent = settings.clock.now();
     let lacks_canary = !needs_marker && health.may_leave_canary() && probe.has_canary == Some(false);
     let has_set_get = by_version.set_get && health.has_marker();
-    let defers_checks =
-        is_first && permissions.allow_scripts() && !(needs_marker || lacks_canary || needs_scripts);
+    let untested = pushes.filter(|_| matches!(subscription, Subscription::Untested));
+    let has_more_to_send = needs_marker || lacks_canary || needs_scripts || untested.is_some();
+    let defers_checks = is_first && permissions.allow_scripts() && !has_more_to_send;
     let mut capabilities = Capabilities { set_get: has_set_get, ..permissions.capabilities(by_version) };
     if defers_checks {
         settings.node_table.note_round_trip(settings.node, round_trip);
     } else {
-        let (_, count, set_get, loaded, checked) = join5(
+        let checks = join5(
             query_some(connection, [lacks_canary.then(|| Canary::of(settings).load())]),
             OptionFuture::from(
                 health.run_to_count().map(|run| counter::increment(connection, settings, run, true)),
@@ -140,8 +141,13 @@ pub(super) async fn run(
                 }
                 permissions.check_native(connection, &settings.prefix, by_version).await
             },
-        )
-        .await;
+        );
+        let test = untested.map(|pushes| pushes.test_without_script(connection, settings, address));
+        let ((_, count, set_get, loaded, checked), tested) = join(checks, OptionFuture::from(test)).await;
+        subscription = tested.transpose()?.unwrap_or(subscription);
+        if matches!(subscription, Subscription::Unproven(_)) {
+            return Ok(Negotiated { subscription, ..Negotiated::default() });
+        }
         // Use the second round trip as a latency sample only if a command was sent in it.
         let second = settings.clock.now().since(sent);
         settings.node_table.note_round_trip(

@@ -3,6 +3,9 @@
 //! Replies are matched to requests by their order alone. Some servers deliver messages as plain arrays even in RESP3, and each
 //! such message would shift all later replies by one. So a subscribed connection carries requests only after a test message
 //! has arrived as a push.
+//!
+//! Redis 7.2+ accepts `PUBLISH` while it loads data, and crashes on a message to its sender if a command or a
+//! module is doing the loading. It refuses scripts at that time, so a script publishes the test message.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -16,13 +19,16 @@ use redis::{PushInfo, PushKind, RedisResult, Value};
 use tokio::sync::Notify;
 
 use crate::node::redis::address::Address;
-use crate::node::redis::query::{command, query};
+use crate::node::redis::query::{Response, command, query};
 use crate::node::redis::settings::Settings;
 use crate::node::redis::{names, server_error};
 use crate::protocol::message::{Key, Owner, OwnerHex, ServerMessage};
 
 /// How long after the reply to `PUBLISH` the test message may arrive.
 const TEST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Publishes the test message on the channel `ARGV[1]`.
+const PUBLISH_SCRIPT: &str = "return redis.call('PUBLISH', ARGV[1], '')";
 
 /// The state that a connection's push handler shares with its session.
 #[derive(Debug, Default)]
@@ -40,6 +46,8 @@ pub(crate) enum Subscription {
     Ready,
     /// Wake-ups are unavailable for this reason, so waiters must poll.
     Absent(ServerMessage),
+    /// The connection is subscribed, but the server refused the script. [`Pushes::test_without_script`] decides.
+    Untested,
     /// The connection is subscribed, but the test message did not arrive as a push. It must not
     /// carry requests.
     Unproven(ServerMessage),
@@ -80,19 +88,44 @@ impl Pushes {
         settings: &Settings,
         address: &Address,
     ) -> RedisResult<Subscription> {
-        let mut channel = names::channels(&settings.prefix);
-        channel.extend_from_slice(&settings.wakeups.client().to_hex());
-        let subscribe = query(connection, command!("SUBSCRIBE", &channel[..]));
-        let publish = query(connection, command!("PUBLISH", &channel[..], ""));
-        let arrives =
-            async || tokio::time::timeout(TEST_MESSAGE_TIMEOUT, self.test_message.notified()).await.is_ok();
-        Ok(match try_join(subscribe, publish).await? {
+        let channel = channel(settings);
+        let subscribe = query(connection, command!("SUBSCRIBE", &channel));
+        // Some services reject a script without a key.
+        let publish = command!("EVAL", PUBLISH_SCRIPT, 1, names::none(&settings.prefix), &channel);
+        Ok(match try_join(subscribe, query(connection, publish)).await? {
             (Err(error), _) => Subscription::Absent(server_error::describe(&error, address)),
-            (_, Err(error)) => Subscription::Unproven(server_error::describe(&error, address)),
-            (_, Ok(Value::Int(1..))) if arrives().await => Subscription::Ready,
-            _ => Subscription::Unproven("the server does not deliver messages as RESP3 pushes".into()),
+            (_, Err(error)) if error.code() == Some("LOADING") => return Err(error),
+            (_, Err(_)) => Subscription::Untested,
+            (_, published) => self.await_test_message(published, address).await,
         })
     }
+
+    /// Publishes the test message with a plain `PUBLISH`. Call it only after a reply has shown that the server is not
+    /// loading.
+    pub(super) async fn test_without_script(
+        &self,
+        connection: &MultiplexedConnection,
+        settings: &Settings,
+        address: &Address,
+    ) -> RedisResult<Subscription> {
+        let published = query(connection, command!("PUBLISH", channel(settings), "")).await?;
+        Ok(self.await_test_message(published, address).await)
+    }
+
+    async fn await_test_message(&self, published: Response, address: &Address) -> Subscription {
+        let arrives =
+            async || tokio::time::timeout(TEST_MESSAGE_TIMEOUT, self.test_message.notified()).await.is_ok();
+        match published {
+            Err(error) => Subscription::Unproven(server_error::describe(&error, address)),
+            Ok(Value::Int(1..)) if arrives().await => Subscription::Ready,
+            Ok(_) => Subscription::Unproven("the server does not deliver messages as RESP3 pushes".into()),
+        }
+    }
+}
+
+/// The client's wake-up channel.
+fn channel(settings: &Settings) -> Vec<u8> {
+    [&names::channels(&settings.prefix)[..], &settings.wakeups.client().to_hex()].concat()
 }
 
 /// Parses a wake-up message into the waiter's owner and the lock's key.

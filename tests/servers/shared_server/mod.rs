@@ -1,0 +1,3 @@
+//! The client does no harm to a server that also holds an application's data.
+
+mod loading;
