@@ -10,7 +10,8 @@ use crate::node::Node;
 #[cfg(feature = "blocking")]
 use crate::protocol::message::NotSent;
 use crate::protocol::message::{Found, Holder, HolderValue, Key, Reply, Uncounted};
-use crate::protocol::primitives::holder::Occupancy;
+use crate::protocol::primitives::holder::{Occupancy, value_in};
+use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::round::{Round, Vote};
 use crate::protocol::time::Instant;
@@ -60,6 +61,7 @@ pub struct Inspection {
     /// The value that a majority has.
     value: Option<String>,
     is_revoked: bool,
+    looks_like_lock: bool,
     pub(super) info: Option<HolderInfo>,
     pub(super) readers: Option<u32>,
     pub(super) is_writer_waiting: bool,
@@ -94,9 +96,13 @@ pub struct NodeState {
 impl Inspection {
     /// Builds an inspection from each node's reply.
     pub(crate) fn new(key: &Key, told: Vec<Reply>, nodes: &[Node], quorum: Quorum) -> Self {
-        let (value, is_revoked) = match Occupancy::of(quorum, &told) {
-            Occupancy::Held(value) => (Some(value.whole()), value.revoked().is_some()),
-            Occupancy::Vacant | Occupancy::Unknown => (None, false),
+        let held = match Occupancy::of(quorum, &told) {
+            Occupancy::Held(value) => Some(value),
+            Occupancy::Vacant | Occupancy::Unknown => None,
+        };
+        let looks_like_lock = match &held {
+            Some(value) => may_be_owner(value),
+            None => told.iter().filter_map(value_in).all(may_be_owner),
         };
         let state = |told| match told {
             Reply::Found(Found { holder, waiting }) => Ok(NodeState {
@@ -115,8 +121,9 @@ impl Inspection {
             key: key.clone(),
             quorum,
             nodes: nodes.collect(),
-            value,
-            is_revoked,
+            value: held.as_ref().map(HolderValue::whole),
+            is_revoked: held.is_some_and(|value| value.revoked().is_some()),
+            looks_like_lock,
             info: None,
             readers: None,
             is_writer_waiting: false,
@@ -175,6 +182,12 @@ impl Inspection {
     /// Whether the holder was revoked. The lock is free when its keys expire.
     pub fn is_revoked(&self) -> bool {
         self.is_revoked
+    }
+
+    /// Whether the majority's value, or else every value, may be a lock's owner, of this or another Redlock library. If
+    /// not, the key probably holds an application's data. This is a guess: any random token passes, such as a session's.
+    pub fn looks_like_lock(&self) -> bool {
+        self.looks_like_lock
     }
 
     /// Whether a quorum replied, and no node has the key.

@@ -32,9 +32,13 @@ impl Redlock {
     /// No key is deleted or shortened, so there is never a second holder. A holder that keeps the lock alive gets
     /// [`Lost::TakenOver`](crate::Lost::TakenOver) at its next extension. It works on locks of other Redlock libraries too.
     ///
+    /// It changes any short string with an expiry that equals `value`. On a server with other data, check
+    /// [`Inspection::looks_like_lock`](crate::Inspection::looks_like_lock) before you pass on a value that you have read.
+    ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// if let Some(value) = redlock.inspect("report").await?.value() {
+    /// let lock = redlock.inspect("report").await?;
+    /// if let Some(value) = lock.value().filter(|_| lock.looks_like_lock()) {
     ///     println!("free in {:?}", redlock.revoke("report", value).await?.free_in);
     /// }
     /// # Ok(())

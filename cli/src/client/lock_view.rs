@@ -99,6 +99,10 @@ impl LockView {
         self.inspection.is_writer_waiting()
     }
 
+    pub fn looks_like_lock(&self) -> bool {
+        self.inspection.looks_like_lock()
+    }
+
     /// The states of the nodes in `list` on which the lock has a holder. Nodes in their restart delay are included.
     /// Replicas, duplicates and unconfirmed primaries are not.
     fn holding_nodes<'a>(&'a self, list: &'a [usize]) -> impl Iterator<Item = &'a NodeState> {

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use redquorum::{Redlock, RevokeError};
 
-use crate::client::lock_view::{LockView, State};
+use crate::client::lock_view::{Expiry, LockView, State};
 use crate::client::nodes::{connect_observer, try_all_nodes};
 use crate::client::permits::Permits;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
-use crate::config::endpoint::pasteable;
+use crate::config::endpoint::{Endpoint, pasteable};
 use crate::exit::{self, Failure};
 use crate::output::format::{escape_controls, millis, shell_quote, time};
 use crate::output::{Output, json};
@@ -18,8 +18,12 @@ use crate::output::{Output, json};
 ///
 /// The lock is free when its current TTL ends, or when that holder releases it. No key is deleted or shortened, so there is never a second holder. A
 /// `redquorum run` that holds the lock stops its command at its next extension.
+///
+/// A value that looks like no lock's owner, such as a counter, is left alone unless --holder names it.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = "Exit codes: 0 revoked   75 another holder   76 not held   69 unconfirmed")]
+#[command(
+    after_help = "Exit codes: 0 revoked   75 another holder   76 not held   69 unconfirmed   64 no revocable lock"
+)]
 pub struct Args {
     /// Revokes only this holder, as `status --json` shows it [default: the current one]
     #[arg(long, value_name = "VALUE")]
@@ -34,12 +38,12 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let redlock = connect_observer(&config).await?;
     try_all_nodes(&redlock).await;
     let (key, found) = choose(&redlock, args, output).await?;
-    // If the lock has no holder, pass an empty value. It matches nothing, and the library's error then explains the
-    // lock's state.
-    let holder = args.holder.as_deref().or(found.value()).unwrap_or_default();
+    let stored_key = format!("{}{key}", config.prefix);
+    let holder = holder_to_revoke(args, &stored_key, &found)?;
     let revoked = redlock.revoke(&key, holder).await;
     redlock.close(Duration::ZERO).await;
-    let deletion = Deletion::of(&config, &key, &found, holder);
+    let endpoints: Vec<_> = config.all_nodes().filter_map(|node| config.endpoint(node)).collect();
+    let deletion = Deletion::of(&endpoints, &stored_key, &found, holder);
     let free_in = match revoked {
         Ok(revoked) => revoked.free_in,
         Err(error @ RevokeError::NotRevocable { .. }) if found.details().readers.is_some() => {
@@ -56,20 +60,69 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         }
         Err(error) => return Err(error.into()),
     };
+    let mut restore_commands = Vec::new();
+    if !is_own_format(original(holder)) {
+        restore_commands.extend(endpoints.iter().map(|node| node.restore_revoked(stored_key.as_bytes())));
+    }
     if output.json {
         output.value(&json::Revoke {
             key,
             holder: holder.to_owned(),
             free_in_ms: millis(free_in),
             delete_commands: deletion.commands,
+            restore_commands,
         })?;
     } else {
         let who = found.who().unwrap_or_else(|| holder.to_owned());
         let text = format!("lock \"{key}\" is free in {}: revoked from {who}", time(free_in));
         output.line(escape_controls(&text) + "\n")?;
         deletion.show(output)?;
+        if !restore_commands.is_empty() {
+            let advice = format!(
+                "\nThe value {holder} is not redquorum's. If it is an application's data and no lock, these commands restore it:"
+            );
+            show_commands(output, &advice, &restore_commands)?;
+        }
     }
     Ok(exit::OK)
+}
+
+/// The value to revoke, as the library shows it. Fails if the user named none, and the key looks like no lock.
+fn holder_to_revoke<'a>(args: &'a Args, stored_key: &str, found: &'a LockView) -> Result<&'a str, Failure> {
+    match (args.holder.as_deref(), found.value()) {
+        // The library puts quotes around a foreign value, which the user need not repeat.
+        (Some(named), Some(value)) if value == format!("\"{named}\"") => Ok(value),
+        (Some(named), _) => Ok(named),
+        // The library itself refuses a key without an expiry, or of another type.
+        (None, Some(value))
+            if !found.looks_like_lock()
+                && value.starts_with('"')
+                && found.remaining() != Some(Expiry::Never) =>
+        {
+            let what =
+                format!("\"{stored_key}\" was left alone: its value {value} looks like no lock's owner");
+            Err(Failure::new(exit::USAGE, "not_revocable", what).next(format!(
+                "check --prefix and the name; if it is a lock, add --holder {}",
+                shell_quote(value)
+            )))
+        }
+        // An empty value matches nothing, and the library's error then explains the lock's state.
+        (None, value) => Ok(value.unwrap_or_default()),
+    }
+}
+
+/// A holder's value without quotes, as it was before any revocation.
+fn original(holder: &str) -> &str {
+    holder.trim_matches('"').trim_start_matches("revoked:")
+}
+
+fn is_own_format(value: &str) -> bool {
+    value.len() == 32 && value.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'A'..=b'F'))
+}
+
+fn show_commands(output: &Output, advice: &str, commands: &[String]) -> Result<(), Failure> {
+    output.line(advice)?;
+    pasteable(commands).iter().try_for_each(|command| output.line(format!("  {command}")))
 }
 
 /// Selects the lock to revoke: the named one, or the semaphore's permit whose value is `--holder`.
@@ -119,8 +172,8 @@ struct Deletion {
 }
 
 impl Deletion {
-    fn of(config: &Config, name: &str, found: &LockView, holder: &str) -> Self {
-        let owner = holder.trim_matches('"').trim_start_matches("revoked:");
+    fn of(endpoints: &[Endpoint], key: &str, found: &LockView, holder: &str) -> Self {
+        let owner = original(holder);
         let is_owner = owner.len() == 32 && owner.bytes().all(|byte| byte.is_ascii_hexdigit());
         let (risk, value) = match found.details().readers {
             Some(_) => (
@@ -132,13 +185,10 @@ impl Deletion {
                 format!("revoked:{}", if is_owner { owner } else { "" }),
             ),
         };
-        let key = format!("{}{name}", config.prefix);
-        let nodes = config.all_nodes().filter_map(|node| config.endpoint(node));
-        Self { risk, commands: nodes.map(|node| node.delete_if(key.as_bytes(), &value)).collect() }
+        Self { risk, commands: endpoints.iter().map(|node| node.delete_if(key.as_bytes(), &value)).collect() }
     }
 
     fn show(&self, output: &Output) -> Result<(), Failure> {
-        output.line(self.risk)?;
-        pasteable(&self.commands).iter().try_for_each(|command| output.line(format!("  {command}")))
+        show_commands(output, self.risk, &self.commands)
     }
 }

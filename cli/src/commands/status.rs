@@ -185,8 +185,12 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
     }
     output.show(&table)?;
     if !endless.is_empty() {
-        output
-            .line("\nA key without an expiry stays until it is deleted. If its holder is gone, delete it:")?;
+        output.line(if found.looks_like_lock() {
+            "\nA key without an expiry stays until it is deleted. If its holder is gone, delete it:"
+        } else {
+            "\nThis looks like an application's data, so check --prefix and the name. Only if it is a lock whose holder is \
+             gone, delete it:"
+        })?;
         let key = format!("{}{key}", config.prefix);
         let commands: Vec<_> =
             endless.iter().map(|endpoint| endpoint.delete_if_no_ttl(key.as_bytes())).collect();

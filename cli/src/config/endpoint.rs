@@ -110,6 +110,13 @@ impl Endpoint {
         self.eval(&format!("return {found}==[[{value}]] and redis.call([[DEL]],KEYS[1])"), key)
     }
 
+    /// A command that undoes the revocation of `key`, and keeps its TTL. It leaves any other value alone.
+    pub fn restore_revoked(&self, key: &[u8]) -> String {
+        const SCRIPT: &str = "local v=redis.call([[GET]],KEYS[1]) return v and v:sub(1,8)==[[revoked:]] and \
+                              redis.call([[SET]],KEYS[1],v:sub(9),[[XX]],[[KEEPTTL]])";
+        self.eval(SCRIPT, key)
+    }
+
     fn eval(&self, script: &str, key: &[u8]) -> String {
         let cli = self.cli() + &self.database();
         match readable(key) {

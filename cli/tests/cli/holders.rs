@@ -15,7 +15,7 @@ fn client() -> String {
 }
 
 /// Runs the `redis-cli` commands in this output, as a person would.
-fn paste(printed: &str) {
+pub fn paste(printed: &str) {
     let commands: Vec<_> = printed.lines().filter(|line| line.starts_with("  redis-cli")).collect();
     assert_eq!(commands.len(), 3, "{printed}");
     let script = commands.join("\n").replace("redis-cli", &client());

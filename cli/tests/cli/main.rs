@@ -26,6 +26,7 @@ mod process;
 mod run;
 mod schedules;
 mod schema;
+mod shared_server;
 mod status;
 mod streams;
 mod support;

@@ -16,6 +16,13 @@ use crate::protocol::quorum::{NodeSet, Quorum, majority};
 /// show it without truncation.
 const MAX_VALUE: usize = 63 - TOMBSTONE.len();
 
+/// The shortest owners of other libraries: PHP's `uniqid()` in hexadecimal, and otherwise 16 characters.
+const MIN_HEX_LEN: usize = 13;
+const MIN_TOKEN_LEN: usize = 16;
+
+/// The usual lengths of an owner that is stored as raw bytes.
+const RANDOM_BYTE_LENGTHS: [usize; 4] = [16, 20, 24, 32];
+
 /// Why a revocation does not begin.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Obstacle {
@@ -77,6 +84,40 @@ pub fn free_in(quorum: Quorum, replies: &[Reply]) -> Option<Duration> {
     })
 }
 
+/// Whether a value may be the owner of a lock, of any Redlock library. All of them store a random token, some with a
+/// host name or metadata beside it. An application's session token passes too, but no counter, word, date or JSON text.
+pub fn may_be_owner(value: &HolderValue) -> bool {
+    let value = match original(value) {
+        HolderValue::Owner(_) | HolderValue::Unnamed => return true,
+        HolderValue::NotALock => return false,
+        HolderValue::Foreign(value) => value,
+    };
+    match std::str::from_utf8(&value) {
+        _ if *value == *READERS => true,
+        Ok(text) if !text.contains(char::is_control) => {
+            let is_separator = |char: char| !char.is_ascii_alphanumeric() && !"+/=-_".contains(char);
+            !text.starts_with(['{', '[', '"']) && text.split(is_separator).any(is_random_token)
+        }
+        _ => RANDOM_BYTE_LENGTHS.contains(&value.len()),
+    }
+}
+
+/// Whether the text looks like random bytes in hexadecimal, base 36, base 62 or base 64, or like a UUID.
+fn is_random_token(text: &str) -> bool {
+    let has = |class: fn(&u8) -> bool| text.as_bytes().iter().any(class);
+    let has_mixed_case = has(u8::is_ascii_lowercase) && has(u8::is_ascii_uppercase);
+    if text.len() >= MIN_TOKEN_LEN && has_mixed_case {
+        return true;
+    }
+    text.split('_').any(|part| {
+        let has_letter = part.contains(|char: char| char.is_ascii_alphabetic());
+        let is_hex = part.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+        let is_base_36 = part.bytes().all(|byte| byte.is_ascii_alphanumeric())
+            && part.contains(|char: char| char.is_ascii_digit());
+        has_letter && ((is_hex && part.len() >= MIN_HEX_LEN) || (is_base_36 && part.len() >= MIN_TOKEN_LEN))
+    })
+}
+
 fn original(value: &HolderValue) -> HolderValue {
     value.revoked().unwrap_or_else(|| value.clone())
 }
@@ -86,4 +127,45 @@ fn without_tombstone(mut reply: Reply) -> Reply {
         holder.value = original(&holder.value);
     }
     reply
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn random_tokens_may_be_owners_and_application_values_may_not() {
+        let owners: [&[u8]; 11] = [
+            b"0123456789ABCDEF0123456789ABCDEF",
+            b"9f86d081884c7d659a2feaa0c55ad015",
+            b"1b4e28ba-2fa1-11d2-883f-0016d3cca427",
+            b"1b4e28ba-2fa1-11d2-883f-0016d3cca427:17",
+            b"n4bQgYhMfWWaL+qgxVrQFQ==",
+            b"kZqPwXbTyNcVrLmAoEsDgH",
+            b"k3q9w1b7y2n8c4v6",
+            b"65a1f3c2d4e5b",
+            b"web-3_4711_9f86d081884c7d659a2feaa0c55ad015",
+            &[0x9f; 20],
+            b"revoked:9f86d081884c7d659a2feaa0c55ad015",
+        ];
+        let others: [&[u8]; 12] = [
+            b"",
+            b"17",
+            b"1735435846123456789",
+            b"3.141592653589793238",
+            b"waiting_for_confirmation",
+            b"order-2027-01-31-0042",
+            b"2027-01-31T19:30:00Z",
+            b"alice.miller@example.com",
+            b"The quick brown fox jumps",
+            br#"{"id":"9f86d081884c7d659a2feaa0c55ad015"}"#,
+            &[0x80, 4, 0x95, 5, 0],
+            b"revoked:17",
+        ];
+        for (values, expected) in [(&owners[..], true), (&others[..], false)] {
+            for value in values {
+                assert_eq!(may_be_owner(&HolderValue::read(value)), expected, "{}", value.escape_ascii());
+            }
+        }
+    }
 }

@@ -121,6 +121,8 @@ pub struct Revoke {
     pub free_in_ms: f64,
     /// Shell commands that free the lock at once. They can cause two holders unless the current holder is dead.
     pub delete_commands: Vec<String>,
+    /// Shell commands that put the value back, in case it was an application's data. Empty for a lock of redquorum.
+    pub restore_commands: Vec<String>,
 }
 
 /// A lock on one node.
