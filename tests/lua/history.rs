@@ -9,7 +9,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
-use redquorum::node::store::{QueueRecord, Store};
+use redquorum::node::store::{PollRecord, QueueRecord, Store};
 use redquorum::protocol::fencing::{Carry, Counter, END, Fence, FencingToken, Retention};
 use redquorum::protocol::message::{ClientId, Holder, HolderValue, Key, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
@@ -784,7 +784,7 @@ impl Drawing {
                 let data = spoiled.clone().map_or(Data::Other, Data::Text);
                 kept.insert(helper(&key, "fence"), Kept { data, left: None });
             }
-            let QueueRecord { entries, entries_end, polls: looks, suspended, last, polls_end } =
+            let QueueRecord { entries, entries_end, polls, suspended, last, polls_end } =
                 self.store.queue_record(&key, now);
             let member = |owner: Owner, client: ClientId| [owner.to_hex(), client.to_hex()].concat();
             if !entries.is_empty() {
@@ -792,10 +792,10 @@ impl Drawing {
                 let left = Some(entries_end.saturating_sub(millis));
                 kept.insert(helper(&key, "line"), Kept { data: Data::Ordered(entries.collect()), left });
             }
-            let mut fields: BTreeMap<_, _> = looks
+            let mut fields: BTreeMap<_, _> = polls
                 .iter()
-                .map(|(client, at, polls, entries)| {
-                    let look = format!("{}{at}{entries}", if *polls { "p" } else { "w" });
+                .map(|PollRecord { client, at, relies_on_polling, entries }| {
+                    let look = format!("{}{at}{entries}", if *relies_on_polling { "p" } else { "w" });
                     (client.to_hex().to_vec(), look.into_bytes())
                 })
                 .collect();

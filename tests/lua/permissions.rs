@@ -117,8 +117,8 @@ impl Drawing {
                 let stands_in_it = entries.iter().any(|entry| entry.0 == *owner);
                 entries.retain(|entry| entry.0 != *owner);
                 let lives = |client: ClientId| {
-                    let look = polls.iter().find(|(other, ..)| *other == client);
-                    look.is_some_and(|(_, at, ..)| self.now / 1_000 <= at + SILENT_AFTER.as_millis() as u64)
+                    let poll = polls.iter().find(|poll| poll.client == client);
+                    poll.is_some_and(|poll| self.now / 1_000 <= poll.at + SILENT_AFTER.as_millis() as u64)
                 };
                 let first = entries.iter().position(|(_, client, _)| lives(*client))?;
                 if first + 1 != entries.len() {

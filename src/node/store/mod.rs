@@ -20,7 +20,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 
-pub use self::queue::{QueueRecord, WakeUp};
+pub use self::queue::{PollRecord, QueueRecord, WakeUp};
 
 /// The keys of one server, the queues for them, and their fencing counters.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

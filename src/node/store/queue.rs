@@ -24,6 +24,19 @@ pub struct WakeUp {
     pub key: Key,
 }
 
+/// A client's last poll, in a [`QueueRecord`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PollRecord {
+    /// The client that polled.
+    pub client: ClientId,
+    /// The time of the poll.
+    pub at: u64,
+    /// Whether the client relies on polling instead of wake-ups.
+    pub relies_on_polling: bool,
+    /// Its number of entries in the queue.
+    pub entries: u64,
+}
+
 /// A snapshot of one key's queue. Times are in milliseconds, and expiry times are inclusive.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct QueueRecord {
@@ -31,9 +44,8 @@ pub struct QueueRecord {
     pub entries: Vec<(Owner, ClientId, u64)>,
     /// The expiry of the sorted set.
     pub entries_end: u64,
-    /// For each client with queue entries: the time of its last poll, whether it relies on polling instead of wake-ups,
-    /// and its number of entries.
-    pub polls: Vec<(ClientId, u64, bool, u64)>,
+    /// The last poll of each client that has entries.
+    pub polls: Vec<PollRecord>,
     /// The clients that count as unresponsive until they poll again, and how many entries each has.
     pub suspended: Vec<(ClientId, u64)>,
     /// The waiter that last got the key from this queue, until it releases the key.
@@ -429,7 +441,14 @@ impl Store {
             polls: queue
                 .last_polls
                 .iter()
-                .filter_map(|(client, poll)| Some((*client, poll.at?, poll.polls, poll.entries)))
+                .filter_map(|(client, poll)| {
+                    Some(PollRecord {
+                        client: *client,
+                        at: poll.at?,
+                        relies_on_polling: poll.polls,
+                        entries: poll.entries,
+                    })
+                })
                 .collect(),
             suspended: queue
                 .last_polls

@@ -117,30 +117,51 @@ impl Reading {
         uptime: Option<Duration>,
         drift: Drift,
     ) -> u64 {
-        let ago = |age: Duration| self.time.saturating_sub(age.as_micros().try_into().unwrap_or(u64::MAX));
-        let recorded = self.term().map(|term| term.since);
         // `WAIT` does not say which replicas acknowledged, so assume the most recently connected ones. The `spare`
         // newest of them can be disregarded, because only `confirm` acknowledgements are needed.
         let spare = self.acks.saturating_sub(confirm);
+        let mut since = self.time;
+        if let Some(link) = self.newest_link_after(spare) {
+            since = since.min(self.link_loyal_since(&link, primary_since));
+        }
 
-        let by_count = recorded.filter(|_| self.new_links().is_some_and(|new| new <= spare));
-
-        let newest_verified = self.term().and_then(|term| Some((term.verified?.newest_link, term.since)));
-        let mut links = self.links.clone().unwrap_or_default();
-        links.retain(|link| !link.is_syncing);
-        links.sort_unstable_by_key(|link| std::cmp::Reverse(link.id));
-        let by_link = links.get(spare as usize).map(|link| match newest_verified {
-            Some((newest, since)) if link.id <= newest => since,
-            _ => ago(link.age).max(primary_since),
-        });
-
+        let Some(term) = self.term() else { return since };
+        if self.new_links().is_some_and(|new| new <= spare) {
+            since = since.min(term.since);
+        }
         // A replica that follows another primary adopts that primary's replication ID, and needs a full synchronisation
         // to return. Only a restart from an older snapshot could restore its former ID. So if all synchronisations were
         // partial, the replica has followed no other primary since it started.
-        let started =
-            uptime.filter(|_| self.has_only_partial_syncs()).map(|it| ago(it - drift.share(it).min(it)));
-        let by_uptime = started.zip(recorded).map(|(started, since)| started.max(since));
+        if let Some(uptime) = uptime
+            && self.has_only_partial_syncs()
+        {
+            let started = self.ago(uptime.saturating_sub(drift.share(uptime)));
+            since = since.min(started.max(term.since));
+        }
+        since
+    }
 
-        [by_count, by_link, by_uptime].into_iter().flatten().fold(self.time, u64::min)
+    /// The newest link of a synchronised replica, if the `spare` newest are disregarded.
+    fn newest_link_after(&self, spare: u64) -> Option<Link> {
+        let mut links = self.links.clone()?;
+        links.retain(|link| !link.is_syncing);
+        links.sort_unstable_by_key(|link| std::cmp::Reverse(link.id));
+        links.into_iter().nth(spare as usize)
+    }
+
+    /// A link that an earlier reading has verified is loyal since the term began, and any other since it connected.
+    fn link_loyal_since(&self, link: &Link, primary_since: u64) -> u64 {
+        if let Some(term) = self.term()
+            && let Some(verified) = term.verified
+            && link.id <= verified.newest_link
+        {
+            return term.since;
+        }
+        self.ago(link.age).max(primary_since)
+    }
+
+    /// The server's time, `age` before this reading.
+    fn ago(&self, age: Duration) -> u64 {
+        self.time.saturating_sub(age.as_micros().try_into().unwrap_or(u64::MAX))
     }
 }

@@ -40,13 +40,12 @@ pub struct Memory {
     delay: Option<RestartDelay>,
     /// When the restart delay ends.
     votes_from: Instant,
-    /// When the restart delay caused by a forward clock step ends. It is separate from `votes_from`, because this delay
-    /// is withdrawn if the jump turns out to be a pause of the client.
-    clock_delay_until: Instant,
+    /// Separate from `votes_from`, because it is withdrawn if the jump turns out to be a pause of the client.
+    step: StepEffects,
     lacks_marker: bool,
     run: Option<Run>,
-    /// The send time and the reply time of the probe that read `run`.
-    run_probed: (Instant, Instant),
+    /// The probe that read `run`.
+    run_probe: RoundTrip,
     /// A ring buffer of earlier run IDs, indexed by `run_changes`.
     earlier_runs: [Option<Id>; RUN_HISTORY_LEN],
     run_changes: usize,
@@ -58,23 +57,73 @@ pub struct Memory {
     marker: Option<Marker>,
     probe_counter: ProbeCounter,
     last_probe_sent: Option<Instant>,
-    /// The node's time at the last probe, and when that probe was sent and answered.
-    time: Option<(u64, Instant, Instant)>,
+    /// The node's clock at the last probe that read it.
+    clock: Option<ClockSample>,
     /// The forward jump that the last probe showed, if any.
     jump: Option<Jump>,
     /// The most recent forward jump of the node's clock. Cleared if a pause of the client's clock explains it.
     unexplained_jump: Option<Jump>,
-    /// The values that `clock_delay_until` and `pending_step` had before `unexplained_jump`. They are restored if that
-    /// jump turns out to be a pause of the client's clock.
-    before_jump: (Instant, Option<(Id, Instant)>),
+    /// The value of `step` before `unexplained_jump`. It is restored if that jump turns out to be a pause of the client's
+    /// clock.
+    step_before_jump: StepEffects,
     /// The last pause of the client's clock that has been applied to the times in this struct.
     applied_pause: Option<Paused>,
     /// The ID of a marker that must be replaced, because the node may have lost data since it was written. New clients
     /// could not detect that loss in any other way.
     outdated_marker: Option<Id>,
-    /// The ID of the node's marker when its clock jumped forward, and when the jump was seen. Unless the jump turns out
-    /// to be a pause of the client within [`CLOCK_SETTLES`], that marker must be replaced.
-    pending_step: Option<(Id, Instant)>,
+}
+
+/// When a probe was sent and when its reply arrived. The node executed it in between.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+struct RoundTrip {
+    sent: Instant,
+    received: Instant,
+}
+
+impl RoundTrip {
+    fn of(reading: &Reading) -> Self {
+        Self { sent: reading.sent, received: reading.received }
+    }
+}
+
+/// One reading of a node's clock.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct ClockSample {
+    /// The node's time in microseconds.
+    time: u64,
+    probe: RoundTrip,
+}
+
+impl ClockSample {
+    /// The same sample on the client's corrected clock, unless it may have been taken on either side of the pause.
+    fn corrected_for(self, pause: Paused) -> Option<Self> {
+        let sent = pause.on_corrected(self.probe.sent)?;
+        let received = pause.on_corrected(self.probe.received)?;
+        Some(Self { probe: RoundTrip { sent, received }, ..self })
+    }
+}
+
+/// The consequences of forward jumps of a node's clock.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+struct StepEffects {
+    /// When the restart delay that they caused ends.
+    delay_until: Instant,
+    suspect: Option<SuspectMarker>,
+}
+
+/// The marker that a node had when its clock jumped forward. Unless the jump turns out to be a pause of the client within
+/// [`CLOCK_SETTLES`], it must be replaced.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct SuspectMarker {
+    id: Id,
+    jump_seen: Instant,
+}
+
+/// What the previous probe showed.
+#[derive(Clone, Copy)]
+struct PreviousProbe {
+    marker: Option<Marker>,
+    time: Option<u64>,
 }
 
 impl Memory {
@@ -92,19 +141,19 @@ impl Memory {
     /// Applies a probe. If the probe postpones the node's vote, returns the reason.
     pub fn handle_reading(&mut self, reading: &Reading) -> Option<Evidence> {
         let mut bound = AgeBound { age: None, cause: Evidence::Restarted, is_hidden: false };
-        let before = (self.marker, self.time.map(|(time, ..)| time));
+        let before = PreviousProbe { marker: self.marker, time: self.clock.map(|sample| sample.time) };
         let same_marker = self.check_marker(reading, &mut bound);
         self.check_run(reading, same_marker, &mut bound);
         let ahead = self.check_clock(reading, &mut bound);
         self.is_alternating = reading.received < self.alternates_until;
         if ahead {
-            self.before_jump = (self.clock_delay_until, self.pending_step);
+            self.step_before_jump = self.step;
         }
         self.check_marker_date(before, ahead, &bound, reading);
         self.last_probe_sent = Some(reading.sent);
         let delay = self.delay?;
         if ahead {
-            self.clock_delay_until = reading.received.after(delay.min_age);
+            self.step.delay_until = reading.received.after(delay.min_age);
         }
         self.postpone_vote(&bound, reading.received).or(ahead.then_some(Evidence::ClockSet))
     }
@@ -150,7 +199,7 @@ impl Memory {
     /// Whether a clock jump has been seen, but it is not known yet whether the node's or the client's clock caused it.
     /// The next probe should then be sent early.
     pub fn awaits_clock(&self) -> bool {
-        self.pending_step.is_some()
+        self.step.suspect.is_some()
     }
 
     /// The forward jump of the node's clock, relative to the client's, that the last probe showed.
@@ -170,14 +219,10 @@ impl Memory {
             // The length of the pause is an estimate, so the client's clock may have been advanced by up to
             // `pause.within()` too much. Add that amount, so that a running restart delay does not end early.
             self.votes_from = self.votes_from.after(pause.within());
-            self.clock_delay_until = self.clock_delay_until.after(pause.within());
-            self.before_jump.0 = self.before_jump.0.after(pause.within());
+            self.step.delay_until = self.step.delay_until.after(pause.within());
+            self.step_before_jump.delay_until = self.step_before_jump.delay_until.after(pause.within());
             if !self.unexplained_jump.is_some_and(|jump| pause.matches(jump)) {
-                self.time = self.time.and_then(|(time, sent, received)| {
-                    let sent = pause.on_corrected(sent)?;
-                    let received = pause.on_corrected(received)?;
-                    Some((time, sent, received))
-                });
+                self.clock = self.clock.and_then(|sample| sample.corrected_for(pause));
             }
         }
         let Some(jump) = self.unexplained_jump.take_if(|jump| pause.matches(*jump)) else { return false };
@@ -186,17 +231,19 @@ impl Memory {
         if cleared {
             // Restore the state from before the jump instead of clearing it: the restart delay for an earlier clock
             // step may still be running.
-            (self.clock_delay_until, self.pending_step) = self.before_jump;
+            self.step = self.step_before_jump;
         } else {
-            self.clock_delay_until = self.clock_delay_until.after(by);
-            self.pending_step = self.pending_step.filter(|_| pause.is_certain());
+            self.step.delay_until = self.step.delay_until.after(by);
+            self.step.suspect = self.step.suspect.filter(|_| pause.is_certain());
         }
         // The probe that showed the jump was timed on the uncorrected clock, and so was any restart delay that the
         // probe started. Convert these times to the corrected clock.
         if self.votes_from > jump.before {
             self.votes_from = self.votes_from.after(by);
         }
-        self.time = self.time.map(|(time, sent, received)| (time, sent.after(by), received.after(by)));
+        if let Some(ClockSample { probe, .. }) = &mut self.clock {
+            *probe = RoundTrip { sent: probe.sent.after(by), received: probe.received.after(by) };
+        }
         self.last_probe_sent = self.last_probe_sent.map(|probed| probed.after(by));
         cleared
     }
@@ -251,7 +298,7 @@ impl Memory {
         let mut is_durable_restart = false;
         if let Some(run) = reading.run {
             self.run = Some(run);
-            self.run_probed = (reading.sent, reading.received);
+            self.run_probe = RoundTrip::of(reading);
             let was_durable = before.is_some_and(|before| before.durable);
             let replaced = restarted && self.is_replaced(run, reading);
             let is_continuous = !restarted
@@ -305,8 +352,8 @@ impl Memory {
         let (Some(earlier), Some(uptime), None) = (before.uptime, run.uptime, before.id.and(run.id)) else {
             return false;
         };
-        let shortest = reading.sent.since(self.run_probed.1);
-        let longest = reading.received.since(self.run_probed.0);
+        let shortest = reading.sent.since(self.run_probe.received);
+        let longest = reading.received.since(self.run_probe.sent);
         let tolerance =
             2 * UPTIME_ROUNDING + self.delay.map_or_else(Drift::default, |delay| delay.drift).share(longest);
         uptime.saturating_add(tolerance) < earlier.saturating_add(shortest)
@@ -346,8 +393,10 @@ impl Memory {
     fn check_clock(&mut self, reading: &Reading, bound: &mut AgeBound) -> bool {
         self.jump = None;
         let Some(time) = reading.time else { return false };
-        let before = self.time.replace((time, reading.sent, reading.received));
-        let Some((earlier, sent, received)) = before else { return false };
+        let before = self.clock.replace(ClockSample { time, probe: RoundTrip::of(reading) });
+        let Some(ClockSample { time: earlier, probe: RoundTrip { sent, received } }) = before else {
+            return false;
+        };
         let shortest = reading.sent.since(received);
         let longest = reading.received.since(sent);
         let drift = self.delay.map_or_else(Drift::default, |delay| delay.drift);
@@ -372,31 +421,24 @@ impl Memory {
     /// change or a forward clock step. A restart or a missing marker needs no such flag, since new clients see those
     /// themselves.
     ///
-    /// `before` holds the marker and the node's time from the previous probe. `ahead` is true if the node's clock has
-    /// jumped forward since then.
-    fn check_marker_date(
-        &mut self,
-        before: (Option<Marker>, Option<u64>),
-        ahead: bool,
-        bound: &AgeBound,
-        reading: &Reading,
-    ) {
+    /// `ahead` is true if the node's clock has jumped forward since the probe `before`.
+    fn check_marker_date(&mut self, before: PreviousProbe, ahead: bool, bound: &AgeBound, reading: &Reading) {
         // If several servers alternate behind this address, only this client's route is at fault. Replacing their
         // markers would start a restart delay for the clients that reach them directly.
         let Some(marker) = self.marker.filter(|_| !self.is_alternating) else { return };
-        let (known, time) = before;
         // If the marker was written after the previous probe, it already accounts for this loss.
-        let renewed = known.is_none_or(|known| known.id != marker.id) && time <= Some(marker.since);
+        let renewed =
+            before.marker.is_none_or(|known| known.id != marker.id) && before.time <= Some(marker.since);
         if bound.is_hidden && !renewed {
             self.outdated_marker = Some(marker.id);
         }
-        if let Some((marker, _)) =
-            self.pending_step.take_if(|(_, noticed)| reading.sent.since(*noticed) >= CLOCK_SETTLES)
+        if let Some(suspect) =
+            self.step.suspect.take_if(|suspect| reading.sent.since(suspect.jump_seen) >= CLOCK_SETTLES)
         {
-            self.outdated_marker = Some(marker);
+            self.outdated_marker = Some(suspect.id);
         }
         if ahead && !renewed {
-            self.pending_step.get_or_insert((marker.id, reading.received));
+            self.step.suspect.get_or_insert(SuspectMarker { id: marker.id, jump_seen: reading.received });
         }
     }
 
@@ -412,7 +454,7 @@ impl Memory {
         Eligibility::CountsFrom(if lacks_marker {
             Instant::FAR_FUTURE
         } else {
-            self.votes_from.max(self.clock_delay_until)
+            self.votes_from.max(self.step.delay_until)
         })
     }
 }
