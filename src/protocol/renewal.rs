@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use crate::protocol::group::CONFIRM_INTERVAL;
 use crate::protocol::lease::{Event, Lease, NotExtended};
 use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
@@ -15,20 +14,16 @@ use crate::protocol::validity::Ttl;
 /// An extension is due after a third of the TTL. The other two thirds are for retries.
 pub const INTERVAL_DIVISOR: u32 = 3;
 
-/// If the only node is a replicated group, the renewal interval is the TTL divided by this number, but no shorter than
-/// the interval at which the group's primary is confirmed. Extensions fail during a failover, so a lease should have
-/// most of its validity left when one begins.
-const GROUP_INTERVAL_DIVISOR: u32 = 10;
+/// If the only node is a replicated group, the renewal interval is the TTL divided by this number. Extensions fail during
+/// a failover, so a lease should have nearly all of its validity left when one begins.
+const GROUP_INTERVAL_DIVISOR: u32 = 40;
 
-/// A client that renews more leases than this does not use the shorter renewal interval for a replicated group. This
-/// caps the extra load at about as many extensions per second.
-const MAX_HASTENED: usize = 1_000;
+/// The lower limit of that interval, for short TTLs.
+const MIN_GROUP_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A client of a single replicated group that renews at most this many leases does so [`FEW_LEASES_SPEEDUP`] times as
-/// often. A planned failover with the servers' default settings stops extensions for 6 to 7 s, and `redquorum run` stops
-/// its command 7.4 s after the last one. So the last extension before the failover must be recent.
-const FEW_LEASES: usize = 16;
-const FEW_LEASES_SPEEDUP: u32 = 4;
+/// That interval is at least this long for each lease that the client renews. This caps the extra load at about a thousand
+/// extensions a second.
+const GROUP_INTERVAL_PER_LEASE: Duration = Duration::from_millis(1);
 
 /// An extension is brought forward at random, by up to the renewal interval divided by this number. That spreads out
 /// leases that were acquired together.
@@ -228,13 +223,7 @@ impl Schedule {
     }
 
     fn hasten(&mut self, started: Instant, leases: usize, random: u32) {
-        if leases > MAX_HASTENED {
-            return;
-        }
-        let mut interval = (self.ttl.duration() / GROUP_INTERVAL_DIVISOR).max(CONFIRM_INTERVAL);
-        if leases <= FEW_LEASES {
-            interval /= FEW_LEASES_SPEEDUP;
-        }
+        let interval = group_interval(self.ttl, leases);
         self.due = self.due.min(started.after(interval - share(interval / JITTER_DIVISOR, random)));
     }
 
@@ -247,6 +236,13 @@ impl Schedule {
 /// The longest time from the start of a confirmed round to the next extension.
 pub fn interval(ttl: Ttl) -> Duration {
     (ttl.duration() / INTERVAL_DIVISOR).max(MIN_PAUSE)
+}
+
+/// The renewal interval of a client that renews this many `leases` on a single replicated group. It applies only if
+/// it is shorter than [`interval`].
+pub fn group_interval(ttl: Ttl, leases: usize) -> Duration {
+    let for_load = GROUP_INTERVAL_PER_LEASE.saturating_mul(leases.try_into().unwrap_or(u32::MAX));
+    (ttl.duration() / GROUP_INTERVAL_DIVISOR).max(MIN_GROUP_INTERVAL).max(for_load)
 }
 
 /// Scales `whole` by the uniform number `random`, which gives a duration between zero and `whole`.
@@ -353,7 +349,7 @@ mod tests {
     fn jitter_brings_a_hastened_renewal_forward_by_up_to_a_third() {
         let lease = held(None);
         let mut renewal = Renewal::new(&lease, ttl(9_000), 0);
-        renewal.hasten(&lease, MAX_HASTENED, u32::MAX);
+        renewal.hasten(&lease, 1_000, u32::MAX);
         assert!(matches!(renewal.due(&lease), Due::Extension(due) if (at(666)..at(667)).contains(&due)));
     }
 
@@ -369,17 +365,17 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_on_a_single_group_is_renewed_early_but_at_most_once_a_second() {
-        for (millis, due) in [(30_000, 3_000), (10_000, 1_000), (6_000, 1_000), (900, 300)] {
+    fn a_lock_on_a_single_group_is_renewed_early_but_at_most_four_times_a_second() {
+        for (millis, due) in [(30_000, 750), (10_000, 250), (6_000, 250), (600, 200)] {
             let mut schedule = Schedule::new(ttl(millis), at(0), 0);
-            schedule.hasten(at(0), MAX_HASTENED, 0);
+            schedule.hasten(at(0), 1, 0);
             assert_eq!(schedule.due, at(due), "{millis}");
         }
     }
 
     #[test]
     fn the_renewal_interval_on_a_single_group_grows_with_the_number_of_leases() {
-        for (leases, due) in [(1, 250), (16, 250), (17, 1_000), (1_000, 1_000), (1_001, 3_333)] {
+        for (leases, due) in [(1, 250), (17, 250), (251, 251), (1_000, 1_000), (usize::MAX, 3_333)] {
             let mut schedule = Schedule::new(ttl(10_000), at(0), 0);
             schedule.hasten(at(0), leases, 0);
             assert_eq!(schedule.due.since(at(0)).as_millis(), due, "{leases}");

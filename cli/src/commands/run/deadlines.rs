@@ -120,6 +120,18 @@ mod tests {
         }
     }
 
+    /// With the servers' default settings, a planned failover stops extensions for up to 7 s.
+    #[test]
+    fn the_default_stop_signal_comes_after_a_planned_failover() {
+        use redquorum::protocol::renewal::group_interval;
+        use redquorum::protocol::validity::{Drift, Ttl};
+
+        let ttl = Ttl::unchecked(crate::config::TTL);
+        let valid_until = ttl.duration() - Drift::default().allowance(ttl);
+        let failover_ends = group_interval(ttl, 1) + ms(7_000);
+        assert!(failover_ends < Deadlines::new(ttl.duration(), None).unwrap().stop_at(valid_until));
+    }
+
     /// If the stop signal comes early, for example because the key was deleted, SIGKILL follows after the grace period
     /// and not at the lock's expiry.
     #[test]

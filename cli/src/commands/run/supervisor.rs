@@ -31,8 +31,9 @@ const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
 const SUSPEND_WINDOW: Duration = Duration::from_secs(1);
 
 /// The upper limit of the default grace period after the nodes have lost the key. Another client with the default
-/// restart delay may acquire the lock 10 s after such a loss, however long this client's TTL is.
-const GRACE_AFTER_DATA_LOSS: Duration = Duration::from_secs(8);
+/// restart delay may acquire the lock one default TTL after such a loss, however long this client's TTL is. Two seconds of
+/// that are for noticing the loss and killing the command.
+const GRACE_AFTER_DATA_LOSS: Duration = crate::config::TTL.saturating_sub(Duration::from_secs(2));
 
 /// The part of the library's message that shows a key to have been lost in a failover.
 pub const FAILOVER_CAUSE: &str = "its new primary lacks";
