@@ -32,6 +32,9 @@ use crate::protocol::time::Instant;
 /// The longest sleep before the clock is reread, since timers stop during suspend.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How long a caller waits for the client's runtime to poll its sockets. It may be stalled.
+const MAX_WAIT_FOR_IO: Duration = Duration::from_millis(50);
+
 /// One client's clock.
 #[derive(Clone, Debug)]
 pub(crate) enum Clock {
@@ -60,7 +63,7 @@ struct RuntimeTimers {
     handle: Handle,
     /// Read-locked while a timer is polled, so the runtime does not stop its timers meanwhile.
     runs: Arc<RwLock<bool>>,
-    task: AbortHandle,
+    sentinel: Option<AbortHandle>,
 }
 
 struct ShutdownSentinel(Arc<RwLock<bool>>);
@@ -73,7 +76,7 @@ impl RuntimeTimers {
             let _end = end;
             std::future::pending::<()>().await;
         });
-        Self { handle, runs, task: task.abort_handle() }
+        Self { handle, runs, sentinel: Some(task.abort_handle()) }
     }
 
     /// Runs `poll` if the calling thread is inside the runtime and its timers still work.
@@ -86,7 +89,7 @@ impl RuntimeTimers {
 
 impl Drop for RuntimeTimers {
     fn drop(&mut self) {
-        self.task.abort();
+        self.sentinel.iter().for_each(AbortHandle::abort);
     }
 }
 
@@ -119,12 +122,22 @@ const TEST_CLOCK_START: Instant = Instant::from_nanos(1_700_000_000_000_000_000)
 impl Clock {
     /// The machine's clock, without a correction.
     pub(crate) fn system(runtime: Handle) -> Self {
+        Self::steady(RuntimeTimers::new(runtime))
+    }
+
+    /// The same for a client's own runtime. Nobody is inside that one when it ends, so it needs no sentinel task, which
+    /// would delay its end for as long as a future holds the clock.
+    pub(crate) fn system_on_own_thread(handle: Handle) -> Self {
+        Self::steady(RuntimeTimers { handle, runs: Arc::new(RwLock::new(true)), sentinel: None })
+    }
+
+    fn steady(timers: RuntimeTimers) -> Self {
         let forward = Arc::new(Correction {
             nanos: AtomicU64::new(0),
             times: AtomicU64::new(0),
             changed: watch::Sender::new(()),
         });
-        Self::System(Steady { runtime: Arc::new(RuntimeTimers::new(runtime)), forward })
+        Self::System(Steady { runtime: Arc::new(timers), forward })
     }
 
     /// Corrects for a pause of the clock, which moves every existing deadline closer by `by`. Test clocks ignore it.
@@ -241,9 +254,16 @@ impl Clock {
 
     /// Gives the node tasks time to read and write their sockets. A plain yield would not do: they may run on other threads.
     pub(crate) async fn yield_to_io(&self) {
-        if let Self::System(steady) = self {
-            sleep_on(&steady.runtime, Duration::from_millis(1)).await;
+        let Self::System(steady) = self else { return };
+        // In the client's runtime, a timer fires only after the sockets have been polled. Other timers prove nothing.
+        let turn = steady.runtime.handle.spawn(async {
+            tokio::time::sleep(Duration::from_millis(1)).await;
             tokio::task::yield_now().await;
+        });
+        tokio::select! {
+            biased;
+            _ = turn => {}
+            () = sleep_on(&steady.runtime, MAX_WAIT_FOR_IO) => {}
         }
     }
 

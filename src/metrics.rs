@@ -27,6 +27,23 @@ mod on {
     use crate::protocol::message::Reply;
     use crate::protocol::time::Instant;
 
+    /// The address of the recorder that this thread reports to.
+    fn current_recorder() -> usize {
+        ::metrics::with_recorder(|recorder| std::ptr::from_ref(recorder).addr())
+    }
+
+    /// The address of the recorder of threads that have none of their own. Only a new thread can tell.
+    fn default_recorder() -> Option<usize> {
+        std::thread::Builder::new().spawn(current_recorder).ok()?.join().ok()
+    }
+
+    /// Whether a recorder is set for this thread only.
+    pub(crate) fn has_local_recorder() -> bool {
+        // Read twice, since a global recorder may be installed meanwhile.
+        let before = current_recorder();
+        default_recorder().is_some_and(|default| default != before) && before == current_recorder()
+    }
+
     /// Registers units and descriptions with the current recorder.
     pub(crate) fn describe() {
         describe_counter!("redquorum_acquires_total", Unit::Count, "Finished acquires, by outcome");
@@ -342,6 +359,10 @@ mod off {
 
     #[inline(always)]
     pub(crate) fn describe() {}
+
+    pub(crate) fn has_local_recorder() -> bool {
+        false
+    }
 
     #[derive(Debug)]
     pub(crate) struct Waiting(());

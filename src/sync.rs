@@ -7,10 +7,7 @@
 pub(crate) use std::sync::Condvar;
 pub(crate) use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 pub(crate) use std::sync::{Mutex, MutexGuard};
-#[cfg(feature = "blocking")]
 pub(crate) use std::thread;
 pub(crate) use std::thread::yield_now;
 
-#[cfg(feature = "blocking")]
-pub(crate) use tokio::sync::oneshot;
-pub(crate) use tokio::sync::{Notify, mpsc, watch};
+pub(crate) use tokio::sync::{Notify, mpsc, oneshot, watch};

@@ -67,7 +67,6 @@ mod primitives;
 mod request;
 mod runtime;
 mod signal;
-mod worker;
 
 use std::fmt;
 use std::sync::Arc;
@@ -84,8 +83,10 @@ use self::runtime::Runtime;
 use crate::client::error::{AcquireError, BuildError, ChangeError, InvalidRequest, WithLockError};
 use crate::client::parts::LockParts;
 use crate::client::report::Inspection;
+use crate::client::start::start_thread;
 use crate::client::status::NodeStatus;
 use crate::client::{IntoNode, RedlockBuilder};
+use crate::runtime::executor::Executor;
 
 /// A client that takes locks on a majority of independent nodes. Its calls block.
 ///
@@ -122,11 +123,12 @@ impl RedlockBuilder {
     ///
     /// # Errors
     ///
-    /// As with [`RedlockBuilder::build`]; and [`BuildError::NoThread`].
+    /// As with [`RedlockBuilder::build`].
     pub fn build_blocking(self) -> Result<Redlock, BuildError> {
-        let runtime = Runtime::start().map_err(|error| BuildError::NoThread(error.to_string()))?;
+        let runtime = Runtime(start_thread()?);
+        let inner = self.validate()?.start(Executor::borrowing(&runtime.0));
         // `wait` returns `None` only after a fork, and this runtime was just started.
-        let inner = runtime.wait(self.build()).unwrap_or(Err(BuildError::NoRuntime))?;
+        runtime.wait(inner.finish_building()).unwrap_or(Err(BuildError::NoRuntime))?;
         Ok(Redlock { inner, runtime: Arc::new(runtime) })
     }
 }

@@ -1,21 +1,12 @@
 //! The client's builder, which collects and validates nodes and settings.
 
-use std::net::{Ipv4Addr, UdpSocket};
-use std::panic::catch_unwind;
-use std::sync::Arc;
 use std::time::Duration;
 
-use uuid::Uuid;
-
 use crate::client::Redlock;
-use crate::client::address::{IntoNode, NodeAddress, collect_list, entries_of};
-use crate::client::connect::{connected, refuse_if_behind};
-use crate::client::epochs::{Epochs, Settings};
+use crate::client::address::{IntoNode, NodeAddress, entries_of};
 use crate::client::error::BuildError;
-use crate::client::lists::Lists;
 use crate::clock::Clock;
-use crate::config::{Config, Delay, InvalidRequest};
-use crate::node::Address;
+use crate::config::{Config, Delay};
 use crate::protocol::validity::Drift;
 use crate::protocol::wait_strategy::Wait;
 
@@ -43,12 +34,12 @@ use crate::protocol::wait_strategy::Wait;
 pub struct RedlockBuilder {
     pub(super) nodes: Vec<Result<NodeAddress, BuildError>>,
     /// The next node list, during a reconfiguration.
-    next: Vec<Result<NodeAddress, BuildError>>,
+    pub(super) next: Vec<Result<NodeAddress, BuildError>>,
     pub(super) config: Config,
-    client_name: Option<String>,
-    lazy: bool,
+    pub(super) client_name: Option<String>,
+    pub(super) uses_current_runtime: bool,
     /// `None` for the system clock.
-    clock: Option<Clock>,
+    pub(super) clock: Option<Clock>,
 }
 
 impl Redlock {
@@ -86,7 +77,7 @@ impl RedlockBuilder {
             next: Vec::new(),
             config: Config::default(),
             client_name: None,
-            lazy: false,
+            uses_current_runtime: false,
             clock: None,
         }
     }
@@ -367,12 +358,27 @@ impl RedlockBuilder {
     }
 
     /// Lets [`build`](Self::build) return without waiting for any node. The client connects in the background. Until a
-    /// quorum is connected, acquires wait or fail.
+    /// quorum is connected, acquires wait or fail. A call that does not wait still allows for the first connection attempts.
     ///
     /// Use it if your service must start while the nodes are down. The price is that wrong addresses, wrong passwords
     /// and a stale node list do not fail at start-up.
     pub fn lazy(mut self) -> Self {
-        self.lazy = true;
+        self.config.is_lazy = true;
+        self
+    }
+
+    /// Runs connections, timers and renewal on the Tokio runtime in which the client is built, instead of on a thread of its
+    /// own. This saves the thread, and two thread switches in each round.
+    ///
+    /// Use it only if nothing ever blocks that runtime: one task that blocks its worker for two thirds of the TTL can lose the
+    /// client's renewed locks, even while other workers are idle. The client ends with the runtime, so call
+    /// [`close`](Redlock::close) before that.
+    ///
+    /// Two kinds of client always stay on the runtime: one with in-memory nodes, so that paused time works, and one that is
+    /// built in a current-thread runtime under a thread-local `metrics` recorder, which no other thread can reach. A blocking
+    /// client ignores this setting.
+    pub fn on_current_runtime(mut self) -> Self {
+        self.uses_current_runtime = true;
         self
     }
 
@@ -403,52 +409,45 @@ impl RedlockBuilder {
     /// # Errors
     ///
     /// [`BuildError::NotConnected`] if too few nodes are reachable. [`BuildError::OtherLists`] if this client has
-    /// missed a reconfiguration. [`BuildError::NoRuntime`] outside a Tokio runtime, or in one without timers or I/O.
-    /// The other errors name an invalid setting.
+    /// missed a reconfiguration. [`BuildError::NoThread`] if the operating system refuses the client's thread. The
+    /// other errors name an invalid setting.
     ///
-    /// Detecting missing timers or I/O involves a panic inside Tokio, which is caught but printed. With `panic =
+    /// With [`on_current_runtime`](Self::on_current_runtime), also [`BuildError::NoRuntime`] outside a Tokio runtime, or in one
+    /// without timers or I/O. Detecting the latter involves a panic inside Tokio, which is caught but printed. With `panic =
     /// "abort"` it ends the process.
     ///
     /// # Cancellation safety
     ///
     /// Dropping the future closes the connections.
     pub async fn build(self) -> Result<Redlock, BuildError> {
-        let lists = Lists::new(collect_list("node", self.nodes)?, collect_list("next node", self.next)?)?;
-        self.config.check(lists.quorum)?;
-        lists.check_prefix(&self.config.prefix)?;
-        let delay = self.config.delay()?;
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return Err(BuildError::NoRuntime) };
-        if !has_drivers(lists.addresses.iter().any(Address::is_remote)) {
-            return Err(BuildError::NoRuntime);
-        }
-        let clock = self.clock.or_else(|| lists.addresses.iter().find_map(Address::clock));
-        let clock = clock.unwrap_or_else(|| Clock::system(runtime.clone()));
-        let client_name = self.client_name.unwrap_or_else(|| format!("redquorum-{}", Uuid::new_v4()));
-        if !client_name.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(InvalidRequest::MalformedClientName { name: client_name }.into());
-        }
-        let settings = Settings { config: self.config, delay, clock, runtime, client_name };
-        let redlock = Redlock { epochs: Arc::new(Epochs::new(settings, lists)) };
-        if !self.lazy {
-            connected(&redlock.shared()).await?;
-            refuse_if_behind(&redlock.shared()).await?;
-        }
+        let redlock = self.start()?;
+        redlock.finish_building().await?;
         Ok(redlock)
     }
-}
 
-/// Whether the current runtime has timers and, if needed, I/O. Tokio offers no query for this; using a missing driver
-/// panics. Catching that panic here spares each node task its own.
-fn has_drivers(needs_io: bool) -> bool {
-    let timers = || drop(tokio::time::sleep(Duration::ZERO));
-    let sockets = || {
-        // If no socket can be created, assume that I/O works. Connecting will report the real error.
-        let Ok(socket) = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)) else { return };
-        if socket.set_nonblocking(true).is_ok() {
-            drop(tokio::net::UdpSocket::from_std(socket));
-        }
-    };
-    catch_unwind(timers).is_ok() && (!needs_io || catch_unwind(sockets).is_ok())
+    /// Builds a [lazy](Self::lazy) client without `await`, for a `static` or a plain constructor. It needs no runtime, and
+    /// does not wait for any node.
+    ///
+    /// ```no_run
+    /// use std::sync::LazyLock;
+    ///
+    /// use redquorum::Redlock;
+    ///
+    /// static LOCKS: LazyLock<Redlock> = LazyLock::new(|| {
+    ///     Redlock::builder().node_list("10.0.0.1:6379,10.0.0.2:6379,10.0.0.3:6379").build_lazy().expect("valid settings")
+    /// });
+    ///
+    /// async fn report() -> Result<(), redquorum::Error> {
+    ///     LOCKS.run("report", async |_guard| Ok(())).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As with [`build`](Self::build), except for the errors that only the nodes can reveal.
+    pub fn build_lazy(self) -> Result<Redlock, BuildError> {
+        self.lazy().start()
+    }
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use crate::node::redis::REJECTED;
 use crate::node::{Node, State};
 use crate::protocol::lists_in_use::{Compatibility, ENTRY_LIFETIME};
 use crate::protocol::quorum::NodeId;
+use crate::protocol::time::Instant;
 use crate::runtime::shared::Shared;
 
 /// Once a quorum is connected, `build` waits for the other nodes, so that the client starts with all healthy ones. They
@@ -26,10 +27,10 @@ const READ_RECORDS_EVERY: Duration = Duration::from_millis(250);
 /// Extra time for the last of those polls.
 const GRACE_FOR_RECORDS: Duration = Duration::from_secs(1);
 
-/// Waits until a quorum is connected, and for the rest briefly or while their votes are needed. Addresses with the same run ID or marker count once.
-pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
+/// Waits up to `limit` until a quorum is connected, and for the rest briefly or while their votes are needed. Addresses with
+/// the same run ID or marker count once.
+pub(super) async fn connected(shared: &Shared, limit: Duration) -> Result<(), BuildError> {
     let began = shared.clock.now();
-    let limit = shared.config.connect_timeout();
     let mut states: Vec<_> = shared.nodes.iter().map(Node::state).collect();
     let reached = loop {
         let now: Vec<_> = states.iter_mut().map(|state| state.borrow_and_update().clone()).collect();
@@ -53,11 +54,11 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
         tokio::select! {
             biased;
             _ = futures::future::select_all(changes) => {}
-            () = shared.clock.sleep_until(began.after(if may_finish { LONGEST_CONNECT } else { limit })) => break false,
+            () = shared.clock.sleep_until(began.after(if may_finish { limit.max(LONGEST_CONNECT) } else { limit })) => break false,
         }
     };
     let waited = Duration::from_secs(shared.clock.now().since(began).as_secs());
-    let limit = shared.config.connect_timeout.unwrap_or(limit.max(waited));
+    let limit = if shared.config.connect_timeout.is_some() { limit } else { limit.max(waited) };
     // Attempts that used the whole connect timeout fail at this same moment; wait for their reasons. The result of
     // `wait_for` holds a lock and is not `Send`, so it is dropped inside the block.
     let first_attempts = states.iter_mut().map(|state| async {
@@ -73,7 +74,7 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
         let changes = states.iter_mut().map(|state| Box::pin(state.changed()));
         tokio::select! {
             biased;
-            () = shared.clock.sleep_until(began.after(limit)) => break,
+            () = shared.clock.sleep_until(began.after(shared.config.connect_timeout())) => break,
             _ = futures::future::select_all(changes) => {}
         }
     }
@@ -81,6 +82,20 @@ pub(super) async fn connected(shared: &Shared) -> Result<(), BuildError> {
     // The grace period may have completed the quorum.
     let up = shared.nodes.iter().map(|node| *node.state().borrow() == State::Up);
     if reached || is_quorum(shared, up) { Ok(()) } else { Err(not_connected(shared, limit)) }
+}
+
+/// Waits for first connection attempts while a quorum depends on them, but not beyond `until`.
+pub(super) async fn first_attempts(shared: &Shared, until: Instant) {
+    let mut states: Vec<_> = shared.nodes.iter().map(Node::state).collect();
+    while needs_connecting_node(shared, &mut states) {
+        let changes = states.iter_mut().map(|state| Box::pin(state.changed()));
+        tokio::select! {
+            biased;
+            () = shared.stop_waiting.cancelled() => return,
+            () = shared.clock.sleep_until(until) => return,
+            _ = futures::future::select_all(changes) => {}
+        }
+    }
 }
 
 /// Whether too few connected nodes may vote, as after a restart, and those that are still connecting could complete a quorum.

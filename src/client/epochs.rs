@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use crate::client::connect::connected;
+use crate::client::connect::{connected, first_attempts};
 use crate::client::error::{ChangeError, NodeTroubles};
 use crate::client::lists::Lists;
 use crate::client::status::{self, NodeStatus};
@@ -18,12 +18,12 @@ use crate::clock::Clock;
 use crate::config::Config;
 use crate::node::Node;
 use crate::node::redis::LINGER;
-use crate::protocol::restart::{PROBE_INTERVAL, RestartDelay};
+use crate::protocol::restart::PROBE_INTERVAL;
 use crate::protocol::time::Instant;
 use crate::registry::NodeTable;
 use crate::runtime::renewal::Renewal;
 use crate::runtime::shared::Shared;
-use crate::runtime::start::start;
+use crate::runtime::start::{ClientSettings, start};
 
 /// Backoff, from 1 ms to 50 ms, for polling whether locks and cleanups have ended. Polling costs only a client that
 /// closes or changes its nodes, whereas a notification would cost every release.
@@ -43,16 +43,6 @@ impl Pauses {
 /// A change of nodes logs a message after waiting this long for locks.
 const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
 
-/// The settings of a client that stay the same in all its epochs.
-#[derive(Debug)]
-pub(super) struct Settings {
-    pub(super) config: Config,
-    pub(super) delay: Option<RestartDelay>,
-    pub(super) clock: Clock,
-    pub(super) runtime: Handle,
-    pub(super) client_name: String,
-}
-
 /// The time between two changes of the nodes.
 pub(crate) struct Epoch {
     pub(crate) shared: Arc<Shared>,
@@ -63,10 +53,13 @@ pub(crate) struct Epoch {
 
 /// The present epoch of a client, and the earlier ones that have not ended.
 pub(crate) struct Epochs {
-    settings: Settings,
     in_use: RwLock<InUse>,
     /// Serializes changes.
     changing: tokio::sync::Mutex<()>,
+    /// When the client was built, if it is lazy.
+    connecting_since: Option<Instant>,
+    /// Declared last, because dropping its executor may wait for the tasks of the epochs.
+    settings: ClientSettings,
 }
 
 struct InUse {
@@ -76,19 +69,15 @@ struct InUse {
 }
 
 impl Epoch {
-    /// Starts the tasks of an epoch, in the client's runtime.
-    fn start(settings: &Settings, lists: Lists, before: Option<&Self>) -> Self {
-        let _inside = settings.runtime.enter();
-        let Settings { config, delay, clock, client_name, .. } = settings;
+    /// Starts the tasks of an epoch.
+    fn start(settings: &ClientSettings, lists: Lists, before: Option<&Self>) -> Self {
         let held = before.map(|before| before.shared.held.clone()).unwrap_or_default();
         let node_table = match before {
             Some(before) => before.shared.node_table.next(lists.quorum, &lists.places_in(&before.lists)),
             None => NodeTable::new(lists.quorum),
         };
-        let (config, clock, name) =
-            (config.clone(), clock.clone(), name(client_name, &lists, &config.prefix));
-        let (shared, renewal) =
-            start(lists.addresses.clone(), node_table, config, *delay, clock, &name, held);
+        let name = name(&settings.client_name, &lists, &settings.config.prefix);
+        let (shared, renewal) = start(lists.addresses.clone(), node_table, settings, &name, held);
         Self { shared, renewal, lists }
     }
 
@@ -130,11 +119,22 @@ fn name(client_name: &str, lists: &Lists, prefix: &[u8]) -> String {
 
 impl Epochs {
     /// The first epoch of a client.
-    pub(super) fn new(settings: Settings, lists: Lists) -> Self {
+    pub(super) fn new(settings: ClientSettings, lists: Lists) -> Self {
         crate::metrics::describe();
         let present = Arc::new(Epoch::start(&settings, lists, None));
         let in_use = RwLock::new(InUse { present, earlier: Vec::new() });
-        Self { settings, in_use, changing: tokio::sync::Mutex::default() }
+        let connecting_since = settings.config.is_lazy.then(|| settings.clock.now());
+        Self { settings, in_use, changing: tokio::sync::Mutex::default(), connecting_since }
+    }
+
+    /// Gives a lazy client's first connection attempts the time of one round. Without this, a call that asks the nodes only
+    /// once would fail right after the client was built.
+    pub(super) async fn first_connections(&self) {
+        let Some(since) = self.connecting_since else { return };
+        let until = since.after(self.config().timeouts(self.config().ttl).longest());
+        if self.clock().now() < until {
+            Box::pin(first_attempts(&self.present().shared, until)).await;
+        }
     }
 
     pub(super) fn config(&self) -> &Config {
@@ -147,7 +147,7 @@ impl Epochs {
     }
 
     pub(super) fn runtime(&self) -> &Handle {
-        &self.settings.runtime
+        self.settings.executor.handle()
     }
 
     pub(super) fn clock(&self) -> &Clock {
@@ -217,7 +217,7 @@ impl Epochs {
         }
         // On failure or cancellation the new epoch is dropped, which shuts it down.
         let next = Epoch::start(&self.settings, lists.clone(), Some(&present));
-        if let Err(error) = connected(&next.shared).await {
+        if let Err(error) = connected(&next.shared, self.config().connect_timeout()).await {
             still_serves(&present)?;
             // A runtime that shuts down ends its tasks one by one, so the present epoch's may still exist.
             let has_ended = next.shared.nodes.iter().any(Node::has_ended);
@@ -255,7 +255,7 @@ impl Epochs {
     /// neither delays locks nor reduces fault tolerance. A new node needs one restart delay; after that, a quorum
     /// suffices.
     async fn until_it_votes(&self, present: &Epoch, next: &Shared) -> Result<(), ChangeError> {
-        let Settings { delay, clock, config, .. } = &self.settings;
+        let ClientSettings { delay, clock, config, .. } = &self.settings;
         let delay = delay.map_or(Duration::ZERO, |delay| delay.min_age());
         // The probe interval also covers the few seconds for which a new group waits in addition.
         let longest = delay.saturating_add(PROBE_INTERVAL).saturating_add(config.connect_timeout());
@@ -293,7 +293,7 @@ impl Epochs {
         };
         // Only after the swap, so that a rejected request finds the new epoch.
         before.shared.replace();
-        self.settings.runtime.spawn(Self::see_off(Arc::downgrade(self), before));
+        self.settings.executor.spawn(Self::see_off(Arc::downgrade(self), before));
         Ok(())
     }
 

@@ -32,7 +32,7 @@ impl Redlock {
         &self,
         name: impl AsRef<[u8]>,
     ) -> Result<Vec<(usize, Inspection)>, QueryError> {
-        let shared = &*self.shared();
+        let shared = &*self.connected().await;
         let key = shared.config.key(name.as_ref())?;
         if shared.closes() || shared.is_shut_down() {
             return Err(QueryError::Closed);

@@ -114,7 +114,7 @@ impl ListRequest {
     }
 
     async fn list(self) -> Result<Listing, ListError> {
-        let shared = &*self.redlock.shared();
+        let shared = &*self.redlock.connected().await;
         if self.pattern.len() > MAX_PATTERN {
             return Err(
                 InvalidRequest::PatternTooLong { length: self.pattern.len(), maximum: MAX_PATTERN }.into()

@@ -25,6 +25,7 @@ pub(crate) mod resume;
 mod revoke;
 #[cfg(feature = "serde")]
 pub(crate) mod settings;
+pub(crate) mod start;
 pub(crate) mod status;
 mod target;
 mod topology;
@@ -68,10 +69,16 @@ pub use status::{
 /// A client that takes locks on a majority of independent nodes.
 ///
 /// Build one client per process and clone it: clones are cheap and share one connection per node. After a `fork`, build
-/// a new client in the child, or both processes would use the same connections.
+/// a new client in the child, which has a copy of the client but not its thread.
 ///
-/// When the last clone and guard are dropped, the client spends up to 500 ms sending outstanding releases and then
-/// closes its connections. Call [`Redlock::close`] to wait for the releases.
+/// Connections, timers and renewal run on a thread of the client, named `redquorum`, so work that blocks your runtime does not
+/// cost a lock. Any executor can poll the client's futures, and the client outlives the runtime in which it was built.
+/// [`RedlockBuilder::on_current_runtime`] does without the thread.
+///
+/// When the last clone and guard are dropped, the thread spends up to 500 ms on outstanding releases and then ends. The shutdown
+/// of a Tokio runtime that used the client waits for those releases, so the guards that `main` and its tasks drop are released.
+/// Without such a runtime, the last drop waits. Call [`Redlock::close`] to let work finish first, to learn whether all locks
+/// were released, and before [`std::process::exit`].
 ///
 /// | To | Use |
 /// | --- | --- |
@@ -123,7 +130,7 @@ impl Redlock {
     ///
     /// Dropping the future changes nothing.
     pub async fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, InvalidRequest> {
-        let shared = self.shared();
+        let shared = self.connected().await;
         let key = shared.config.key(key.as_ref())?;
         Ok(inspect::inspection(&shared, &key).await)
     }
@@ -234,6 +241,12 @@ impl Redlock {
     /// The shared state of the current epoch, in which new locks are acquired.
     pub(crate) fn shared(&self) -> Arc<Shared> {
         self.epochs.present().shared.clone()
+    }
+
+    /// The same, once a lazy client has had time for its first connections.
+    async fn connected(&self) -> Arc<Shared> {
+        self.epochs.first_connections().await;
+        self.shared()
     }
 
     /// Closes the client and all its clones.

@@ -147,6 +147,7 @@ impl ResumeRequest {
 
     async fn resume(self) -> Result<LockGuard, ResumeError> {
         let Self { redlock, parts, options, keeps_metadata } = self;
+        redlock.epochs.first_connections().await;
         let (epoch, params, keeping, name, resumed) = loop {
             let epoch = redlock.epochs.present();
             let shared = &epoch.shared;

@@ -53,6 +53,7 @@ impl Redlock {
     ///
     /// If the future is dropped, the revocation may or may not take effect. Repeating the call is safe.
     pub async fn revoke(&self, key: impl AsRef<[u8]>, value: &str) -> Result<Revoked, RevokeError> {
+        self.epochs.first_connections().await;
         loop {
             let epoch = self.epochs.present();
             match Self::revoke_on(&epoch.shared, key.as_ref(), value).await {
@@ -69,7 +70,7 @@ impl Redlock {
     ///
     /// If the future is dropped, the lock may or may not be freed.
     pub async fn release_revoked(&self, parts: &LockParts) -> bool {
-        let shared = self.shared();
+        let shared = self.connected().await;
         let Ok((key, owner)) = parts.read(&shared.config) else { return false };
         clear_tombstones(&shared, &key, owner).await.iter().any(Reply::is_granted)
     }

@@ -16,6 +16,7 @@ use crate::protocol::primitives::holder::MAX_METADATA;
 use crate::protocol::primitives::slots::{MAX_PERMITS, Semaphore};
 use crate::protocol::request::{self, MAX_KEYS, Spec};
 use crate::protocol::validity::Ttl;
+use crate::protocol::wait_strategy::Wait;
 use crate::runtime::acquire::acquire;
 use crate::runtime::driver::Driver;
 use crate::runtime::gate::Gate;
@@ -60,6 +61,9 @@ impl Acquired {
 
 impl Target {
     pub(super) async fn acquire(&self, epochs: &Epochs) -> Result<Acquired, AcquireError> {
+        if self.options.wait == Some(Wait::No) {
+            epochs.first_connections().await;
+        }
         let started = epochs.clock().now();
         let mut metered = metrics::Acquire::begin(self.options.metrics_kind, || started);
         loop {

@@ -37,6 +37,8 @@ pub(crate) struct Sleep<'a> {
     timer: &'a Timer,
     deadline: Instant,
     id: Option<u64>,
+    /// A copy of the registered waker. Work under a lock polls this future often, and should not take the mutex each time.
+    waker: Option<Waker>,
 }
 
 /// A timer and the process whose thread serves it.
@@ -76,7 +78,7 @@ impl Timer {
     }
 
     pub(crate) fn sleep_until(&self, deadline: Instant) -> Sleep<'_> {
-        Sleep { timer: self, deadline, id: None }
+        Sleep { timer: self, deadline, id: None, waker: None }
     }
 
     /// Blocks until the alarm rings, and wakes the futures that are due.
@@ -109,7 +111,11 @@ impl Future for Sleep<'_> {
         if system_now() >= deadline {
             return Poll::Ready(());
         }
+        if self.waker.as_ref().is_some_and(|registered| registered.will_wake(cx.waker())) {
+            return Poll::Pending;
+        }
         let waker = cx.waker().clone();
+        self.waker = Some(waker.clone());
         let mut sleepers = timer.lock();
         let id = *self.id.get_or_insert_with(|| {
             sleepers.last_id += 1;

@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 /// What a [credentials provider](crate::RedlockBuilder::credentials_provider) returns. `Debug` hides the password.
 #[derive(Clone, PartialEq, Eq)]
@@ -35,6 +37,33 @@ type Fetch = dyn Fn(&str) -> BoxFuture<'static, Result<Credentials, String>> + S
 /// Fetches the credentials for the node with a given name.
 #[derive(Clone)]
 pub(crate) struct CredentialsProvider(pub(crate) Arc<Fetch>);
+
+impl CredentialsProvider {
+    /// Runs the provider on the application's runtime for as long as that exists. It may depend on that runtime's resources,
+    /// and must not block the client's thread.
+    pub(crate) fn on(self, runtime: Handle) -> Self {
+        Self(Arc::new(move |node| {
+            let (mut sender, fetched) = oneshot::channel();
+            let node: Arc<str> = node.into();
+            let (provider, name) = (self.0.clone(), node.clone());
+            runtime.spawn(async move {
+                let credentials = tokio::select! {
+                    biased;
+                    () = sender.closed() => return,
+                    credentials = provider(&name) => credentials,
+                };
+                let _ = sender.send(credentials);
+            });
+            let provider = self.0.clone();
+            Box::pin(async move {
+                match fetched.await {
+                    Ok(credentials) => credentials,
+                    Err(_) => provider(&node).await,
+                }
+            })
+        }))
+    }
+}
 
 impl fmt::Debug for CredentialsProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

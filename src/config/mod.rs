@@ -78,6 +78,8 @@ pub(crate) struct Config {
     pub(crate) delay: Delay,
     /// Whether the client starts even if running clients have incompatible node lists.
     pub(crate) allow_other_lists: bool,
+    /// Whether `build` returns without waiting for the nodes.
+    pub(crate) is_lazy: bool,
     pub(crate) fencing_retention: Duration,
     /// Offset of this client's wall clock in microseconds, for tests.
     pub(crate) wall_clock_off: i64,
@@ -125,6 +127,7 @@ impl Default for Config {
             keeping: KeepAlive::default(),
             delay: Delay::MaxTtl,
             allow_other_lists: false,
+            is_lazy: false,
             fencing_retention: DEFAULT_FENCING_RETENTION,
             wall_clock_off: 0,
         }

@@ -19,7 +19,7 @@ use super::loss::{LOSS_LEAD_TIME, Watched};
 use super::timer::Timer;
 use crate::clock::Clock;
 use crate::metrics;
-use crate::node::Outgoing;
+use crate::node::{Node, Outgoing};
 use crate::protocol::lease::{End, Event, Lease, NotExtended};
 use crate::protocol::obstacle::Obstacle;
 use crate::protocol::quorum::NodeId;
@@ -292,6 +292,12 @@ impl Drop for Driver {
             self.postpone_release();
         }
         let lapse = self.unreported_lapse();
+        if self.is_registered
+            && self.lease.validity().is_some()
+            && self.shared.nodes.iter().any(Node::has_ended)
+        {
+            self.report_unreleased();
+        }
         self.abandon();
         if self.listening.is_some() {
             let now = self.shared.clock.now();

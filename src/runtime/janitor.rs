@@ -2,6 +2,7 @@
 //! the key's expiry settles them, and sleeps while there are none.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -11,10 +12,16 @@ use crate::metrics;
 use crate::node::{Node, Outgoing};
 use crate::protocol::in_doubt::{CleanupCounts, CleanupId, CleanupQueue};
 use crate::protocol::message::{CallId, ConnectionId, Reply};
+use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 use crate::registry::{CleanupChannel, Mailbox, Notice, Wakeups};
+use crate::runtime::executor::Leftovers;
 
-/// Runs until the client shuts down. Keys whose cleanup is still pending then are left to expire.
+/// Poll interval for the end of the calls that were open at shutdown.
+const LAST_REPLIES_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Runs until the client shuts down and its connections have closed. Returns the nodes that still have pending cleanups,
+/// whose keys are left to expire.
 pub(crate) async fn run(
     nodes: Arc<[Node]>,
     mut notices: mpsc::UnboundedReceiver<Notice>,
@@ -23,7 +30,7 @@ pub(crate) async fn run(
     shutdown: CancellationToken,
     balance: watch::Sender<CleanupCounts>,
     wakeups: Arc<Wakeups>,
-) {
+) -> NodeSet {
     let mut taken = 0;
     let balance = Published(balance);
     let mut queue = CleanupQueue::default();
@@ -46,17 +53,38 @@ pub(crate) async fn run(
         let wake = queue.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
         tokio::select! {
             biased;
-            () = shutdown.cancelled() => return,
+            () = shutdown.cancelled() => break,
             () = std::future::poll_fn(|cx| mailbox.poll_any(cx)) => {}
             notice = notices.recv() => match notice {
                 Some(notice) => {
                     take(&mut queue, &wakeups, notice, clock.now());
                     taken += 1;
                 }
-                None => return,
+                None => break,
             },
             () = clock.sleep_until(wake), if wake != Instant::FAR_FUTURE => {}
         }
+    }
+    // The connections still wait for their last replies. A release that gets none becomes a cleanup.
+    while !nodes.iter().all(Node::is_idle) {
+        clock.pause(LAST_REPLIES_POLL_INTERVAL).await;
+    }
+    notices.close();
+    while let Ok(notice) = notices.try_recv() {
+        take(&mut queue, &wakeups, notice, clock.now());
+    }
+    (0..nodes.len()).map(NodeId::new).filter(|node| queue.open_on(*node) > 0).collect()
+}
+
+/// Runs the janitor, and warns if a client that was dropped without `close` leaves enough keys to block a lock.
+pub(crate) async fn report_leftovers(
+    janitor: impl Future<Output = NodeSet>,
+    quorum: Quorum,
+    closing: CancellationToken,
+    leftovers: Leftovers,
+) {
+    if !quorum.is_reached_without(janitor.await) && !closing.is_cancelled() {
+        leftovers.warn("the client was dropped before the release of some locks was confirmed");
     }
 }
 
@@ -115,12 +143,9 @@ fn publish(balance: &Published, queue: &CleanupQueue) {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::protocol::in_doubt::{Cleanup, Doubt, MAX_CLEANUPS_PER_NODE};
     use crate::protocol::message::{ClientId, Key, NotSent, Owner};
-    use crate::protocol::quorum::NodeId;
     use crate::protocol::validity::{Drift, Ttl};
     use crate::registry::warnings::Warnings;
 

@@ -5,6 +5,7 @@ pub(crate) mod broadcast;
 pub(crate) mod cause;
 mod data_loss;
 pub(crate) mod driver;
+pub(crate) mod executor;
 pub(crate) mod gate;
 pub(crate) mod host;
 pub(crate) mod inspect;

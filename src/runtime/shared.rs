@@ -13,6 +13,7 @@ use crate::clock::Clock;
 use crate::config::Config;
 use crate::node::{Node, State};
 use crate::protocol::fencing;
+use crate::protocol::holder_view::HolderView;
 use crate::protocol::in_doubt::CleanupCounts;
 use crate::protocol::message::{Holder, HolderValue, Key, Owner};
 use crate::protocol::quorum::{NodeId, Quorum};
@@ -23,7 +24,8 @@ use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
 use crate::protocol::wait_strategy::Availability;
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
-use crate::runtime::loss::Watched;
+use crate::runtime::executor::{Executor, Leftovers};
+use crate::runtime::loss::{Lost, Watched};
 
 /// The locks that guards hold, by owner.
 pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
@@ -70,12 +72,15 @@ pub(crate) struct Shared {
     pub(crate) contended_keys: Arc<ContendedKeys>,
     pub(crate) node_table: Arc<NodeTable>,
     pub(crate) lists_in_use: Arc<ListsInUse>,
+    pub(crate) leftovers: Leftovers,
+    /// Declared last, because dropping it may wait for the tasks, which end only without the other fields.
+    pub(crate) executor: Executor,
 }
 
 impl Shared {
-    /// Whether the node tasks have ended, after `close` or with their runtime.
+    /// Whether the node tasks have ended, after `close` or with their runtime, or are missing after a `fork`.
     pub(crate) fn has_ended(&self) -> bool {
-        self.nodes.iter().all(Node::has_ended)
+        self.nodes.iter().all(Node::has_ended) || self.executor.is_elsewhere()
     }
 
     /// Whether the node tasks have ended or been told to.
@@ -234,6 +239,27 @@ impl Shared {
             && self.balance.borrow().open == 0
     }
 
+    /// Whether the release of every dropped guard has had its reply, or must wait for a node that is away.
+    pub(crate) fn has_sent_releases(&self) -> bool {
+        // A guard leaves its release to the renewal task if that is using the lease.
+        let is_unsent = |lock: &HeldLock| lock.watched.view() == HolderView::Over(Lost::Released);
+        !self.held().values().any(is_unsent)
+            && self.nodes.iter().all(Node::is_idle)
+            && (self.has_cleaned_up() || self.has_ended() || !self.nodes.iter().all(Node::is_usable))
+    }
+
+    /// Whether a quorum of connected nodes has no call outstanding.
+    pub(crate) fn is_quorum_idle(&self) -> bool {
+        let is_idle = |node: &NodeId| self.is_usable(*node) && self.nodes[node.index()].is_idle();
+        self.quorum.is_reached_by(self.quorum.all().filter(is_idle).collect())
+    }
+
+    /// Whether any guard of this client is valid.
+    pub(crate) fn holds_valid_locks(&self) -> bool {
+        let now = self.clock.now();
+        self.held().values().any(|lock| lock.watched.lost_by(now).is_none())
+    }
+
     /// Whether only cleanups remain, and their nodes have been silent for a key's whole lifetime.
     pub(crate) fn only_silent_nodes_remain(&self) -> bool {
         let CleanupCounts { open, worth_waiting, .. } = *self.balance.borrow();
@@ -269,6 +295,7 @@ pub(crate) struct Counted(Arc<Shared>);
 
 impl Counted {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        shared.executor.watch_callers_runtime();
         shared.leases.fetch_add(1, Ordering::SeqCst);
         Self(shared)
     }
@@ -277,5 +304,6 @@ impl Counted {
 impl Drop for Counted {
     fn drop(&mut self) {
         self.0.leases.fetch_sub(1, Ordering::SeqCst);
+        self.0.executor.watch_callers_runtime();
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -21,45 +22,64 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::RestartDelay;
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::data_loss;
+use crate::runtime::executor::{Executor, Leftovers};
 use crate::runtime::janitor;
 use crate::runtime::overdue;
 use crate::runtime::renewal::{self, Renewal};
 use crate::runtime::shared::{Held, Shared};
 
-/// Spawns a background task, and closes the client if the task panics. Tasks can panic in foreign code: log
-/// subscribers, metrics recorders and wakers. A client that had lost a task would look healthy, yet fail to acquire or
-/// renew.
-fn spawn(
-    (closing, shutdown): &(CancellationToken, CancellationToken),
-    task: impl Future<Output = ()> + Send + 'static,
-) {
-    let closing = closing.clone();
-    let shutdown = shutdown.clone();
-    tokio::spawn(async move {
-        if AssertUnwindSafe(task).catch_unwind().await.is_err() {
-            closing.cancel();
-            shutdown.cancel();
-            // The log subscriber may be what panicked.
-            let _ = catch_unwind(|| {
-                tracing::error!("a task of the client panicked, so the client is closed: build another one")
-            });
-        }
-    });
+/// The background tasks of an epoch, before they are spawned.
+struct Tasks {
+    closing: CancellationToken,
+    shutdown: CancellationToken,
+    futures: Vec<BoxFuture<'static, ()>>,
+}
+
+impl Tasks {
+    /// Adds a task that closes the client if it panics. Tasks can panic in foreign code: log subscribers, metrics recorders
+    /// and wakers. A client that had lost a task would look healthy, yet fail to acquire or renew.
+    fn add(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        let closing = self.closing.clone();
+        let shutdown = self.shutdown.clone();
+        self.futures.push(Box::pin(async move {
+            if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+                closing.cancel();
+                shutdown.cancel();
+                // The log subscriber may be what panicked.
+                let _ = catch_unwind(|| {
+                    tracing::error!(
+                        "a task of the client panicked, so the client is closed: build another one"
+                    )
+                });
+            }
+        }));
+    }
+}
+
+/// The settings of a client that stay the same in all its epochs.
+#[derive(Debug)]
+pub(crate) struct ClientSettings {
+    pub(crate) config: Config,
+    pub(crate) delay: Option<RestartDelay>,
+    pub(crate) clock: Clock,
+    pub(crate) executor: Executor,
+    pub(crate) client_name: String,
 }
 
 /// Starts one task per node, the janitor, the renewal task, the watch for data loss and the waiters' timer task.
 pub(crate) fn start(
     nodes: Vec<Address>,
     node_table: Arc<NodeTable>,
-    config: Config,
-    delay: Option<RestartDelay>,
-    clock: Clock,
+    settings: &ClientSettings,
     client_name: &str,
     held: Held,
 ) -> (Arc<Shared>, Arc<Renewal>) {
+    let config = settings.config.clone();
+    let delay = settings.delay;
+    let clock = settings.clock.clone();
     let closing = CancellationToken::new();
     let shutdown = CancellationToken::new();
-    let ends = (closing.clone(), shutdown.clone());
+    let mut tasks = Tasks { closing: closing.clone(), shutdown: shutdown.clone(), futures: Vec::new() };
     let (cleanups, from_nodes) = CleanupChannel::channel();
     let limits = Limits { backlog: BACKLOG };
     let contended_keys = Arc::new(ContendedKeys::default());
@@ -101,13 +121,13 @@ pub(crate) fn start(
                     node_table: node_table.clone(),
                     lists_in_use: lists_in_use.clone(),
                 };
-                spawn(&ends, redis::serve(inbox, settings, shutdown));
+                tasks.add(redis::serve(inbox, settings, shutdown));
             }
             #[cfg(feature = "testing")]
             Address::Memory(server) => {
                 let wakeups = wakeups.clone();
                 let serving = memory::serve(inbox, server, timeouts, delay, wakeups, clock, shutdown);
-                spawn(&ends, serving);
+                tasks.add(serving);
             }
         }
     }
@@ -122,16 +142,18 @@ pub(crate) fn start(
         balance,
         wakeups.clone(),
     );
-    spawn(&ends, janitor_task);
+    let leftovers = Leftovers::default();
+    let janitor_task = janitor::report_leftovers(janitor_task, quorum, closing.clone(), leftovers.clone());
+    tasks.add(janitor_task);
     let stop_waiting = closing.child_token();
     // If the runtime ends, it drops the task and this guard, which cancels `stop_waiting`.
     let alive = stop_waiting.clone().drop_guard();
-    spawn(&ends, overdue::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
+    tasks.add(overdue::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
     let (renewal, orders) = Renewal::channel();
-    spawn(&ends, renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
+    tasks.add(renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
     let watching =
         data_loss::run(nodes.clone(), node_table.clone(), renewal.clone(), clock.clone(), shutdown.clone());
-    spawn(&ends, watching);
+    tasks.add(watching);
     let shared = Shared {
         nodes,
         quorum,
@@ -154,6 +176,11 @@ pub(crate) fn start(
         contended_keys,
         node_table,
         lists_in_use,
+        leftovers,
+        executor: settings.executor.clone(),
     };
-    (Arc::new(shared), renewal)
+    let shared = Arc::new(shared);
+    settings.executor.register(&shared);
+    settings.executor.spawn_all(tasks.futures);
+    (shared, renewal)
 }

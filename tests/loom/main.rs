@@ -21,7 +21,7 @@ mod runtime;
 
 #[path = "../../src/blocking/signal.rs"]
 mod signal;
-#[path = "../../src/blocking/worker.rs"]
+#[path = "../../src/runtime/executor/worker.rs"]
 mod worker;
 
 mod admission;

@@ -193,7 +193,8 @@ impl Config {
 
     /// A client builder with all settings but no nodes.
     pub fn settings(&self) -> RedlockBuilder {
-        let mut builder = Redlock::builder().prefix(&self.prefix);
+        // Nothing blocks the CLI's runtime, so the client needs no second thread.
+        let mut builder = Redlock::builder().prefix(&self.prefix).on_current_runtime();
         builder = self.tls.configure(builder);
         if let Some(file) = &self.password_file {
             builder = file.configure(builder);

@@ -109,13 +109,14 @@ pub enum BuildError {
         /// The lists that the other clients use, as one of them spells the addresses.
         in_use: String,
     },
-    /// The client was built outside a Tokio runtime, or in one without timers or I/O.
+    /// A client that [needs the caller's runtime](crate::RedlockBuilder::on_current_runtime) was built outside a Tokio runtime,
+    /// or in one without timers or I/O.
     #[error(
         "no tokio runtime with timers and I/O here: build the client inside one (`#[tokio::main]` has them, and so has \
          `runtime::Builder` with `enable_all()`)"
     )]
     NoRuntime,
-    /// The background thread of a blocking client could not be started.
+    /// The client's thread could not be started.
     #[error("the operating system gave the client no thread: {0}")]
     NoThread(String),
     /// A root certificate, the client certificate or its key cannot be used.

@@ -34,8 +34,8 @@ pub use with_lock::WithLockError;
 
 pub use crate::config::InvalidRequest;
 
-const RUNTIME_ENDED: &str =
-    "the tokio runtime that the client was built in has ended: build a client in each runtime that uses one";
+const RUNTIME_ENDED: &str = "the tokio runtime that the client was built in has ended, or the process has forked: build another client, and without \
+     `on_current_runtime` if it must outlive its runtime";
 
 /// A human-readable description of what went wrong on each node. It includes addresses but no passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]

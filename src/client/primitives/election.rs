@@ -80,7 +80,7 @@ impl Election {
     pub async fn leader(&self) -> Result<Option<Leader>, LeaderError> {
         let mut reads = 1..MAX_LEADER_READS;
         loop {
-            let shared = self.redlock.shared();
+            let shared = self.redlock.connected().await;
             let key = shared.config.key(&self.name)?;
             if shared.closes() || shared.is_shut_down() {
                 return Err(LeaderError::Closed);

@@ -91,7 +91,7 @@ impl Redlock {
     ///
     /// [`QueryError::NoQuorum`] if too few nodes reply.
     pub async fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<JobRun>, QueryError> {
-        let shared = self.shared();
+        let shared = self.connected().await;
         let key = shared.config.key(key.as_ref())?;
         if shared.is_shut_down() {
             return Err(QueryError::Closed);

@@ -314,7 +314,7 @@ impl OnceRequest {
     /// The run that completed the period. `None` if no node that replies has one, or if a release before 0.1.1 recorded it.
     /// Dropping the future changes nothing.
     pub async fn success(&self) -> Option<JobRun> {
-        let shared = self.lock.redlock.shared();
+        let shared = self.lock.redlock.connected().await;
         let key = shared.config.key(&self.lock.target.name).ok()?;
         let params = self.params().ok()?;
         let record = record_key(&key, &shared.config.prefix, &params.period);

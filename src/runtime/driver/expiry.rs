@@ -18,6 +18,15 @@ impl Driver {
         lost.filter(|why| matches!(why, Lost::Expired | Lost::MaxHoldReached) && !std::thread::panicking())
     }
 
+    /// Warns that the lock cannot be released, because connections have ended with the caller's runtime.
+    pub(super) fn report_unreleased(&self) {
+        let is_valid =
+            self.lease.validity().is_some_and(|validity| validity.holds_at(self.shared.clock.now()));
+        if is_valid && !self.shared.closing.is_cancelled() {
+            self.shared.leftovers.warn("the client's runtime has ended before some locks were released");
+        }
+    }
+
     pub(super) fn report_lapse(&self, why: Lost) {
         let key = self.lease.key();
         let now = self.shared.clock.now();

@@ -6,7 +6,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use redquorum::{
-    AcquireError, BuildError, ChangeError, ExtendError, Lost, Redlock, ReleaseError, ResumeError,
+    AcquireError, BuildError, ChangeError, ExtendError, Lost, Redlock, RedlockBuilder, ReleaseError,
+    ResumeError,
 };
 use tokio::runtime::{Builder, Runtime};
 
@@ -60,8 +61,13 @@ fn home() -> Runtime {
     Builder::new_multi_thread().enable_all().worker_threads(1).build().unwrap()
 }
 
+/// A client that runs on the caller's runtime, and ends with it.
 async fn client(server: &harness::Server) -> Redlock {
-    Redlock::builder().node(server.url()).without_restart_delay().build().await.unwrap()
+    builder(server).on_current_runtime().build().await.unwrap()
+}
+
+fn builder(server: &harness::Server) -> RedlockBuilder {
+    Redlock::builder().node(server.url()).without_restart_delay()
 }
 
 /// Every public async function, with the lock free and with the lock held by another client.
@@ -92,9 +98,12 @@ async fn every_call(redlock: Redlock, server: &str) {
 fn every_async_method_works_on_any_executor() {
     let (home, server) = (home(), harness::Server::start());
     for (name, run) in executors() {
-        let (redlock, url) = (home.block_on(client(&server)), server.url());
+        let (on_home, building, url) = (home.block_on(client(&server)), builder(&server), server.url());
         ends(name, move || {
             run(Box::pin(async move {
+                every_call(on_home.clone(), &url).await;
+                assert!(on_home.close(Duration::from_secs(5)).await);
+                let redlock = building.build().await.unwrap();
                 every_call(redlock.clone(), &url).await;
                 assert!(redlock.close(Duration::from_secs(5)).await);
             }));
@@ -186,7 +195,7 @@ fn waiters_end_with_the_runtime_of_the_client() {
     let server = harness::Server::start();
     for old_enough in [true, false] {
         let home = home();
-        let builder = Redlock::builder().node(server.url());
+        let builder = Redlock::builder().node(server.url()).on_current_runtime();
         let builder = match old_enough {
             true => builder.without_restart_delay(),
             false => builder.restart_delay(Duration::from_secs(3_600)),
@@ -301,10 +310,10 @@ fn a_runtime_without_timers_or_io_is_refused() {
     let bare = Builder::new_current_thread;
     let runtimes = [bare().build(), bare().enable_time().build(), bare().enable_io().build()];
     for runtime in runtimes {
-        let built = runtime.unwrap().block_on(Redlock::builder().node(server.url()).build());
+        let built = runtime.unwrap().block_on(builder(&server).on_current_runtime().build());
         assert!(matches!(built, Err(BuildError::NoRuntime)), "{built:?}");
     }
-    let built = bare().enable_all().build().unwrap().block_on(Redlock::builder().node(server.url()).build());
+    let built = bare().enable_all().build().unwrap().block_on(builder(&server).on_current_runtime().build());
     assert!(built.is_ok(), "{built:?}");
 }
 

@@ -1,4 +1,6 @@
 //! Releases, extensions and fencing counters that are ready together share a script, and each keeps its own outcome.
+//!
+//! The clients run on the test's thread, so that which calls are ready together does not depend on scheduling.
 
 use clients::{SOON, builder, connected, keys_left, ms, scripts};
 use futures::future::{join_all, try_join_all};
@@ -8,7 +10,7 @@ use redquorum::{ExtendError, LockGuard, Redlock, ReleaseError};
 const LOCKS: usize = 20;
 
 async fn connect(url: String) -> Redlock {
-    connected(builder([url]).reply_timeout(SOON)).await
+    connected(builder([url]).reply_timeout(SOON).on_current_runtime()).await
 }
 
 async fn lock_many(redlock: &Redlock, fenced: bool) -> Vec<LockGuard> {

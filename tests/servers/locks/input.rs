@@ -186,8 +186,8 @@ async fn timeouts_that_contradict_the_ttl_are_refused() {
 }
 
 #[test]
-fn building_without_a_runtime_is_an_error() {
-    let mut building = Box::pin(builder(["redis://127.0.0.1:1"]).build());
+fn building_on_a_missing_runtime_is_an_error() {
+    let mut building = Box::pin(builder(["redis://127.0.0.1:1"]).on_current_runtime().build());
 
     let polled = building.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop()));
 

@@ -2,6 +2,7 @@
 
 mod batching;
 mod blocking;
+mod client_thread;
 mod defaults;
 mod fencing;
 mod input;

@@ -1,4 +1,6 @@
 //! Sets that are ready together share an `MSETEX`, which sets all its keys or none. Rules 2 to 5 hold for each key.
+//!
+//! The clients run on the test's thread, so that which calls are ready together does not depend on scheduling.
 
 use clients::{SOON, builder, connected, lock_keys, ms};
 use futures::future::join_all;
@@ -23,7 +25,7 @@ fn servers(arguments: &[&str]) -> Vec<Server> {
 
 /// A client that has found enough free keys to batch its sets.
 async fn busy_client(url: String) -> Redlock {
-    let redlock = connected(builder([url]).reply_timeout(SOON)).await;
+    let redlock = connected(builder([url]).reply_timeout(SOON).on_current_runtime()).await;
     lock_free_keys(&redlock).await;
     redlock
 }
@@ -52,7 +54,7 @@ async fn sets_for_many(server: &Server, redlock: &Redlock) -> [u64; 2] {
 #[tokio::test]
 async fn batched_sets_use_one_command_and_keep_their_own_owners_and_ttls() {
     for server in servers(&[]) {
-        let redlock = connected(builder([server.url()]).reply_timeout(SOON)).await;
+        let redlock = connected(builder([server.url()]).reply_timeout(SOON).on_current_runtime()).await;
         assert_eq!(sets_for_many(&server, &redlock).await, [LOCKS as u64, 0], "a new client does not batch");
         lock_free_keys(&redlock).await;
         assert_eq!(sets_for_many(&server, &redlock).await, [0, 1]);

@@ -1,5 +1,5 @@
-//! Work that blocks its threads, so that the renewal task cannot run. The lock ends in the middle of the
-//! work, another process gets it, and the caller gets an error.
+//! Work that blocks the runtime of a client without its own thread, so that the renewal task cannot run. The lock ends in the
+//! middle of the work, another process gets it, and the caller gets an error.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -63,7 +63,7 @@ async fn starves(cluster: &ServerSet, folder: &Path, mut others: impl FnMut()) -
 /// Runs that work under the lock. `others` blocks the runtime's other threads.
 async fn starved_work_is_told(others: impl FnMut()) {
     let (cluster, folder) = (ServerSet::start(3), tempfile::tempdir().expect("a folder"));
-    let redlock = builder(cluster.urls()).ttl(TTL).build().await.expect("nodes");
+    let redlock = builder(cluster.urls()).ttl(TTL).on_current_runtime().build().await.expect("nodes");
     let mut child = None;
 
     let outcome = redlock

@@ -115,7 +115,7 @@ fn a_flush_while_no_client_runs_is_detected() {
     // Old servers that no client has used.
     let cluster = ServerSet::start(3);
     cluster.command(&["DEL", "redquorum:node"]);
-    let build = || Redlock::builder().nodes(cluster.urls()).ttl(longer);
+    let build = || Redlock::builder().nodes(cluster.urls()).ttl(longer).on_current_runtime();
     let (known, guard) = stopped.block_on(async {
         // A client that reaches one node late cannot tell that all are unused, and waits for a restart delay.
         let known = counting(longer + SOON, build).await;
@@ -147,7 +147,7 @@ fn a_promotion_while_no_client_runs_is_detected() {
         return;
     }
     let address = VirtualAddress::of(primary, false);
-    let build = || delayed([address.url()]).ttl(longer);
+    let build = || delayed([address.url()]).ttl(longer).on_current_runtime();
     running.block_on(aged(&cluster, longer.mul_f64(1.01)));
     let (known, guard) = stopped.block_on(async {
         let known = counting(SOON, build).await;
@@ -300,7 +300,7 @@ async fn paused_without_pushes() -> (ServerSet, Redlock) {
         Server::builder().just_started().args(["--rename-command", "HELLO", ""])
     });
     aged(&cluster, DELAY).await;
-    let redlock = client(&cluster).await;
+    let redlock = built(|| delayed(cluster.urls()).on_current_runtime()).await;
     until_status(&redlock, SOON, "all count", all_count).await;
     a_moment(LOOK).await;
     // The whole runtime is paused, like a stopped process.

@@ -163,9 +163,9 @@ async fn locks_work_without_permission_for_the_list_record() {
 #[tokio::test]
 async fn node_lists_that_share_only_a_minority_cause_a_warning_at_the_first_lock() {
     let cluster = ServerSet::start(5);
+    let (logs, _capturing) = harness::LogCapture::start();
     let first = nodes(&cluster, [0, 1, 2]).build().await.expect("nodes");
     let second = nodes(&cluster, [2, 3, 4]).build().await.expect("nodes");
-    let (logs, _capturing) = harness::LogCapture::start();
     // The shared node has to vote.
     cluster[4].kill9();
     let _held = clients::held_on_all(&first, "one").await;

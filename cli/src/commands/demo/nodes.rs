@@ -74,7 +74,8 @@ impl Nodes {
         if let Some(cluster) = &self.cluster {
             return cluster.builder();
         }
-        let builder = Redlock::builder().without_restart_delay().connect_timeout(CONNECT_TIMEOUT);
+        let builder =
+            Redlock::builder().on_current_runtime().without_restart_delay().connect_timeout(CONNECT_TIMEOUT);
         self.nodes.iter().fold(builder, |builder, node| match node {
             Node::Real(server) => builder.node(server.proxied()),
             Node::Memory(_) => builder,

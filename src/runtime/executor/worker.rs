@@ -37,6 +37,11 @@ impl Worker {
         self.process != process::id()
     }
 
+    /// Tells the thread to end, without waiting for it.
+    pub(crate) fn detach(mut self) {
+        self.thread = None;
+    }
+
     /// Simulates the worker as a forked child sees it. A real fork would need unsafe code.
     #[cfg(test)]
     pub(crate) fn forked(mut self) -> Self {

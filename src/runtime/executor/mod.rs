@@ -1,0 +1,121 @@
+//! Where a client's background tasks run: on a thread of its own, or on the caller's runtime.
+//!
+//! The thread is the default, because one blocked worker can leave all timers and sockets of a Tokio runtime unpolled while
+//! the other workers sleep (tokio-rs/tokio#4730). Renewal would then stop. The caller's futures always run where it polls them.
+
+mod exit;
+pub(crate) mod thread;
+mod worker;
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use tokio::runtime::Handle;
+use tracing::dispatcher::{self, WeakDispatch};
+use tracing::subscriber::NoSubscriber;
+
+use self::exit::ExitGuard;
+pub(crate) use self::exit::Leftovers;
+use self::thread::ClientThread;
+use super::shared::Shared;
+
+/// Spawns a client's tasks. The last clone ends an async client's thread.
+#[derive(Clone, Debug)]
+pub(crate) struct Executor {
+    handle: Handle,
+    kind: Kind,
+    /// The subscriber under which the client was built. It may be set for one thread or task only, so the client's thread
+    /// would miss it. The reference is weak, so that the global subscriber takes over when a temporary one ends.
+    subscriber: Option<WeakDispatch>,
+}
+
+#[derive(Clone, Debug)]
+enum Kind {
+    CallersRuntime,
+    /// The thread of a blocking client, whose handles own it.
+    #[cfg(feature = "blocking")]
+    BlockingThread,
+    AsyncThread(Arc<ExitGuard>),
+}
+
+impl Executor {
+    /// Uses a runtime of the application.
+    pub(crate) fn on_runtime(handle: Handle) -> Self {
+        Self { handle, kind: Kind::CallersRuntime, subscriber: None }
+    }
+
+    /// Takes over the thread for an async client.
+    pub(crate) fn owning(thread: ClientThread) -> Self {
+        let handle = thread.handle().clone();
+        Self { handle, kind: Kind::AsyncThread(Arc::new(ExitGuard::new(thread))), subscriber: subscriber() }
+    }
+
+    /// Uses the thread of a blocking client.
+    #[cfg(feature = "blocking")]
+    pub(crate) fn borrowing(thread: &ClientThread) -> Self {
+        Self { handle: thread.handle().clone(), kind: Kind::BlockingThread, subscriber: subscriber() }
+    }
+
+    pub(crate) fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    pub(crate) fn has_own_thread(&self) -> bool {
+        !matches!(self.kind, Kind::CallersRuntime)
+    }
+
+    /// Whether this is a forked process, which lacks the async client's thread.
+    pub(crate) fn is_elsewhere(&self) -> bool {
+        matches!(&self.kind, Kind::AsyncThread(exit) if exit.is_elsewhere())
+    }
+
+    /// Makes the shutdown of the calling thread's runtime wait for outstanding releases, unless another runtime's does.
+    pub(crate) fn watch_callers_runtime(&self) {
+        if let Kind::AsyncThread(exit) = &self.kind {
+            exit.watch_callers_runtime();
+        }
+    }
+
+    /// Includes the releases of this epoch in that wait.
+    pub(super) fn register(&self, epoch: &Arc<Shared>) {
+        if let Kind::AsyncThread(exit) = &self.kind {
+            exit.register(epoch);
+        }
+    }
+
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let Some(subscriber) = self.subscriber.clone() else {
+            self.handle.spawn(task);
+            return;
+        };
+        self.handle.spawn(async move {
+            let mut task = pin!(task);
+            poll_fn(|cx| {
+                let _default = subscriber.upgrade().map(|subscriber| dispatcher::set_default(&subscriber));
+                task.as_mut().poll(cx)
+            })
+            .await;
+        });
+    }
+
+    /// Spawns the tasks of an epoch.
+    ///
+    /// On the client's thread they share one Tokio task. Waking a task from another thread is a system call, so a round then
+    /// costs its caller one of them instead of one for each node.
+    pub(super) fn spawn_all(&self, tasks: Vec<BoxFuture<'static, ()>>) {
+        if self.has_own_thread() {
+            self.spawn(FuturesUnordered::from_iter(tasks).collect());
+        } else {
+            tasks.into_iter().for_each(|task| self.spawn(task));
+        }
+    }
+}
+
+/// `None` without a subscriber. Setting even an empty one would make `tracing` stop forwarding events to `log`.
+fn subscriber() -> Option<WeakDispatch> {
+    dispatcher::get_default(|current| (!current.is::<NoSubscriber>()).then(|| current.downgrade()))
+}
