@@ -60,6 +60,7 @@ macro_rules! document {
         /// [guide.md#from-a-long-ttl-to-renewal]: crate::docs::guide#from-a-long-ttl-to-renewal
         /// [guide.md#skip-the-work-if-the-lock-is-held]: crate::docs::guide#skip-the-work-if-the-lock-is-held
         /// [guide.md#testing-your-service]: crate::docs::guide#testing-your-service
+        /// [guide.md#the-client]: crate::docs::guide#the-client
         /// [guide.md#work-that-must-not-be-cancelled]: crate::docs::guide#work-that-must-not-be-cancelled
         /// [jobs.md]: crate::docs::jobs
         /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
@@ -71,6 +72,7 @@ macro_rules! document {
         /// [limits.md#primitives]: crate::docs::limits#primitives
         /// [limits.md#replicated-groups]: crate::docs::limits#replicated-groups
         /// [limits.md#scheduled-jobs]: crate::docs::limits#scheduled-jobs
+        /// [limits.md#threads-and-exit]: crate::docs::limits#threads-and-exit
         /// [limits.md#waiting]: crate::docs::limits#waiting
         /// [metrics.md]: crate::docs::metrics
         /// [metrics.md#logs-and-traces]: crate::docs::metrics#logs-and-traces

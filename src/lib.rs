@@ -62,7 +62,7 @@
 //! # Cancellation and shutdown
 //!
 //! Any future may be dropped at any `await`, and a guard on any thread: the client cleans up in the background. Call
-//! [`Redlock::close`] before the runtime ends, or remaining keys are left to their TTL.
+//! [`Redlock::close`] before the program ends, to let running work finish and release its locks.
 //!
 //! A `tracing` subscriber or metrics recorder that panics in a background task closes the client.
 //!
