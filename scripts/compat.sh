@@ -6,7 +6,6 @@ cd "$(dirname "$0")/.."
 . scripts/tools.sh
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-releases=$cache/releases-$({ rustc --version && cat scripts/compat.sh tests/compat/{client,peer}.rs; } | cksum | cut -d' ' -f1)
 
 # build_release REVISION CLI_PACKAGE_FOLDER SED_SCRIPT_FOR_THE_CLIENT
 build_release() (
@@ -20,6 +19,7 @@ build_release() (
     [ ! -d "$tree/src/client/primitives" ] || cp tests/compat/peer.rs "$tree/$2/src/bin/compat-peer.rs"
     cd "$tree"
     export CARGO_TARGET_DIR=$cache/releases-target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+    export CARGO_PROFILE_DEV_OPT_LEVEL=0
     cargo build --locked --all-features --bins --manifest-path "$2/Cargo.toml"
     for program in redquorum "$2"/src/bin/compat-*.rs; do
         cp "$CARGO_TARGET_DIR/debug/$(basename "$program" .rs)" .
@@ -32,6 +32,8 @@ build_release() (
     touch .complete
 )
 
+releases=$cache/releases-$({ rustc --version && declare -f build_release && cat tests/compat/{client,peer}.rs; } | cksum | cut -d' ' -f1)
+build_release e40bd472 cli ''
 build_release 717130a cli ''
 build_release 09c2398 cli ''
 build_release b25cb16 cli ''
@@ -41,7 +43,7 @@ scripts/languages.sh
 status=0
 rm -rf "$target/doc/redquorum"
 cargo doc --locked --no-deps --all-features --package redquorum
-for release in b25cb16 09c2398 717130a; do
+for release in b25cb16 09c2398 717130a e40bd472; do
     python3 tests/compat/api.py "$releases/$release/doc/redquorum" "$target/doc/redquorum" || status=1
 done
 

@@ -7,7 +7,7 @@ use harness::{Group, Port, ServerSet};
 use regex::Regex;
 use serde_json::Value;
 
-use crate::{CURRENT, FIRST, FOURTH, SECOND, THIRD, redquorum, stdout};
+use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, THIRD, redquorum, stdout};
 
 /// A flag may be hidden from the help, so each is given to the parser.
 #[test]
@@ -15,7 +15,7 @@ use crate::{CURRENT, FIRST, FOURTH, SECOND, THIRD, redquorum, stdout};
 fn released_flags_are_accepted() {
     let command_line = Regex::new(r"(?m)^  ([a-z]+)  ").expect("a pattern");
     let flag_line = Regex::new(r"(?m)^  (?:(-\w), |    )(--[a-z-]+)( <)?").expect("a pattern");
-    for release in [FIRST, SECOND, THIRD, FOURTH] {
+    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
         let (help, mut tried) = (stdout(redquorum(release).arg("--help")), 0);
         for command in command_line.captures_iter(&help).filter(|command| &command[1] != "help") {
             let command = &command[1];
@@ -58,6 +58,7 @@ fn released_configuration_files_are_accepted() {
         ),
         (THIRD, &["probe-interval = '1m'", "wait = 20", "restart-delay = 3"]),
         (FOURTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = 3"]),
+        (FIFTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes]),
     ] {
         let text = format!("nodes = {:?}\nprefix = 'app:'\nttl = '3s'\n{}", cluster.urls(), keys.join("\n"));
         std::fs::write(&file, &text).expect("written");
@@ -124,13 +125,21 @@ fn released_exit_codes_and_json_fields_are_unchanged() {
         ("revoke n", 64),
     ];
     compare_with(FOURTH, &[&primitives[..], &jobs].concat());
+    let schedules = [
+        ("run -v --schedule @yearly --zone UTC o -- false", 1),
+        ("status --succeeded-within 1h o", 80),
+        ("run -v --schedule @yearly --zone UTC o -- true", 0),
+        ("run -v --schedule @yearly --zone UTC o -- false", 0),
+        ("status --succeeded-within 400d o", 0),
+    ];
+    compare_with(FIFTH, &[&primitives[..], &jobs, &schedules].concat());
 }
 
 #[test]
 #[ignore = "make compat"]
 fn released_json_fields_of_a_group_are_unchanged() {
     let group = Group::start(3, 1);
-    let [old, new] = [FOURTH, CURRENT].map(|version| {
+    let [fourth, fifth, new] = [FOURTH, FIFTH, CURRENT].map(|version| {
         let mut found = BTreeSet::new();
         for arguments in ["run --ttl 1s job -- true", "config", "nodes", "doctor", "status job"] {
             let mut command = redquorum(version);
@@ -141,8 +150,13 @@ fn released_json_fields_of_a_group_are_unchanged() {
         }
         found
     });
-    let missing: Vec<_> = old.difference(&new).collect();
-    assert!(old.iter().any(|field| field.contains(".group.")) && missing.is_empty(), "gone: {missing:#?}");
+    for old in [fourth, fifth] {
+        let missing: Vec<_> = old.difference(&new).collect();
+        assert!(
+            old.iter().any(|field| field.contains(".group.")) && missing.is_empty(),
+            "gone: {missing:#?}"
+        );
+    }
 }
 
 /// The fields of all JSON values that a call printed.

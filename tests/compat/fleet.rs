@@ -6,7 +6,7 @@ use std::process::Command;
 use harness::ServerSet;
 use tempfile::NamedTempFile;
 
-use crate::{CURRENT, FIRST, FOURTH, SECOND, THIRD, program, redquorum, stdout};
+use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, THIRD, program, redquorum, stdout};
 
 const COUNTER: &str = "{job}:redquorum:fence";
 
@@ -19,8 +19,9 @@ fn client(version: &str, cluster: &ServerSet, command: &str, kind: &str, file: &
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
 async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
-    let later =
-        [SECOND, THIRD, FOURTH].into_iter().flat_map(|release| [(release, "plain"), (release, "fenced")]);
+    let later = [SECOND, THIRD, FOURTH, FIFTH]
+        .into_iter()
+        .flat_map(|release| [(release, "plain"), (release, "fenced")]);
     for (release, kind) in later.chain([(FIRST, "plain")]) {
         let (cluster, log) = (ServerSet::start(5), NamedTempFile::new().expect("a file"));
         let redlock = clients::client(cluster.urls()).await;
@@ -49,7 +50,7 @@ async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
 #[test]
 #[ignore = "make compat"]
 fn lock_parts_can_be_resumed_by_another_version() {
-    for (from, to) in [FIRST, SECOND, THIRD, FOURTH]
+    for (from, to) in [FIRST, SECOND, THIRD, FOURTH, FIFTH]
         .into_iter()
         .flat_map(|release| [(release, CURRENT), (CURRENT, release)])
     {
@@ -68,7 +69,7 @@ fn lock_parts_can_be_resumed_by_another_version() {
 #[test]
 #[ignore = "make compat"]
 fn fencing_tokens_increase_across_versions() {
-    for release in [FIRST, SECOND, THIRD, FOURTH] {
+    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
         let cluster = ServerSet::start(5);
         let run = |version| -> u64 {
             let flag =
@@ -88,7 +89,16 @@ fn fencing_tokens_increase_across_versions() {
             }
         }
 
-        let tokens = [ahead, run(release), run(CURRENT), run(CURRENT), run(SECOND), run(THIRD), run(FOURTH)];
+        let tokens = [
+            ahead,
+            run(release),
+            run(CURRENT),
+            run(CURRENT),
+            run(SECOND),
+            run(THIRD),
+            run(FOURTH),
+            run(FIFTH),
+        ];
 
         assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: {tokens:?}");
     }

@@ -1,12 +1,13 @@
-//! The current version and the first release with replicated groups, on one Sentinel group.
+//! The current version and the releases with replicated groups, on one Sentinel group.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use harness::{Group, Server, eventually};
 
-use crate::{CURRENT, FOURTH, redquorum, stdout};
+use crate::{CURRENT, FIFTH, FOURTH, redquorum, stdout};
 
+const VERSIONS: [&str; 3] = [FOURTH, FIFTH, CURRENT];
 const TERM: &str = "redquorum:term";
 
 /// Enough for a failover on a loaded machine.
@@ -39,7 +40,7 @@ impl Drop for Running {
 #[test]
 #[ignore = "make compat"]
 fn clients_of_different_versions_share_a_primarys_term_record() {
-    for [first, second] in [[FOURTH, CURRENT], [CURRENT, FOURTH]] {
+    for [first, second] in [[FOURTH, CURRENT], [CURRENT, FOURTH], [FIFTH, CURRENT], [CURRENT, FIFTH]] {
         let group = Group::start(3, 1);
         stdout(&mut run(first, &group, &["job", "--", "true"]));
         let date = term_date(&group[0]);
@@ -63,23 +64,23 @@ async fn clients_of_different_versions_exclude_each_other_across_a_failover() {
         let mut command = run(version, &group, &["--wait", "60s", "--fenced", "job", "--", "sh", "-c", turn]);
         Running(command.arg(version).arg(log.path()).stderr(Stdio::null()).spawn().expect("started"))
     };
-    let mut contenders = [FOURTH, CURRENT].map(|version| (version, start(version)));
-    let mut both_take_turns = async |from: usize| {
-        eventually(TIMEOUT, "both releases take turns", || {
+    let mut contenders = VERSIONS.map(|version| (version, start(version)));
+    let mut all_take_turns = async |from: usize| {
+        eventually(TIMEOUT, "all versions take turns", || {
             for (version, running) in &mut contenders {
                 if running.0.try_wait().expect("a status").is_some() {
                     *running = start(version);
                 }
             }
-            [FOURTH, CURRENT].iter().all(|version| read()[from..].matches(version).count() >= 10)
+            VERSIONS.iter().all(|version| read()[from..].matches(version).count() >= 10)
         })
         .await;
     };
 
-    both_take_turns(0).await;
+    all_take_turns(0).await;
     group.isolate(0);
     eventually(TIMEOUT, "the Sentinel promotes a replica", || group.primary() != 0).await;
-    both_take_turns(read().len()).await;
+    all_take_turns(read().len()).await;
     for (_, running) in &mut contenders {
         running.0.wait().expect("ended");
     }

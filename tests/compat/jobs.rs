@@ -1,14 +1,15 @@
-//! The attempt and history records of scheduled jobs, between the current version and the first release that has them.
+//! The attempt and history records of scheduled jobs, between the current version and the releases that have them.
 
 use harness::ServerSet;
 use serde_json::Value;
 
-use crate::{CURRENT, FOURTH, redquorum, stdout};
+use crate::{CURRENT, FIFTH, FOURTH, redquorum, stdout};
 
 #[test]
 #[ignore = "make compat"]
 fn job_attempts_and_history_are_shared_across_versions() {
-    for [one, other] in [[FOURTH, CURRENT], [CURRENT, FOURTH]] {
+    for [one, other] in [[FOURTH, CURRENT], [CURRENT, FOURTH], [FIFTH, CURRENT], [CURRENT, FIFTH]] {
+        let release = if one == CURRENT { other } else { one };
         let cluster = ServerSet::start(3);
         let cli = |version| {
             let mut command = redquorum(version);
@@ -30,7 +31,7 @@ fn job_attempts_and_history_are_shared_across_versions() {
             assert_eq!(output.status.code(), Some(code), "{version}, {period}: {output:?}");
         }
 
-        let [old, new] = [FOURTH, CURRENT].map(|version| {
+        let [old, new] = [release, CURRENT].map(|version| {
             let status = stdout(cli(version).args(["--json", "status", "job"]));
             serde_json::from_str::<Value>(&status).expect("JSON")["history"].take()
         });
@@ -43,5 +44,23 @@ fn job_attempts_and_history_are_shared_across_versions() {
                 assert_eq!(&new[index][field], value, "{one}: {field} of {run}");
             }
         }
+    }
+}
+
+/// A version that named a schedule's period differently would run the job again.
+#[test]
+#[ignore = "make compat"]
+fn a_scheduled_period_runs_once_across_versions() {
+    let cluster = ServerSet::start(3);
+    let cli = |version| {
+        let mut command = redquorum(version);
+        command.env("REDQUORUM_NODES", cluster.urls().join(","));
+        command
+    };
+    for [one, other] in [[FIFTH, CURRENT], [CURRENT, FIFTH]] {
+        let run = ["run", "--schedule", "30 2 1 7 *", "--zone", "UTC", one, "--", "echo", "ran"];
+        assert_eq!(stdout(cli(one).args(run)), "ran\n");
+        assert_eq!(stdout(cli(other).args(run)), "", "{one}, then {other}");
+        stdout(cli(other).args(["status", "--succeeded-within", "400d", one]));
     }
 }

@@ -15,6 +15,7 @@ const FIRST: &str = "f7bf8af";
 const SECOND: &str = "b25cb16";
 const THIRD: &str = "09c2398";
 const FOURTH: &str = "717130a";
+const FIFTH: &str = "e40bd472";
 const CURRENT: &str = "current";
 
 /// The folder with the programs of a version, and with the sources of a release.

@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use clients::{SOON, until_waiting};
 use harness::{ServerSet, eventually};
 
-use crate::{CURRENT, FOURTH, THIRD, program};
+use crate::{CURRENT, FIFTH, FOURTH, THIRD, program};
 
 const KEY: &str = "pool:slot:0";
 const KINDS: [&str; 6] = ["plain", "multi", "permit", "read", "write", "lead"];
@@ -51,7 +51,7 @@ impl Drop for Peer {
 /// Servers of each of these numbers with a peer of each version, in both orders.
 fn fleets(sizes: &[usize]) -> impl Iterator<Item = (ServerSet, Peer, Peer)> {
     sizes.iter().flat_map(|nodes| {
-        [(THIRD, CURRENT), (CURRENT, THIRD), (FOURTH, CURRENT), (CURRENT, FOURTH)].into_iter().map(
+        [THIRD, FOURTH, FIFTH].into_iter().flat_map(|release| [(release, CURRENT), (CURRENT, release)]).map(
             |(one, other)| {
                 let cluster = ServerSet::start(*nodes);
                 let peers = (Peer::start(one, &cluster), Peer::start(other, &cluster));

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::{CURRENT, FIRST, FOURTH, SECOND, THIRD, folder, stdout};
+use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, THIRD, folder, stdout};
 
 const CRATES: [&str; 14] = [
     "axum",
@@ -72,6 +72,12 @@ fn examples_of_the_fourth_version_run_unchanged() {
     assert_eq!(run_examples(FOURTH, &[]), 14);
 }
 
+#[test]
+#[ignore = "make compat"]
+fn examples_of_the_fifth_version_run_unchanged() {
+    assert_eq!(run_examples(FIFTH, &[]), 14);
+}
+
 /// Runs the README's program with only its addresses replaced, and calls `meanwhile` until it has ended.
 fn run_readme_program(nodes: &str, meanwhile: impl Fn()) {
     let readme = fs::read_to_string(harness::top().join("README.md")).expect("the README");
@@ -131,6 +137,8 @@ fn released_cargo_features_still_exist() {
         (THIRD, "cli/Cargo.toml"),
         (FOURTH, "Cargo.toml"),
         (FOURTH, "cli/Cargo.toml"),
+        (FIFTH, "Cargo.toml"),
+        (FIFTH, "cli/Cargo.toml"),
     ] {
         let (old, new) =
             (features(&folder(release).join(manifest)), features(&harness::top().join(manifest)));
