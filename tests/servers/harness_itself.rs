@@ -423,6 +423,21 @@ async fn a_delayed_request_outlives_its_client() {
     eventually(SOON, "then the connection closes", || server.connected_clients() == 0).await;
 }
 
+/// A throttled connection carries everything, but no faster than its rate.
+#[test]
+fn a_throttled_request_takes_its_time() {
+    let server = Server::builder().just_started().start();
+    let proxy = Proxy::start(&server);
+    proxy.requests(Mode::Throttle(100_000));
+    let mut client = established(&proxy);
+
+    let start = Instant::now();
+    ask(&mut client, &format!("SET long {}\r\n", "x".repeat(30_000)), "+OK\r\n");
+
+    assert!(start.elapsed() >= Duration::from_millis(280), "{:?}", start.elapsed());
+    assert_eq!(server.get("long").map(|value| value.len()), Some(30_000));
+}
+
 /// Dropped requests are never executed, and their connection carries nothing afterwards.
 #[test]
 fn dropped_requests_are_not_executed() {

@@ -30,6 +30,9 @@ use crate::replies::ReplyFramer;
 /// Maximum of queued chunks (up to 64 KiB each) per connection and direction, at which reading pauses.
 const QUEUE_BOUND: usize = 1024;
 
+/// A throttled connection reads the bytes of this much time at once. It is well above the resolution of timers.
+const THROTTLE_SLICE: Duration = Duration::from_millis(4);
+
 /// How the proxy treats incoming bytes in one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
@@ -40,6 +43,8 @@ pub enum Mode {
     Delay(Duration),
     /// Like `Delay`, with a random variation of up to 30 %.
     Jitter(Duration),
+    /// Reads at most this many bytes a second from each connection. The rest waits in the sender's socket.
+    Throttle(u32),
     /// Discards them. A connection that has lost bytes is reset when a later byte would be forwarded. A close
     /// is still forwarded.
     Drop,
@@ -397,12 +402,23 @@ struct Pump<'a> {
     swallowing: bool,
     /// Whether bytes were dropped, so that no later ones may be forwarded.
     lost: bool,
+    /// When [`Mode::Throttle`] allows the next read.
+    read_from: Instant,
 }
 
 impl<'a> Pump<'a> {
     fn new(direction: Direction, modes: watch::Receiver<Modes>, shared: &'a Shared) -> Self {
         let framer = ReplyFramer::default();
-        Self { direction, modes, shared, queue: VecDeque::new(), framer, swallowing: false, lost: false }
+        Self {
+            direction,
+            modes,
+            shared,
+            queue: VecDeque::new(),
+            framer,
+            swallowing: false,
+            lost: false,
+            read_from: Instant::now(),
+        }
     }
 
     /// Forwards bytes until the sender has closed and the queue is empty, then shuts down the write side. An
@@ -422,9 +438,18 @@ impl<'a> Pump<'a> {
                 }
                 return Ok(());
             }
+            let size = match self.mode() {
+                Mode::Throttle(rate) => ((THROTTLE_SLICE * rate).as_secs() as usize).clamp(1, buffer.len()),
+                _ => buffer.len(),
+            };
+            let read_from = self.read_from;
+            let read = async {
+                at(Some(read_from)).await;
+                from.read(&mut buffer[..size]).await
+            };
             tokio::select! {
                 changed = self.modes.changed() => changed.map_err(io::Error::other)?,
-                read = from.read(&mut buffer), if reading && room && !held => match read {
+                read = read, if reading && room && !held => match read {
                     // Treat a reset as a close, so that the queued bytes are still delivered.
                     Ok(0) | Err(_) => reading = false,
                     Ok(n) => self.take(&buffer[..n])?,
@@ -496,6 +521,11 @@ impl<'a> Pump<'a> {
             _ if self.lost => return Err(io::Error::other("bytes are missing before these")),
             Mode::Delay(delay) => delay,
             Mode::Jitter(delay) => delay * (70 + RandomState::new().hash_one(()) as u32 % 61) / 100,
+            Mode::Throttle(rate) => {
+                let from = self.read_from.max(Instant::now() - THROTTLE_SLICE);
+                self.read_from = from + Duration::from_secs(bytes.len() as u64) / rate;
+                Duration::ZERO
+            }
             Mode::Pass | Mode::Hold => Duration::ZERO,
         };
         self.queue.push_back((Instant::now() + delay, bytes.to_vec()));
