@@ -48,6 +48,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("semaphore", primitives::semaphore),
     ("rw-lock", primitives::rw_lock),
     ("turns", primitives::turns),
+    ("queue-faults", primitives::queue_faults),
     ("election", primitives::election),
     ("once", primitives::once),
     ("scheduled", scheduled::run),

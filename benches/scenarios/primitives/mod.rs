@@ -1,6 +1,7 @@
 //! The primitives beside the plain lock, on five nodes. Each scenario prints its figures beside their goals.
 
 mod jobs;
+mod queue_faults;
 mod sharing;
 mod turns;
 pub mod worker;
@@ -14,6 +15,7 @@ use redquorum_bench::nodes::N;
 use redquorum_bench::table::Table;
 
 pub use jobs::{election, list, once, revoke};
+pub use queue_faults::queue_faults;
 pub use sharing::{multi_key, rw_lock, semaphore};
 pub use turns::turns;
 
