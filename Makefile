@@ -5,7 +5,7 @@ help: ## Show these targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: test
-test: ## Run all tests, after fetching the servers and tools that they need
+test: ## Run `cargo test` and the slow suites, after fetching the servers and tools that they need
 	@scripts/test.sh
 
 .PHONY: lint
@@ -42,15 +42,21 @@ bench: ## Run all benchmark scenarios; QUICK=1 for a short run, SECONDS=5 for ro
 bench-peers: ## Compare with other Redlock clients and with etcd; QUICK and SECONDS as above
 	@scripts/bench-peers.sh $(bench_arguments)
 
+.PHONY: bench-overload
+bench-overload: ## Plot completed locks against offered load, beside rslock and the baseline; QUICK and SECONDS as above
+	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo bench --bench overload --no-default-features \
+		--manifest-path benches/peers/Cargo.toml --target-dir "$${CARGO_TARGET_DIR:-target}" -- $(bench_arguments)
+
 .PHONY: bench-scripts
 bench-scripts: ## Measure what each operation costs a server, in each supported version
 	@scripts/servers.sh matrix >/dev/null
-	@cargo test --quiet --workspace --all-features --test lua -- --ignored --nocapture --test-threads 1 \
+	@cargo test --quiet --test lua -- --ignored --nocapture --test-threads 1 \
 		operation_costs_are_measured skipping_a_full_queue
 
 .PHONY: bench-docs
-bench-docs: bench-peers ## Run that comparison, and refresh docs/benchmarks.md and its plots
+bench-docs: bench-peers bench-overload ## Run both comparisons, and refresh docs/benchmarks.md and its plots
 	@scripts/bench-peers.sh report
+	cp target/bench/overload.svg docs/benchmarks/
 
 .PHONY: mutants
 mutants: ## Test a sample of cargo-mutants' mutants; SEED=1 for another, scripts/mutants.py --help for more
@@ -59,7 +65,7 @@ mutants: ## Test a sample of cargo-mutants' mutants; SEED=1 for another, scripts
 
 .PHONY: mutants-lua
 mutants-lua: ## Run mutation tests of the Lua scripts
-	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo test --workspace --all-features --test lua \
+	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo test --test lua \
 		every_script_mutant_is_caught -- --ignored --nocapture
 
 .PHONY: advisories
@@ -76,7 +82,7 @@ image-test: ## Build deploy/Dockerfile and run it against those nodes; needs a c
 	@REDQUORUM_IMAGE=$${REDQUORUM_IMAGE:-redis:8.2-alpine} scripts/compose-test.sh scripts/image-test.sh
 
 # How to start the tool, for who has built it already.
-TOOL = cargo run --quiet --package redquorum-cli --
+TOOL = cargo run --package redquorum-cli --
 
 compose_nodes = $(foreach port,7101 7102 7103 7104 7105,redis://127.0.0.1:$(port))
 
@@ -88,4 +94,4 @@ demo: ## Show what the lock does, on nodes in memory; on real ones with NODES="r
 .PHONY: fmt
 fmt: ## Format the code
 	cargo fmt --all
-	rustfmt --edition 2024 benches/peers/main.rs
+	cargo fmt --manifest-path benches/peers/Cargo.toml

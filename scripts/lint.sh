@@ -9,7 +9,7 @@ published=(--package redquorum --package redquorum-cli)
 
 check_format() {
     cargo fmt --all --check
-    rustfmt --check --edition 2024 benches/peers/main.rs
+    cargo fmt --check --manifest-path benches/peers/Cargo.toml
 }
 
 check_clippy() {

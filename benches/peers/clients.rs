@@ -1,11 +1,10 @@
 //! The other clients for the same pattern, as published, each with the settings that its own documents recommend.
 
-use std::time::Duration;
-
-use distributed_lock_core::traits::{DistributedLock as _, LockHandle as _, LockProvider as _};
-use distributed_lock_redis::{RedisLockHandle, RedisLockProvider};
 use std::sync::Arc;
 
+use comparison::TTL;
+use distributed_lock_core::traits::{DistributedLock as _, LockHandle as _, LockProvider as _};
+use distributed_lock_redis::{RedisLockHandle, RedisLockProvider};
 use redquorum_bench::locker::Locker;
 
 /// `rslock`, with the pauses that this library makes if there is no queue.
@@ -16,36 +15,6 @@ pub const RSLOCK_DEFAULT: &str = "rslock, 200 ms";
 pub const REDLOCK: &str = "redlock, 20 ms";
 /// `distributed-lock`, which does not wait by itself: it is asked again after up to 20 ms.
 pub const DISTRIBUTED_LOCK: &str = "distributed-lock, 20 ms";
-
-const TTL: Duration = Duration::from_secs(10);
-
-/// `rslock`: one multiplexed connection per node. An attempt ends when every node has answered or failed.
-#[derive(Clone)]
-pub struct Rslock(rslock::LockManager);
-
-impl Rslock {
-    /// Its pauses between attempts, and with them as many attempts as it takes; or what it does by itself: three attempts,
-    /// with pauses up to 200 ms.
-    pub fn connect(urls: &[String], pauses_ms: Option<u64>) -> Self {
-        let mut manager = rslock::LockManager::new(urls.iter().map(String::as_str).collect());
-        if let Some(pause) = pauses_ms {
-            manager.set_retry(u32::MAX, Duration::from_millis(pause));
-        }
-        Self(manager)
-    }
-}
-
-impl Locker for Rslock {
-    type Held = rslock::Lock;
-
-    async fn acquire(&self, key: &str) -> Option<rslock::Lock> {
-        self.0.lock(key, TTL).await.ok()
-    }
-
-    async fn release(&self, held: rslock::Lock) {
-        self.0.unlock(&held).await;
-    }
-}
 
 /// `redlock`: blocking, with a new connection for each command, one node after the other.
 ///

@@ -14,16 +14,17 @@ use std::fs;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use comparison::rslock::Rslock;
 use harness::{Server, top};
 use redquorum_bench::baseline::{Baseline, RESPONSE_TIMEOUT};
-use redquorum_bench::contention::{self, HOLD, QUEUED, PROCESSES, RETRY, Retrying, Shift, TASKS, WORKER};
+use redquorum_bench::contention::{self, HOLD, PROCESSES, QUEUED, RETRY, Retrying, Shift, TASKS, WORKER};
 use redquorum_bench::measure::{self, Entrant, interleave};
 use redquorum_bench::nodes::{self, N, Nodes};
 use redquorum_bench::ours::{How, Ours};
 use redquorum_bench::results::{BASELINE, DEAD, FENCED, HEALTHY, HUNG, OURS, RUNTIMES, Row};
 use redquorum_bench::settings::{Settings, step};
 
-use clients::{DISTRIBUTED_LOCK, DistributedLock, OldRedlock, REDLOCK, RSLOCK, RSLOCK_DEFAULT, Rslock};
+use clients::{DISTRIBUTED_LOCK, DistributedLock, OldRedlock, REDLOCK, RSLOCK, RSLOCK_DEFAULT};
 use machine::Machine;
 use run::{Leftover, Run};
 

@@ -3,7 +3,8 @@
 //! It uses no code of this project. It sends `SET key value NX PX ttl` to all nodes, then `EVALSHA` of a compare-and-delete
 //! to all nodes. Each of the two ends when a majority has answered. Each command is built once for all nodes. A spawned task
 //! reads the answers that are still missing, since a request that is dropped may never be sent. The baseline has no validity,
-//! timer, report, undo or record of open requests. So it is only a measure, not a lock to use.
+//! timer, report or record of open requests, and it sends a failed acquire's release only once.
+//! So it is only a measure, not a lock to use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,7 +105,12 @@ impl Locker for Baseline {
     async fn acquire(&self, key: &str) -> Option<Held> {
         let owner = owner();
         let granted = self.fan_out(set(key, &owner), |answer| *answer == Value::Okay).await;
-        granted.then(|| Held { key: key.to_owned(), owner })
+        let held = Held { key: key.to_owned(), owner };
+        if !granted {
+            self.release(held).await;
+            return None;
+        }
+        Some(held)
     }
 
     async fn release(&self, held: Held) {

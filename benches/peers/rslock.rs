@@ -1,0 +1,41 @@
+//! The `rslock` crate as a measured client.
+
+use std::time::Duration;
+
+use redquorum_bench::locker::Locker;
+
+use crate::TTL;
+
+/// `rslock`: one multiplexed connection per node. An attempt ends when every node has answered or failed.
+#[derive(Clone)]
+pub struct Rslock(rslock::LockManager);
+
+impl Rslock {
+    /// Its pauses between attempts, and with them as many attempts as it takes; or what it does by itself: three attempts,
+    /// with pauses up to 200 ms.
+    pub fn connect(urls: &[String], pauses_ms: Option<u64>) -> Self {
+        let mut manager = rslock::LockManager::new(urls.iter().map(String::as_str).collect());
+        if let Some(pause) = pauses_ms {
+            manager.set_retry(u32::MAX, Duration::from_millis(pause));
+        }
+        Self(manager)
+    }
+
+    /// One attempt for each acquire.
+    pub fn without_retries(mut self) -> Self {
+        self.0.set_retry(1, Duration::from_millis(1));
+        self
+    }
+}
+
+impl Locker for Rslock {
+    type Held = rslock::Lock;
+
+    async fn acquire(&self, key: &str) -> Option<rslock::Lock> {
+        self.0.lock(key, TTL).await.ok()
+    }
+
+    async fn release(&self, held: rslock::Lock) {
+        self.0.unlock(&held).await;
+    }
+}
