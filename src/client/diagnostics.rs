@@ -26,7 +26,8 @@ pub struct SeedReport {
 }
 
 impl RedlockBuilder {
-    /// Connects to a server of `node` with this builder's TLS settings. The connection ends once it has received 4 MiB.
+    /// Connects to a server of `node` with this builder's TLS settings. The connection ends once it has received 36 MiB,
+    /// and cuts a string of more than 32 MiB short.
     #[doc(hidden)]
     pub async fn diagnostic_connection(
         &self,

@@ -38,7 +38,9 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
         // reported by `unreachable` or `denied`, except under `--only`.
         if is_reachable || is_requested {
             let needs = if is_reachable { check.needs } else { Needs::Connection };
-            gaps.entry((!is_required, explain(needs), lacking)).or_default().push(check.name);
+            let servers = lacking.iter().filter_map(|index| survey.servers.get(*index));
+            let explanation = explain(needs, servers);
+            gaps.entry((!is_required, explanation, lacking)).or_default().push(check.name);
         }
     }
     for ((is_optional, (missing, advice), nodes), checks) in gaps {
@@ -83,7 +85,10 @@ fn nodes_lacking(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize
 }
 
 /// Returns a description of the information that a check could not get, and advice on what to do instead.
-fn explain(needs: Needs) -> (&'static str, &'static str) {
+fn explain<'a>(
+    needs: Needs,
+    mut servers: impl Iterator<Item = &'a ServerInfo>,
+) -> (&'static str, &'static str) {
     const ASK_PROVIDER: &str = "check these in the server's configuration, or at your provider";
     match needs {
         Needs::Nothing | Needs::Connection => {
@@ -94,6 +99,10 @@ fn explain(needs: Needs) -> (&'static str, &'static str) {
         Needs::Time | Needs::ClockRate => {
             ("no exact clock readings", "allow TIME, and compare for longer with --clocks")
         }
+        Needs::ClientList if servers.any(|server| server.has_too_many_clients) => (
+            "CLIENT LIST exceeds doctor's limit of 32 MiB",
+            "confirm in your deployment which nodes each client has",
+        ),
         Needs::ClientList => (
             "CLIENT LIST is not available",
             "use a user with +client|list and +client|setname, or confirm in your deployment which nodes each client has",

@@ -18,6 +18,9 @@ use crate::output::format::sanitize;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The list of a busy server's connections has many megabytes.
+const CLIENT_LIST_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The timeout for connecting. It is generous, because TCP, TLS and the login take up to five round trips.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -85,6 +88,8 @@ pub struct ServerInfo {
     pub administrator: Administrator,
     /// Name and host of each connected redquorum client. `None` if `CLIENT LIST` is denied or incomplete.
     pub clients: Option<Vec<(String, String)>>,
+    /// Whether the reply to `CLIENT LIST` exceeded the library's limit, and was cut short.
+    pub has_too_many_clients: bool,
     /// The fencing counters found, by key. The value is `None` if the key holds other data.
     pub counters: HashMap<Vec<u8>, Option<u64>>,
     /// Whether the scan for counters reached its end.
@@ -218,7 +223,11 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
         Err(_) => Some("it speaks RESP2 only".to_owned()),
     };
     server.administrator = administrator(&mut connection, endpoint, config).await;
-    let list = query::<String>(&mut connection, &["CLIENT", "LIST"]).await;
+    let mut patient = connection.clone();
+    patient.set_response_timeout(CLIENT_LIST_TIMEOUT);
+    let list = query::<String>(&mut patient, &["CLIENT", "LIST"]).await;
+    server.has_too_many_clients =
+        list.as_ref().is_ok_and(|list| list.starts_with("id=") && !list.contains('\n'));
     // Discard the client list if it omits connections or their names, as it does behind some proxies.
     server.clients =
         list.ok().filter(|list| list.contains(&format!("name={CLIENT_NAME}"))).map(|list| clients(&list));
@@ -293,13 +302,21 @@ fn clients(list: &str) -> Vec<(String, String)> {
         let field = |name: &str| line.split(' ').find_map(|field| field.strip_prefix(name));
         let name = field("name=")?;
         let host = field("addr=")?.rsplit_once(':')?.0;
-        let is_client = name.contains('@') && !name.starts_with(OBSERVER_NAME);
+        let is_client = has_fingerprints(name) && !name.starts_with(OBSERVER_NAME);
         is_client.then(|| (sanitize(name), sanitize(host)))
     });
     let mut clients: Vec<_> = clients.collect();
     clients.sort();
     clients.dedup();
     clients
+}
+
+/// Whether a connection's name ends like a redquorum client's. An application's may have a host name after the `@`.
+fn has_fingerprints(name: &str) -> bool {
+    let Some((_, fingerprints)) = name.rsplit_once('@') else { return false };
+    fingerprints
+        .split(['+', '/'])
+        .all(|part| part.len() == 8 && part.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// Scans for fencing counters and reads them. The flag says whether the scan was complete.

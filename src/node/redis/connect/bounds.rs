@@ -40,9 +40,9 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// Larger limits for a short-lived diagnostic connection: `CLIENT LIST` returns about 400 bytes
-    /// per client.
-    pub(crate) const DIAGNOSTIC: Self = Self { string: 2 << 20, reply: 4 << 20, unread: 4 << 20 };
+    /// Larger limits for a short-lived diagnostic connection: `CLIENT LIST` returns about 500 bytes
+    /// per client, so this is enough for over 60,000. `doctor` names the limit of a string.
+    pub(crate) const DIAGNOSTIC: Self = Self { string: 32 << 20, reply: 36 << 20, unread: 36 << 20 };
 }
 
 impl Default for Limits {
