@@ -1,6 +1,9 @@
 //! Tests the user's ACL permissions on each new connection, by running commands on a key that never
 //! exists.
 //!
+//! A server's operator may watch its error count and its ACL log. So a script asks about the commands that have no
+//! harmless form, and about those that the documented ACL leaves out.
+//!
 //! The results decide whether operations use scripts or native commands.
 
 use redis::aio::MultiplexedConnection;
@@ -27,6 +30,53 @@ pub(super) struct Permissions {
     /// server's version decides.
     set_ifeq: Option<bool>,
     delete: Option<Option<NativeDelete>>,
+    asked: Asked,
+}
+
+/// Replies with 1 (allowed), 0 (forbidden) or -1 (not known) for each field of [`Asked`], and runs none of the commands.
+/// Before Redis 7.0 it must try `HSET`, with an extra argument that makes it fail after the permission check.
+const ASK_SCRIPT: &str = "\
+local k = KEYS[1]
+local function may(...)
+ local known, allowed = pcall(redis.acl_check_cmd, ...)
+ return known and (allowed and 1 or 0) or -1
+end
+local hset = may('HSET', k, 'f', 'v')
+if hset < 0 then
+ local why = redis.pcall('HSET', k, 'f', 'v', 'f').err
+ hset = (why:find('run th') or why:find('nknown')) and 0 or 1
+end
+return { hset, may('DELEX', k), may('DELIFEQ', k, ''), may('MSETEX', '1', k, ''), may('CLIENT', 'NO-TOUCH', 'ON') }";
+
+/// Whether the user may run these commands; `None` if the server lacks the command, or cannot tell.
+#[derive(Clone, Copy, Debug, Default)]
+struct Asked {
+    hset: Option<bool>,
+    delex: Option<bool>,
+    delifeq: Option<bool>,
+    msetex: Option<bool>,
+    no_touch: Option<bool>,
+}
+
+impl Asked {
+    /// Reads the reply to [`ASK_SCRIPT`].
+    fn read(response: &Response) -> Self {
+        let Ok(Value::Array(flags)) = response else { return Self::default() };
+        let [hset, delex, delifeq, msetex, no_touch] = std::array::from_fn(|index| match flags.get(index) {
+            Some(Value::Int(1)) => Some(true),
+            Some(Value::Int(0)) => Some(false),
+            _ => None,
+        });
+        Self { hset, delex, delifeq, msetex, no_touch }
+    }
+
+    fn may_allow(self, delete: NativeDelete) -> bool {
+        Some(false)
+            != match delete {
+                NativeDelete::Delex => self.delex,
+                NativeDelete::Delifeq => self.delifeq,
+            }
+    }
 }
 
 impl Permissions {
@@ -42,9 +92,10 @@ impl Permissions {
         commands.push(command!("EVAL", "return tonumber(redis.pcall('TIME')[1] or '') and 1 or 0", 1, &none));
         commands.push(command!("PEXPIRE", &none, 1000, "GT"));
         commands.push(command!("MGET", &none));
+        commands.push(command!("EVAL", ASK_SCRIPT, 1, &none));
         commands.extend(called.iter().map(|(name, arguments)| command!(name, &none, *arguments)));
         let responses = query_all(connection, commands).await?;
-        let [digest, text, time, compare, mget, responses @ ..] = &responses[..] else {
+        let [digest, text, time, compare, mget, asked, responses @ ..] = &responses[..] else {
             return Ok(Self::default());
         };
         let error = |response: &Response| response.as_ref().err().and_then(ServerError::of);
@@ -58,6 +109,10 @@ impl Permissions {
         }
         for ((name, _), response) in called.iter().zip(responses) {
             missing.extend(error(response).filter(|error| error.lacks(name)).map(|_| name));
+        }
+        let asked = Asked::read(asked);
+        if in_queue && asked.hset == Some(false) {
+            missing.push("HSET");
         }
         // Before Redis 7.0 `PEXPIRE` has no condition, so scripts must read the TTL.
         let mut needed = REQUIRED_COMMANDS.into_iter().chain(compare.is_err().then_some("PTTL"));
@@ -75,6 +130,7 @@ impl Permissions {
             no_time,
             batches,
             conditional_expire,
+            asked,
             ..Self::default()
         })
     }
@@ -93,7 +149,7 @@ impl Permissions {
         let none = names::none(prefix);
         let delete = |native| delete_if(&none, b"", Form::Delete(native));
         if self.allow_scripts() {
-            let [response] = query_some(connection, [by_version.delete.map(delete)]).await?;
+            let [response] = query_some(connection, [self.allowed_delete(by_version).map(delete)]).await?;
             self.delete = matches!(response, Some(Err(error)) if is_forbidden(&error)).then_some(None);
             return Ok(());
         }
@@ -119,9 +175,16 @@ impl Permissions {
             batches: self.batches,
             conditional_expire: self.conditional_expire,
             set_ifeq: self.set_ifeq.unwrap_or(by_version.set_ifeq),
-            delete: self.delete.unwrap_or(by_version.delete),
+            delete: self.delete.unwrap_or(self.allowed_delete(by_version)),
+            multi_set: by_version.multi_set && self.asked.msetex != Some(false),
+            no_touch: self.asked.no_touch == Some(true),
             ..by_version
         }
+    }
+
+    /// The compare-and-delete command of the server's version, unless the user is known to lack it.
+    fn allowed_delete(&self, by_version: Capabilities) -> Option<NativeDelete> {
+        by_version.delete.filter(|delete| self.asked.may_allow(*delete))
     }
 
     /// Whether scripts can be used to extend and release locks.
@@ -142,8 +205,9 @@ pub(crate) fn permission_probes(prefix: &[u8], client_name: &str) -> Vec<(&'stat
         ("EVALSHA", digest),
         ("SCRIPT LOAD", command!("SCRIPT", "LOAD", "return 1")),
         ("MGET", command!("MGET", &none)),
-        // The increment is invalid, so it creates no key. The server checks the permission before the arguments.
+        // These two are invalid, so they create no key. The server checks the permission before the arguments.
         ("HINCRBY", command!("HINCRBY", &none, "f", "x")),
+        ("HSET", command!("HSET", &none, "f", "v", "f")),
         ("TIME", command!("TIME")),
         ("INFO", command!("INFO", "server")),
         ("CONFIG GET", command!("CONFIG", "GET", "appendfsync")),
@@ -214,7 +278,7 @@ pub(super) fn lost_feature(permission: &str) -> &'static str {
 
 /// The commands that scripts call, with arguments that do nothing to a missing key. Locks need the
 /// first [`LOCK_COMMANDS`]; the rest are for the wait queue and the probe counters.
-const SCRIPT_COMMANDS: [(&str, &[&str]); 20] = [
+const SCRIPT_COMMANDS: [(&str, &[&str]); 19] = [
     ("SET", &["", "XX"]),
     ("GET", &[]),
     ("GETRANGE", &["0", "0"]),
@@ -228,8 +292,6 @@ const SCRIPT_COMMANDS: [(&str, &[&str]); 20] = [
     ("HDEL", &["f"]),
     ("HGET", &["f"]),
     ("HKEYS", &[]),
-    // The extra argument makes the command fail, but only after the permission check.
-    ("HSET", &["f", "v", "f"]),
     ("ZCARD", &[]),
     ("ZPOPMIN", &[]),
     ("ZRANGE", &["0", "0"]),

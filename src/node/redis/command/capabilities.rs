@@ -27,6 +27,8 @@ pub(crate) struct Capabilities {
     /// Whether the server's version has `MSETEX`: Redis 8.4 and newer, Valkey 9.1 and newer. The
     /// pipeline tests the command before its first use.
     pub(crate) multi_set: bool,
+    /// `CLIENT NO-TOUCH`: Redis 7.2 and newer, and Valkey.
+    pub(crate) no_touch: bool,
 }
 
 impl Capabilities {
