@@ -62,6 +62,7 @@ mod on {
         describe_gauge!("redquorum_waiters", Unit::Count, "Acquires waiting in a queue");
         describe_gauge!("redquorum_pending_cleanups", Unit::Count, "Deletions still being retried");
         describe_gauge!("redquorum_node_up", Unit::Count, "1 while a node is connected and in use");
+        describe_gauge!("redquorum_node_votes", Unit::Count, "1 while a node can grant locks that count");
         describe_histogram!("redquorum_acquire_seconds", Unit::Seconds, "Acquire time, including waiting");
         describe_histogram!("redquorum_wait_seconds", Unit::Seconds, "Time before the successful round");
         describe_histogram!("redquorum_round_seconds", Unit::Seconds, "Duration of the successful round");
@@ -174,6 +175,10 @@ mod on {
 
     pub(crate) fn node_up(node: &Arc<str>, up: bool) {
         gauge!("redquorum_node_up", "node" => node.clone()).set(if up { 1.0 } else { 0.0 });
+    }
+
+    pub(crate) fn node_votes(node: &Arc<str>, votes: bool) {
+        gauge!("redquorum_node_votes", "node" => node.clone()).set(if votes { 1.0 } else { 0.0 });
     }
 
     /// Counts a node into a client's current lists, or out of them.
@@ -341,6 +346,9 @@ mod off {
 
     #[inline(always)]
     pub(crate) fn node_up(_: &Arc<str>, _: bool) {}
+
+    #[inline(always)]
+    pub(crate) fn node_votes(_: &Arc<str>, _: bool) {}
 
     #[inline(always)]
     pub(crate) fn node_listed(_: &Arc<str>, _: bool) {}

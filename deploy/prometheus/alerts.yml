@@ -16,6 +16,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Client {{ $labels.instance }} cannot reach a majority of its nodes.
+      # Raise `for` above your restart delay, during which a node does not vote either.
+      - alert: RedquorumNodeNotVoting
+        expr: min by (job, node) (redquorum_node_votes and redquorum_node_up == 1 unless redquorum_node_listed == 0) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node }} is reachable but does not vote, as when it is full. Run redquorum doctor.
       - alert: RedquorumNoQuorum
         expr: |
           sum by (job, outcome) (

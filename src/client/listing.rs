@@ -45,6 +45,8 @@ impl Redlock {
     /// changes nothing, and the result is not an atomic snapshot. Locks of other libraries cannot be told from ordinary
     /// strings and are omitted.
     ///
+    /// It reads the start of every string that matches. See [`Listing::marked_keys_as_used`] for the effect on a cache.
+    ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// for lock in redlock.list("invoice:*").await?.locks {
@@ -84,6 +86,10 @@ pub struct Listing {
     /// The nodes that could not be scanned, and why. They are a minority, so no held lock is missing, but one may show
     /// no holder.
     pub unscanned: Option<NodeTroubles>,
+    /// Whether a node that evicts by use has counted every matching string as used, so that it may now evict hot keys
+    /// in place of cold ones. A prefix or a narrow pattern avoids that. It does not happen where the client may send
+    /// `CLIENT NO-TOUCH` (Redis 7.2, Valkey).
+    pub marked_keys_as_used: bool,
 }
 
 /// What the scans have found so far. Each map keeps only its lowest keys, up to the limit.
@@ -170,7 +176,9 @@ impl ListRequest {
         locks.truncate(self.limit);
         let unscanned =
             (scanned != shared.quorum.all()).then(|| NodeTroubles::except(scanned, &ends, &shared.nodes));
-        Ok(Listing { locks, truncated, unscanned })
+        let marked_keys_as_used =
+            scanned.into_iter().any(|node| shared.node_table.server_info(node).is_disturbed_by_scans());
+        Ok(Listing { locks, truncated, unscanned, marked_keys_as_used })
     }
 
     /// Scans one node, and returns its last reply.

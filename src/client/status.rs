@@ -32,6 +32,8 @@ pub struct NodeStatus {
     pub health: Health,
     /// Whether the node's grants count towards a quorum.
     pub vote: NodeVote,
+    /// The server's error, if it refuses all writes, as when its memory or disk is full.
+    pub refusal: Option<Arc<str>>,
     /// Which of the client's node lists contains the node.
     pub list: NodeList,
     /// The server's product and version, such as `Redis 8.2.1` or `Valkey 9.0.0`.
@@ -42,6 +44,9 @@ pub struct NodeStatus {
     pub run_id: Option<Arc<str>>,
     /// The time since the server started.
     pub uptime: Option<Duration>,
+    /// How long the node is known to have kept its data, by its uptime, its marker and a group's last failover. A new
+    /// client counts its vote only if this exceeds that client's restart delay.
+    pub data_age: Option<Duration>,
     /// The present time on the server's clock, estimated from the last probe.
     pub time: Option<SystemTime>,
     /// The server's persistence mode.
@@ -155,6 +160,9 @@ pub enum NodeVote {
     /// The node does not vote because it is a replicated group, and too few replicas have confirmed its primary.
     /// [`GroupStatus::unconfirmed`] says why.
     Unconfirmed,
+    /// The node would vote, but refuses all writes, as when its memory or disk is full. [`NodeStatus::refusal`] says
+    /// why. Extensions that it confirms still count.
+    Refusing,
 }
 
 /// Whether a server is a primary or a replica.
@@ -230,8 +238,14 @@ pub(crate) fn of(shared: &Shared) -> Vec<NodeStatus> {
 }
 
 fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
-    let ServerInfo { version, run_id, role, uptime, append_only, fsync, eviction, scripts, .. } =
-        shared.node_table.server_info(id);
+    let ServerInfo {
+        version, run_id, role, uptime, append_only, fsync, eviction, scripts, marker_date, ..
+    } = shared.node_table.server_info(id);
+    let refusal = shared.node_table.refusal(id).map(|why| why.to_string().into());
+    let uptime = uptime.map(|(uptime, read)| uptime.saturating_add(now.since(read)));
+    let time = shared.node_table.time(id, now);
+    let marker_age =
+        time.zip(marker_date).map(|(time, date)| Duration::from_micros(time.saturating_sub(date)));
     NodeStatus {
         address: node.address().clone(),
         health: match &*node.state().borrow() {
@@ -242,7 +256,7 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
         },
         vote: match shared.node_table.last_eligibility(id) {
             Eligibility::CountsFrom(from) | Eligibility::Confirmed { from, .. } if from <= now => {
-                NodeVote::Counts
+                if refusal.is_some() { NodeVote::Refusing } else { NodeVote::Counts }
             }
             eligibility @ (Eligibility::CountsFrom(_) | Eligibility::Confirmed { .. }) => {
                 NodeVote::TooYoung { remaining: eligibility.remaining(now) }
@@ -252,6 +266,7 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             Eligibility::Several => NodeVote::SeveralServers,
             Eligibility::Unconfirmed => NodeVote::Unconfirmed,
         },
+        refusal,
         list: match shared.quorum.lists_of(id) {
             (_, false) => NodeList::Present,
             (false, true) => NodeList::Next,
@@ -263,11 +278,9 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             restart::Role::Replica => Role::Replica,
         }),
         run_id,
-        uptime: uptime.map(|(uptime, read)| uptime.saturating_add(now.since(read))),
-        time: shared
-            .node_table
-            .time(id, now)
-            .and_then(|micros| SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros))),
+        uptime,
+        data_age: [uptime, marker_age, term_age(shared, id, now)].into_iter().flatten().min(),
+        time: time.and_then(|micros| SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros))),
         persistence: append_only.map(|append_only| match append_only {
             true => Persistence::AppendOnly { fsync },
             false => Persistence::Snapshots,
@@ -283,10 +296,21 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
     }
 }
 
+/// The longest restart delay with which a confirmed group would vote now.
+fn term_age(shared: &Shared, id: NodeId, now: Instant) -> Option<Duration> {
+    let Eligibility::Confirmed { from, .. } = shared.node_table.last_eligibility(id) else { return None };
+    // The client's clock cannot express an earlier time than its start.
+    if from == Instant::default() {
+        return None;
+    }
+    Some(now.after(shared.delay?.min_age()).since(from))
+}
+
 impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}, {}", self.address, self.health, self.vote)?;
         let texts = [
+            self.refusal.as_ref().map(|why| format!("refusal: {why}")),
             self.version.as_ref().map(|version| version.to_string()),
             self.role.map(|role| role.to_string()),
             self.group.as_ref().map(|group| group.to_string()),
@@ -339,6 +363,7 @@ impl fmt::Display for NodeVote {
             Self::Replica => f.write_str("does not vote as a replica"),
             Self::SameServer { earlier } => write!(f, "does not vote as the same server as n{earlier}"),
             Self::Unconfirmed => f.write_str("does not vote as its primary is not confirmed"),
+            Self::Refusing => f.write_str("does not vote as it refuses writes"),
             Self::SeveralServers => f.write_str("does not vote as several servers answer in turn"),
         }
     }

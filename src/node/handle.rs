@@ -302,6 +302,9 @@ impl Admission {
     fn set_state(&self, state: State) {
         if !self.replaced.load(Ordering::Relaxed) {
             metrics::node_up(&self.address, state == State::Up);
+            if state != State::Up {
+                metrics::node_votes(&self.address, false);
+            }
         }
         self.state.send_if_modified(|current| {
             let changed = *current != state;
@@ -324,6 +327,14 @@ impl Inbox {
         admission.set_state(State::Up);
         admission.cleanups.send(Notice::Usable(admission.id));
         ConnectionId(self.connections)
+    }
+
+    /// Records in the metrics whether the node votes. Call it regularly, since a restart delay ends without an event.
+    pub(crate) fn report_vote(&self, now: Instant) {
+        let Admission { id, address, replaced, state, node_table, .. } = &*self.admission;
+        if !replaced.load(Ordering::Relaxed) {
+            metrics::node_votes(address, *state.borrow() == State::Up && node_table.votes(*id, now));
+        }
     }
 
     /// Updates the node's name after its marker has changed.

@@ -355,6 +355,7 @@ impl Session<'_> {
         let mut next = Vec::new();
         // In-memory nodes are not probed, so refresh the vote eligibility with every reply instead.
         self.inbox.set_eligibility(self.server.eligibility(self.delay));
+        self.inbox.report_vote(now);
         for waiting in self.waiting.iter_mut().filter(|waiting| !waiting.executed) {
             if now < waiting.since.after(faults.delay) {
                 break;

@@ -16,6 +16,8 @@ pub struct Obstacle {
 pub enum Kind {
     KeyMissing,
     Full,
+    /// The server cannot write its snapshot or its append-only file.
+    DiskFailure,
     SlotMigrating,
     ClusterDown,
     /// `min-replicas-to-write` is not met.
@@ -61,6 +63,7 @@ impl Kind {
     pub fn of_message(message: &str) -> Option<Self> {
         message.split(' ').find_map(|word| match word {
             "OOM" => Some(Self::Full),
+            "MISCONF" => Some(Self::DiskFailure),
             "ASK" | "TRYAGAIN" => Some(Self::SlotMigrating),
             "CLUSTERDOWN" => Some(Self::ClusterDown),
             "NOREPLICAS" => Some(Self::WritesNeedReplicas),
@@ -68,6 +71,11 @@ impl Kind {
             _ => None,
         })
     }
+}
+
+/// Whether a server that replies with this error code refuses to write any key, and so can grant no lock.
+pub fn stops_all_writes(code: &str) -> bool {
+    matches!(code, "OOM" | "MISCONF" | "NOREPLICAS" | "READONLY" | "BUSY" | "LOADING")
 }
 
 #[cfg(test)]
@@ -101,6 +109,7 @@ mod tests {
         for (reply, kind) in [
             (refused("CLUSTERDOWN Hash slot not served"), Kind::ClusterDown),
             (refused("NOREPLICAS Not enough good replicas"), Kind::WritesNeedReplicas),
+            (refused("MISCONF Errors writing to the AOF file"), Kind::DiskFailure),
             (refused("READONLY"), Kind::Demoted),
             (Reply::Uncounted(Uncounted::Replica), Kind::Demoted),
             (Reply::Uncounted(Uncounted::Unconfirmed), Kind::Unconfirmed),

@@ -23,7 +23,10 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> St
     // Clients replace the marker after a failover, so it is then no evidence of a flush.
     let evidence = server.delayed_by.filter(|_| is_delayed && !(group.is_group && has_failed_over));
     let cause = match (quoted.unwrap_or(kind), unconfirmed, evidence) {
-        (Kind::Full, ..) => "is full: free memory on it, or raise maxmemory",
+        (Kind::Full, ..) => {
+            "is full: free memory on it, or raise maxmemory; if fencing counters fill it, lower `fencing_retention`"
+        }
+        (Kind::DiskFailure, ..) => "cannot write to its disk: make room on it, or let the server write there",
         (Kind::SlotMigrating, ..) => {
             "is migrating the locks' slot to another shard: if that is stuck, run `redis-cli --cluster fix`"
         }

@@ -103,10 +103,12 @@ impl LockView {
         self.inspection.looks_like_lock()
     }
 
-    /// The states of the nodes in `list` on which the lock has a holder. Nodes in their restart delay are included.
+    /// The states of the nodes in `list` on which the lock has a holder. Full nodes, and those in their restart delay, are included.
     /// Replicas, duplicates and unconfirmed primaries are not.
     fn holding_nodes<'a>(&'a self, list: &'a [usize]) -> impl Iterator<Item = &'a NodeState> {
-        let is_independent = |vote: &NodeVote| matches!(vote, NodeVote::Counts | NodeVote::TooYoung { .. });
+        let is_independent = |vote: &NodeVote| {
+            matches!(vote, NodeVote::Counts | NodeVote::Refusing | NodeVote::TooYoung { .. })
+        };
         let nodes = list.iter().filter_map(|number| self.nodes().get(*number).zip(self.votes.get(*number)));
         let nodes = nodes.filter(move |(_, vote)| is_independent(vote));
         nodes.filter_map(|(node, _)| node.state.as_ref().ok().filter(|state| state.value.is_some()))
@@ -181,7 +183,7 @@ impl LockView {
     pub fn state(&self) -> State {
         let empty = |number: &usize| {
             let node = self.nodes().get(*number).and_then(|node| node.state.as_ref().ok());
-            self.votes.get(*number) == Some(&NodeVote::Counts)
+            matches!(self.votes.get(*number), Some(NodeVote::Counts | NodeVote::Refusing))
                 && node.is_some_and(|state| state.holder.is_none())
         };
         let is_free = |list: &Vec<usize>| 2 * list.iter().filter(|number| empty(number)).count() > list.len();

@@ -78,6 +78,11 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     if let Some(nodes) = listing.unscanned {
         output.remark(&Event::Warning, None, &strip_errno(&format!("some nodes were not scanned: {nodes}")));
     }
+    if listing.marked_keys_as_used && config.prefix.is_empty() && args.pattern.starts_with(['*', '?']) {
+        let text = "this scan marked the nodes' strings as used, so a full cache may evict the wrong keys: give --prefix or \
+                    the start of the names, or allow CLIENT NO-TOUCH (Redis 7.2, Valkey)";
+        output.remark(&Event::Warning, None, text);
+    }
     if truncated {
         output.remark(&Event::Warning, None, "more locks match: narrow the pattern, or raise --limit");
     }

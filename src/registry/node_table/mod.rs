@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `eligibility` | whether a node's grants count, and requests for probes |
 //! | `server_info` | what each server reported, and which nodes are duplicates |
+//! | `refusals` | which nodes refuse all writes, and why |
 //! | `clocks` | the nodes' clocks, and pauses of the client's own |
 //! | `groups` | the primary, replicas and confirmation of a replicated group |
 //! | `first_use` | whether any client has used these nodes before |
@@ -12,11 +13,12 @@ mod clocks;
 mod eligibility;
 mod first_use;
 mod groups;
+mod refusals;
 mod server_info;
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -26,6 +28,7 @@ use self::clocks::Clocks;
 use self::eligibility::Cell;
 use self::groups::ConfirmationCell;
 pub(crate) use self::groups::{GroupInfo, Replica};
+use self::refusals::Refusal;
 use self::server_info::NodeRecord;
 pub(crate) use self::server_info::{Remembered, ScriptUse, ServerInfo};
 use crate::protocol::quorum::{NodeId, Quorum};
@@ -41,11 +44,13 @@ pub(crate) struct NodeTable {
     probe_generation: AtomicU64,
     eligibility_changed: Notify,
     records: Mutex<Box<[NodeRecord]>>,
+    refusals: Box<[Refusal]>,
     confirmations: Box<[ConfirmationCell]>,
     groups: Mutex<Box<[GroupInfo]>>,
     clocks: Clocks,
     first_use: watch::Sender<FirstUse>,
     round_trips: Box<[AtomicU64]>,
+    has_had_volatile_job: AtomicBool,
 }
 
 impl NodeTable {
@@ -75,16 +80,23 @@ impl NodeTable {
             probe_generation: AtomicU64::new(0),
             eligibility_changed: Notify::new(),
             records: Mutex::new(each(quorum)),
+            refusals: each(quorum),
             confirmations: each(quorum),
             groups: Mutex::new(each(quorum)),
             clocks,
             first_use: watch::Sender::new(FirstUse::new(quorum)),
             round_trips: each(quorum),
+            has_had_volatile_job: AtomicBool::new(false),
         })
     }
 
     pub(crate) fn quorum(&self) -> Quorum {
         self.quorum
+    }
+
+    /// Notes a job whose records these nodes may lose. Returns `true` only the first time.
+    pub(crate) fn is_first_volatile_job(&self) -> bool {
+        !self.has_had_volatile_job.swap(true, Ordering::Relaxed)
     }
 
     pub(crate) fn note_round_trip(&self, node: NodeId, sample: Duration) {

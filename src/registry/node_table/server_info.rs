@@ -22,14 +22,26 @@ pub(crate) struct ServerInfo {
     /// `maxmemory-policy`.
     pub(crate) eviction: Option<Arc<str>>,
     pub(crate) marker: Option<Arc<[u8]>>,
+    /// The node time in microseconds since which, by its marker, it has lost nothing.
+    pub(crate) marker_date: Option<u64>,
     /// Its current and previous replication IDs.
     pub(crate) replication: Option<Arc<str>>,
     pub(crate) former: Option<Arc<str>>,
     /// When the client last found that a replica had been promoted. Only messages depend on it.
     pub(crate) took_over: Option<Instant>,
     pub(crate) scripts: Option<ScriptUse>,
+    /// Whether this user may send `CLIENT NO-TOUCH`.
+    pub(crate) has_no_touch: bool,
     /// The reason for its most recent restart delay.
     pub(crate) delayed_by: Option<Evidence>,
+}
+
+impl ServerInfo {
+    /// Whether a scan that reads keys changes which of them the server evicts.
+    pub(crate) fn is_disturbed_by_scans(&self) -> bool {
+        let evicts_by_use = |policy: &str| policy.ends_with("-lru") || policy.ends_with("-lfu");
+        !self.has_no_touch && self.eviction.as_deref().is_some_and(evicts_by_use)
+    }
 }
 
 /// Whether scripts may be used on a server.

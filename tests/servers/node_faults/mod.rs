@@ -2,6 +2,7 @@
 
 mod data_loss;
 mod different_ttls;
+mod full_nodes;
 mod replicas;
 mod restart_delay;
 mod servers;

@@ -122,7 +122,7 @@ fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
             lists,
             ..Probe::default()
         });
-        health.handle_count(&Count { count, received, forbidden: Vec::new() });
+        health.handle_count(&Count { count, received, ..Count::default() });
     }
 }
 

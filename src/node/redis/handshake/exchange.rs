@@ -97,6 +97,7 @@ pub(super) async fn run(
         health.log.lacks_confirm = !supports_confirm(connection).await?;
     }
     health.handle_probe(&probe);
+    health.handle_writes(&probe.writes, address);
     health.share_lists(&mut probe, &settings.lists_in_use);
     let needs_marker = health.needs_marker();
     if needs_marker {

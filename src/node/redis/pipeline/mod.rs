@@ -32,7 +32,8 @@ use super::redact;
 use super::server_error::{self, ServerError};
 use super::settings::Settings;
 use crate::node::Call;
-use crate::protocol::message::{Operation, Reply, ServerMessage, Unknown};
+use crate::protocol::message::{Auxiliary, Operation, Reply, ServerMessage, Unknown};
+use crate::protocol::obstacle::stops_all_writes;
 use crate::protocol::restart::Eligibility;
 use crate::protocol::set_batching::SetBatching;
 use crate::protocol::time::Instant;
@@ -53,6 +54,8 @@ enum Pending {
     Ping(u64),
     /// A housekeeping write whose integer reply is ignored.
     Housekeeping,
+    /// A change of the connection's settings, whose status reply is ignored.
+    Setting,
     /// A read of the recorded node lists, with the node's last known time in microseconds.
     Lists(u64),
     Check(Check),
@@ -71,7 +74,7 @@ pub(super) struct Pipeline<'a> {
     settings: &'a Settings,
     pub(super) capabilities: Capabilities,
     pub(super) late: &'a mut LateExtensions,
-    /// Set when a reply suggests that the server's role has changed.
+    /// Set when a reply suggests that the server's role has changed, or that it has begun or ceased to refuse writes.
     pub(super) wants_probe: bool,
     /// Set if `SET … NX GET` on the existing marker key did not return its value. A nil reply to that command is then no
     /// proof of a grant.
@@ -204,11 +207,26 @@ impl<'a> Pipeline<'a> {
         let Some(operation) = call.operation() else { return };
         let mut first = command::with_room_for(operation, form);
         command::encode(&mut first, operation, form, &self.settings.prefix);
+        // A scan reads the application's strings too, and must not make them look recently used. The client's own keys
+        // should, so the setting lasts for this command only.
+        let spares_keys = self.capabilities.no_touch
+            && matches!(operation, Operation::Auxiliary { request: Auxiliary::Scan { .. }, .. });
+        if spares_keys {
+            self.push_no_touch("ON");
+        }
         command::add_rest(self.wire.next.add_command(first), operation, form, &self.settings.prefix);
         self.pending.push_back(Pending::Call(call, form));
+        if spares_keys {
+            self.push_no_touch("OFF");
+        }
         if self.wire.next.len() >= MAX_COMMANDS_PER_WRITE {
             self.wire.flush();
         }
+    }
+
+    fn push_no_touch(&mut self, state: &str) {
+        self.wire.next.add_command(command!("CLIENT", "NO-TOUCH", state));
+        self.pending.push_back(Pending::Setting);
     }
 
     /// When the oldest command in flight was sent.
@@ -255,6 +273,7 @@ impl<'a> Pipeline<'a> {
                     Some(Pending::Ping(token)) if is_echo(&reply, token) => {}
                     Some(Pending::Check(check)) => self.handle_check(&check, reply),
                     Some(Pending::Housekeeping) if is_count(&reply) => {}
+                    Some(Pending::Setting) if matches!(reply, Value::Okay | Value::ServerError(_)) => {}
                     Some(Pending::Lists(time))
                         if matches!(reply, Value::Array(_) | Value::ServerError(_)) =>
                     {
@@ -341,6 +360,8 @@ impl<'a> Pipeline<'a> {
         }
         self.wants_probe |=
             matches!(error.code.as_str(), "READONLY" | "MASTERDOWN" | "MOVED" | "CLUSTERDOWN");
+        self.wants_probe |=
+            stops_all_writes(&error.code) && !self.settings.node_table.refuses_writes(self.settings.node);
         Next::Finish(command::with_earlier_form(operation, form, command::decode_error(form, error)))
     }
 
@@ -348,10 +369,11 @@ impl<'a> Pipeline<'a> {
         let Settings { node, node_table, .. } = self.settings;
         if let Some(operation) = call.operation() {
             self.set_batching.handle_reply(operation, &reply);
-            // A replica rejects writes, so a grant suggests that it has been promoted.
+            // A grant suggests that a replica has been promoted, or that a full node has room again.
             self.wants_probe |= operation.creates()
                 && reply.is_granted()
-                && node_table.last_eligibility(*node) == Eligibility::Replica;
+                && (node_table.last_eligibility(*node) == Eligibility::Replica
+                    || node_table.refuses_writes(*node));
             tracing::trace!(%node, operation = operation.name(), %reply, "answered");
         }
         let hand_over = call.next(&reply, at);

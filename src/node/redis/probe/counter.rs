@@ -6,6 +6,7 @@ use std::sync::Arc;
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};
 
+use super::writes::Writes;
 use crate::node::redis::names;
 use crate::node::redis::query::{Response, command, is_forbidden, query, query_some};
 use crate::node::redis::settings::Settings;
@@ -15,12 +16,13 @@ use crate::protocol::time::Instant;
 const MAX_RUNS: usize = 32;
 
 /// The result of an increment.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Count {
     /// The new value; `None` if the server refused the increment.
     pub(crate) count: Option<u64>,
     pub(crate) received: Instant,
     pub(crate) forbidden: Vec<&'static str>,
+    pub(crate) writes: Writes,
 }
 
 /// Increments the counter for the run ID `run`. With `prune`, the first increment also deletes the
@@ -35,6 +37,7 @@ pub(crate) async fn increment(
     let commands = [Some(command!("HINCRBY", &name, &*run, 1)), prune.then(|| command!("HKEYS", &name))];
     let [count, runs] = query_some(connection, commands).await?;
     let received = settings.clock.now();
+    let writes = Writes::of(count.as_ref());
     let mut forbidden = Vec::new();
     let count = count.and_then(|count| parse(count, "HINCRBY of the probe counter", &mut forbidden));
     if let (Some(1), Some(Ok(Value::Array(runs)))) = (count, runs)
@@ -48,7 +51,7 @@ pub(crate) async fn increment(
         let delete = command!("HDEL", &name, earlier.collect::<Vec<_>>());
         let _ = query(connection, delete).await?;
     }
-    Ok(Count { count, received, forbidden })
+    Ok(Count { count, received, forbidden, writes })
 }
 
 /// Parses a counter, where a missing field is zero. Returns `None` on an error, for example from a

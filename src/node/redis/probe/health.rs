@@ -10,7 +10,9 @@ use super::info::Info;
 use super::log::Log;
 use super::marker::{self, SET_MARKER};
 use super::reading::{MarkerValue, Plan, Probe};
+use super::writes::Writes;
 use crate::clock::Clock;
+use crate::node::redis::address::Address;
 use crate::node::redis::command::Capabilities;
 use crate::node::redis::permissions::script_use;
 use crate::node::redis::settings::Settings;
@@ -42,6 +44,8 @@ pub(crate) struct Health {
     /// may turn out to be a pause of the client's clock.
     unlogged_jump: bool,
     demotion: Demotion,
+    /// Whether the last increment of the probe counter succeeded. The next one then makes a trial write unnecessary.
+    is_counting: bool,
     /// Whether the node has been a replica for long enough to reconnect, in case its host name now
     /// points to the new primary.
     pub(crate) is_demoted: bool,
@@ -69,6 +73,7 @@ impl Health {
             pauses: 0,
             unlogged_jump: false,
             demotion: Demotion::default(),
+            is_counting: false,
             is_demoted: false,
             log: Log::new(node, address),
         }
@@ -100,6 +105,7 @@ impl Health {
             // Keep checking for the canary script wherever it may be loaded, because `SCRIPT FLUSH` may have removed
             // it.
             checks_canary: whole || (self.has_delay && self.may_leave_canary()),
+            tries_write: (whole || !(self.is_counting || self.is_replica())).then(|| settings.prefix.clone()),
         }
     }
 
@@ -151,6 +157,7 @@ impl Health {
 
     pub(crate) fn handle_count(&mut self, count: &Count) {
         let cause = count.count.and_then(|number| self.memory.handle_count(number, count.received));
+        self.is_counting = count.count.is_some();
         if count.count.is_none() {
             self.memory.handle_refused_count();
         }
@@ -159,7 +166,17 @@ impl Health {
         self.log.state(&self.server_info, self.memory.eligibility(), cause, count.received);
     }
 
+    /// Publishes whether the server refuses writes. Call it after the probe that shows the server's role.
+    pub(crate) fn handle_writes(&mut self, writes: &Writes, address: &Address) {
+        // A replica's role says it all.
+        let refusal =
+            writes.refusal(self.node_table.refusal(self.node), address).filter(|_| !self.is_replica());
+        self.log.writes(refusal.as_ref(), self.clock.now());
+        self.node_table.set_refusal(self.node, refusal);
+    }
+
     pub(crate) fn handle_capabilities(&mut self, capabilities: Capabilities) {
+        self.server_info.has_no_touch = capabilities.no_touch;
         let scripts = script_use(capabilities);
         self.server_info.scripts = Some(scripts);
         self.publish(None);
@@ -287,6 +304,7 @@ impl Health {
                 fsync: info.fsync.clone(),
                 eviction: info.eviction.clone(),
                 scripts: self.server_info.scripts,
+                has_no_touch: self.server_info.has_no_touch,
                 delayed_by: self.server_info.delayed_by,
                 took_over: self.server_info.took_over,
                 ..ServerInfo::default()
@@ -298,6 +316,12 @@ impl Health {
         self.server_info.marker = match &probe.marker {
             MarkerValue::Found(marker) => Some(marker.clone()),
             MarkerValue::Unread | MarkerValue::Absent => None,
+        };
+        self.server_info.marker_date = match &probe.marker {
+            MarkerValue::Found(marker) => Some(marker::since(marker)),
+            // The next marker will be no older than the present.
+            MarkerValue::Absent => Some(u64::MAX),
+            MarkerValue::Unread => None,
         };
     }
 

@@ -1,6 +1,7 @@
 //! Logs a node's problems once when they appear, instead of at each probe.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::info::Info;
 use super::reading::{MarkerValue, Probe};
@@ -11,6 +12,10 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::{Eligibility, Episode, Evidence};
 use crate::protocol::time::Instant;
 use crate::registry::ServerInfo;
+
+/// A server at its memory limit refuses and accepts writes in turn. It causes another warning only after it has accepted
+/// them for this long.
+const REFUSAL_EPISODE_GAP: Duration = Duration::from_secs(60);
 
 /// What has been logged about one node.
 pub(crate) struct Log {
@@ -26,6 +31,9 @@ pub(crate) struct Log {
     /// Whether the node had no vote after the last probe.
     is_excluded: bool,
     warned_of_replicas: bool,
+    refuses_writes: bool,
+    /// When the node was last seen to refuse writes.
+    last_refusal: Option<Instant>,
     /// Whether the server is known to lack a command that the `confirm` option needs.
     pub(crate) lacks_confirm: bool,
 }
@@ -44,6 +52,8 @@ impl Log {
             unmarked,
             is_excluded,
             warned_of_replicas,
+            refuses_writes: false,
+            last_refusal: None,
             lacks_confirm: false,
         }
     }
@@ -113,6 +123,27 @@ impl Log {
                 safety = true, node = %self.node, address = %self.address,
                 "cannot check this node for replicas, with which a failover can give a lock two holders: {advice}"
             );
+        }
+    }
+
+    /// Logs that the node has begun or ceased to refuse writes. `refusal` is the server's reason.
+    pub(super) fn writes(&mut self, refusal: Option<&ServerMessage>, now: Instant) {
+        let node = self.node;
+        let address = &self.address;
+        let is_recent = self.last_refusal.is_some_and(|last| now.since(last) < REFUSAL_EPISODE_GAP);
+        match (refusal, self.refuses_writes) {
+            (Some(why), false) if is_recent => {
+                tracing::info!(%node, %address, %why, "this node refuses writes again");
+            }
+            (Some(why), false) => {
+                tracing::warn!(%node, %address, %why, "this node refuses writes: it does not vote on new locks");
+            }
+            (None, true) => tracing::info!(%node, %address, "this node accepts writes again"),
+            (Some(_), true) | (None, false) => {}
+        }
+        self.refuses_writes = refusal.is_some();
+        if self.refuses_writes {
+            self.last_refusal = Some(now);
         }
     }
 

@@ -12,3 +12,4 @@ pub(super) mod marker;
 pub(super) mod old_connections;
 pub(super) mod reading;
 pub(super) mod schedule;
+pub(super) mod writes;

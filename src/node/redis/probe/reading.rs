@@ -7,6 +7,7 @@ use redis::{Cmd, RedisResult, Value};
 
 use super::canary::{self, Canary};
 use super::info::Info;
+use super::writes::{self, Writes};
 use super::{counter, lists};
 use crate::clock::Clock;
 use crate::node::redis::names;
@@ -31,6 +32,8 @@ pub(crate) struct Plan {
     pub(crate) replaces: Option<Arc<[u8]>>,
     pub(crate) canary: Canary,
     pub(crate) checks_canary: bool,
+    /// The prefix for a trial write, if no other write shows whether the server accepts them.
+    pub(crate) tries_write: Option<Arc<[u8]>>,
 }
 
 /// The results of one probe.
@@ -61,6 +64,7 @@ pub(crate) struct Probe {
     pub(crate) has_served: Option<bool>,
     /// How many marker invalidations the node had sent when the probe began. The probe clears only those.
     pub(crate) doubts: u64,
+    pub(crate) writes: Writes,
     /// The commands that the server refused to this user.
     pub(crate) forbidden: Vec<&'static str>,
 }
@@ -103,6 +107,7 @@ pub(crate) async fn read(
         whole.then(|| command!("INFO", "memory")),
         // Use a single pattern for the settings, because servers before Redis 7.0 accept only one.
         whole.then(|| command!("CONFIG", "GET", "*appendfsync*")),
+        plan.tries_write.as_deref().map(writes::trial),
     ];
     let sent = clock.now();
     let [
@@ -117,8 +122,10 @@ pub(crate) async fn read(
         persistence,
         memory,
         config,
+        trial,
     ] = query_some(connection, commands).await?;
     let mut probe = Probe::received(plan, sent, clock);
+    probe.writes = Writes::of(trial.as_ref());
     probe.has_canary = canary.as_ref().and_then(canary::is_loaded);
     probe.probe_count = probe_count.and_then(|probe_count| {
         counter::parse(probe_count, "HGET of the probe counter", &mut probe.forbidden)

@@ -14,6 +14,7 @@ use super::counter::{self, Count};
 use super::health::Health;
 use super::old_connections::{self, OldConnections};
 use super::reading::{self, Probe};
+use super::writes::Writes;
 use super::{lists, marker};
 use crate::node::redis::address::Address;
 use crate::node::redis::command::Capabilities;
@@ -214,6 +215,7 @@ impl<'a> Prober<'a> {
                 }
                 // The server is not ready or has gone. Keep the last known state; requests will
                 // surface the error.
+                self.health.handle_writes(&Writes::of_error(&error), address);
                 let why = server_error::describe(&error, address);
                 tracing::debug!(node = %self.settings.node, %why, "probe failed");
                 None
@@ -232,6 +234,7 @@ impl<'a> Prober<'a> {
             Done::Probed(mut probe) => {
                 probe.info.redact(address);
                 self.health.handle_probe(&probe);
+                self.health.handle_writes(&probe.writes, address);
                 self.health.share_lists(&mut probe, &self.settings.lists_in_use);
                 if self.health.is_demoted
                     || (self.health.is_replica() && self.settings.address.topology().is_group())
@@ -241,7 +244,11 @@ impl<'a> Prober<'a> {
                 self.follow_up(&probe, now);
                 return self.health.name().map(Finding::Named);
             }
-            Done::Counted(count) => self.health.handle_count(&count?),
+            Done::Counted(count) => {
+                let count = count?;
+                self.health.handle_count(&count);
+                self.health.handle_writes(&count.writes, address);
+            }
             // The copied marker is deleted. Probe again, which finds either no marker or one that another client has
             // just written.
             Done::CopiedMarkerDeleted(true) => {

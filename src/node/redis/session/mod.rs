@@ -343,6 +343,7 @@ impl<'a> Session<'a> {
             self.deliver_replies(cx)?;
         }
         self.prober.tick(now, self.pipeline.capabilities);
+        self.inbox.report_vote(self.settings.clock.now());
         if let Some(monitor) = &mut self.monitor {
             monitor.tick(&self.link)?;
         }

@@ -329,7 +329,7 @@ async fn probe_a_full_server() -> (Fixture, u64) {
             "TIME" => "*2\r\n$2\r\n10\r\n$1\r\n5",
             "GET" => "$-1",
             "SET" => {
-                counted.fetch_add(1, Ordering::Relaxed);
+                counted.fetch_add(u64::from(command.starts_with("SET redquorum:node")), Ordering::Relaxed);
                 "-OOM no"
             }
             "PING" => "+PONG",
@@ -495,8 +495,8 @@ async fn an_idle_client_sends_nothing_between_probes() {
 
     let commands = commands_after(fixture, Duration::from_secs(290)).await;
 
-    assert_eq!(commands[..3], ["INFO replication", "TIME", "INFO server"]);
-    assert!(commands[3].starts_with("SET k"), "{commands:?}");
+    assert_eq!(commands[..4], ["INFO replication", "TIME", "INFO server", "SET redquorum:none  XX"]);
+    assert!(commands[4].starts_with("SET k"), "{commands:?}");
 }
 
 /// An open connection authenticates again when the provider's credentials change, and only then.

@@ -238,7 +238,7 @@ fn a_full_probe_replaces_the_servers_settings_and_keeps_what_the_client_has_lear
     health.handle_probe(&probe("a", "master", "x:0"));
     health.handle_capabilities(Capabilities { no_scripts: Some("EVAL"), ..Capabilities::default() });
     for count in [5, 3] {
-        health.handle_count(&Count { count: Some(count), received: at(1), forbidden: Vec::new() });
+        health.handle_count(&Count { count: Some(count), received: at(1), ..Count::default() });
     }
     assert_eq!(health.server_info.delayed_by, Some(Evidence::WentBack));
     let mut full = with_info(

@@ -232,10 +232,11 @@ async fn a_claim_that_creates_the_key_is_granted_despite_an_unanswered_extension
 }
 
 #[tokio::test]
-async fn a_reply_that_suggests_a_change_of_role_asks_for_a_probe() {
+async fn a_reply_that_suggests_a_change_of_role_or_a_full_server_asks_for_a_probe() {
     for (eligibility, reply, expected) in [
         (Eligibility::COUNTS, "+OK", false),
-        (Eligibility::COUNTS, "-BUSY a script", false),
+        (Eligibility::COUNTS, "-NOPERM this key", false),
+        (Eligibility::COUNTS, "-OOM no memory", true),
         (Eligibility::COUNTS, "-READONLY a replica", true),
         (Eligibility::Replica, "+OK", true),
     ] {

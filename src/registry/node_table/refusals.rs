@@ -1,0 +1,38 @@
+//! The nodes that refuse all writes, as when they are full. No vote depends on this: it serves status and metrics.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::{NodeTable, lock};
+use crate::protocol::message::ServerMessage;
+use crate::protocol::quorum::NodeId;
+use crate::protocol::time::Instant;
+
+#[derive(Debug, Default)]
+pub(super) struct Refusal {
+    /// Whether there is a `reason`. It is read for every grant.
+    is_set: AtomicBool,
+    reason: Mutex<Option<ServerMessage>>,
+}
+
+impl NodeTable {
+    pub(crate) fn set_refusal(&self, node: NodeId, reason: Option<ServerMessage>) {
+        let Some(refusal) = self.refusals.get(node.index()) else { return };
+        refusal.is_set.store(reason.is_some(), Ordering::Relaxed);
+        *lock(&refusal.reason) = reason;
+    }
+
+    /// The server's error, if it refuses all writes.
+    pub(crate) fn refusal(&self, node: NodeId) -> Option<ServerMessage> {
+        lock(&self.refusals.get(node.index())?.reason).clone()
+    }
+
+    pub(crate) fn refuses_writes(&self, node: NodeId) -> bool {
+        self.refusals.get(node.index()).is_some_and(|refusal| refusal.is_set.load(Ordering::Relaxed))
+    }
+
+    /// Whether the node, if connected, can grant a lock that counts, as far as the last probe shows.
+    pub(crate) fn votes(&self, node: NodeId, now: Instant) -> bool {
+        self.last_eligibility(node).objection(now).is_none() && !self.refuses_writes(node)
+    }
+}
