@@ -117,6 +117,13 @@ impl OnceRequest {
         self
     }
 
+    /// Accepts nodes without an append-only file. See
+    /// [`redquorum::OnceRequest::allow_volatile_records`](crate::OnceRequest::allow_volatile_records).
+    pub fn allow_volatile_records(mut self) -> Self {
+        self.inner = self.inner.allow_volatile_records();
+        self
+    }
+
     /// Notes the period's time zone. See [`redquorum::OnceRequest::utc_offset`](crate::OnceRequest::utc_offset).
     pub fn utc_offset(mut self, seconds: i32) -> Self {
         self.inner = self.inner.utc_offset(seconds);
@@ -211,6 +218,12 @@ impl OnceGuard {
     /// The number of this attempt within the period, from 1.
     pub fn attempt(&self) -> u32 {
         self.inner().attempt()
+    }
+
+    /// Whether restarts can lose the period's records. See
+    /// [`redquorum::OnceGuard::has_volatile_records`](crate::OnceGuard::has_volatile_records).
+    pub fn has_volatile_records(&self) -> bool {
+        self.inner().has_volatile_records()
     }
 
     /// The fencing token, if the request was fenced.

@@ -13,14 +13,23 @@ use crate::protocol::quorum::NodeId;
 
 /// The current time and quorum, for a job whose lock has this `validity` left.
 pub(crate) fn context(shared: &Shared, validity: Duration) -> Context {
-    let is_group = |node: &NodeId| shared.node_table.group(*node).confirm.is_some_and(|confirm| confirm > 0);
     Context {
         quorum: shared.quorum,
-        groups: shared.quorum.all().filter(is_group).collect(),
+        groups: shared.quorum.all().filter(|node| is_replicated(shared, *node)).collect(),
         now: shared.clock.now(),
         wall: shared.clock.wall_micros() / 1_000,
         validity,
     }
+}
+
+fn is_replicated(shared: &Shared, node: NodeId) -> bool {
+    shared.node_table.group(node).confirm.is_some_and(|confirm| confirm > 0)
+}
+
+/// Whether a node is known to lose a job's records when it restarts.
+pub(crate) fn has_volatile_records(shared: &Shared) -> bool {
+    let is_volatile = |node| shared.node_table.server_info(node).append_only == Some(false);
+    shared.quorum.all().any(|node| is_volatile(node) && !is_replicated(shared, node))
 }
 
 /// Waits until each node's first connection attempt has ended. Each attempt has its own timeout.

@@ -12,11 +12,12 @@ use crate::client::with_lock::{finish, watched};
 use crate::client::{LockGuard, LockRequest, job_retries};
 use crate::protocol::fencing::{FencingToken, Retention};
 use crate::protocol::message::{Auxiliary, Key};
+use crate::protocol::primitives::job_retries::{end_of_wait, remaining_wait};
 use crate::protocol::primitives::once::{End, Job, MAX_PERIOD, Params, Step, record_key, success};
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_strategy::Wait;
 use crate::runtime::broadcast::Broadcast;
-use crate::runtime::job::{context, exchange, first_connections};
+use crate::runtime::job::{context, exchange, first_connections, has_volatile_records};
 use crate::runtime::shared::Shared;
 
 /// The outcome of [`OnceRequest::run`] and [`LockRequest::once`].
@@ -86,6 +87,7 @@ impl LockRequest {
             again: false,
             utc_offset: None,
             stands_by: true,
+            allows_volatile_records: false,
         }
     }
 
@@ -126,7 +128,7 @@ impl LockRequest {
 ///
 /// While the job runs elsewhere, the request waits like any other, and takes over if that run fails. Give it a
 /// [`wait`](Self::wait) that is longer than the job. If a failover takes the lock before a limited start is recorded, the
-/// request waits for it anew.
+/// request waits for it again, within what is left of that wait.
 ///
 /// # A second run is possible
 ///
@@ -146,6 +148,7 @@ pub struct OnceRequest {
     utc_offset: Option<i32>,
     /// Whether the client's wait applies to a run in progress.
     stands_by: bool,
+    allows_volatile_records: bool,
 }
 
 impl OnceRequest {
@@ -164,6 +167,13 @@ impl OnceRequest {
         self
     }
 
+    /// Accepts nodes without an append-only file, whose restarts can make a finished period run again. Otherwise the first
+    /// job that a client starts on such nodes logs a warning.
+    pub fn allow_volatile_records(mut self) -> Self {
+        self.allows_volatile_records = true;
+        self
+    }
+
     /// Notes in the [history](crate::Redlock::history) how many seconds the period's time zone is ahead of UTC, so that
     /// hosts can detect that they name periods in different zones.
     pub fn utc_offset(mut self, seconds: i32) -> Self {
@@ -178,6 +188,9 @@ impl OnceRequest {
     }
 
     /// How long to stand by while the job runs elsewhere. See [`LockRequest::wait`].
+    ///
+    /// The limit covers all attempts to get the lock. A start that is being recorded on a replicated group at that time
+    /// may still finish.
     pub fn wait(mut self, limit: Duration) -> Self {
         self.lock = self.lock.wait(limit);
         self
@@ -266,6 +279,9 @@ impl OnceRequest {
         let mut lock = None::<LockGuard>;
         let key = client.config.key(&self.lock.target.name)?;
         let mut job = Job::new(&key, &client.config.prefix, self.params()?);
+        let wait = self.lock.target.options.wait.unwrap_or(client.config.wait());
+        let began = client.clock.now();
+        job.wait_until(end_of_wait(wait, began));
         let mut step = Step::Connect;
         loop {
             let shared = lock.as_ref().map_or(&*client, LockGuard::shared);
@@ -276,12 +292,14 @@ impl OnceRequest {
                     job.handle_connected(context(shared, validity()))
                 }
                 Step::Lock => {
+                    let mut wait = wait;
                     if let Some(earlier) = lock.take() {
                         // Nothing ran under it, so the outcome of its release does not matter.
                         let _ = earlier.release().await;
+                        wait = remaining_wait(wait, client.clock.now().since(began));
                     }
                     // The nodes may change during the wait.
-                    lock = self.unless_held().await?;
+                    lock = self.unless_held(wait).await?;
                     client = self.lock.redlock.shared();
                     let shared = lock.as_ref().map_or(&*client, LockGuard::shared);
                     let owner = lock.as_ref().map(|lock| lock.value().unwrap_or_default());
@@ -292,6 +310,9 @@ impl OnceRequest {
                     job.handle_replies(&replies, context(shared, validity()))
                 }
                 Step::Start => {
+                    if !self.allows_volatile_records {
+                        warn_of_volatile_records(shared, &key);
+                    }
                     return Ok(OnceStart::Due(OnceGuard {
                         locks: lock.into_iter().collect(),
                         job: job.into(),
@@ -345,17 +366,25 @@ impl OnceRequest {
     }
 
     /// The lock; `None` if another client has it. Outages and split votes are waited out, as in any acquire.
-    async fn unless_held(&self) -> Result<Option<LockGuard>, AcquireError> {
+    async fn unless_held(&self, wait: Wait) -> Result<Option<LockGuard>, AcquireError> {
         let LockRequest { redlock, mut target, .. } = self.lock.clone().keep_alive();
-        let wait = target.options.wait.unwrap_or(redlock.epochs.config().wait());
-        if !self.stands_by {
-            target.options.wait.get_or_insert(Wait::No);
-        }
+        let stands_by = self.stands_by || target.options.wait.is_some();
+        target.options.wait = Some(if stands_by { wait } else { Wait::No });
         match job_retries::acquire(&redlock, target, wait).await {
             Ok(acquired) => Ok(Some(acquired.first)),
             Err(error) if error.is_contention() => Ok(None),
             Err(error) => Err(error),
         }
+    }
+}
+
+fn warn_of_volatile_records(shared: &Shared, key: &Key) {
+    if has_volatile_records(shared) && shared.node_table.is_first_volatile_job() {
+        tracing::warn!(
+            safety = true, %key,
+            "some nodes keep no append-only file, so a finished job can run again after they restart: set appendonly \
+             yes, or accept that with `allow_volatile_records`"
+        );
     }
 }
 
@@ -477,6 +506,12 @@ impl OnceGuard {
     /// The number of this attempt within the period, from 1.
     pub fn attempt(&self) -> u32 {
         self.job.attempt()
+    }
+
+    /// Whether restarts can lose the period's records, because a node keeps no append-only file. A group with `confirm`
+    /// is exempt, since its replicas have them.
+    pub fn has_volatile_records(&self) -> bool {
+        has_volatile_records(self.locks[0].shared())
     }
 
     /// The fencing token, if the request was fenced.

@@ -150,6 +150,10 @@ pub struct Job {
     /// The lock's value on the nodes.
     owner: Vec<u8>,
     relocks: u32,
+    /// When the caller's wait ends. It covers all of the job's locks.
+    wait_ends: Instant,
+    /// Whether an attempt may have been counted.
+    has_sent_count: bool,
     /// Whether the lock was valid when the work ended.
     has_ended_locked: bool,
     met_failover: bool,
@@ -205,6 +209,8 @@ impl Job {
             state: State::Before(Step::Connect),
             owner: Vec::new(),
             relocks: 0,
+            wait_ends: Instant::FAR_FUTURE,
+            has_sent_count: false,
             has_ended_locked: false,
             met_failover: false,
             sent: Instant::default(),
@@ -212,6 +218,12 @@ impl Job {
             history: History::default(),
             expiries: Vec::new(),
         }
+    }
+
+    /// Limits the wait. After `end`, the job does not acquire its lock again. Nor does it retry a start, unless giving up
+    /// could waste an attempt that is already counted.
+    pub fn wait_until(&mut self, end: Instant) {
+        self.wait_ends = end;
     }
 
     /// The number of the attempt that [`Step::Start`] begins, from 1.
@@ -376,6 +388,7 @@ impl Job {
 
     fn record_start(&mut self, delay: Duration, context: Context) -> Step {
         self.state = State::Starting;
+        self.has_sent_count = true;
         Step::Send(Batch { delay, calls: vec![self.count(context)], until: Until::Confirmed })
     }
 
@@ -421,7 +434,8 @@ impl Job {
 
     fn retry_start(&mut self, replies: &[Reply], context: Context) -> Step {
         let forbidden = nodes_where(replies, |reply| matches!(reply, Reply::Forbidden(_)));
-        if !context.quorum.is_reached_without(forbidden) {
+        let is_overdue = context.now >= self.wait_ends && !self.has_sent_count;
+        if is_overdue || !context.quorum.is_reached_without(forbidden) {
             Step::End(End::StartUnrecorded(replies.to_vec()))
         } else if context.now < self.deadline && !context.validity.is_zero() {
             self.prepare_start(RECORD_RETRY_PAUSE, context)
@@ -433,7 +447,7 @@ impl Job {
     /// Handles an attempt that could not be recorded. With replicated groups, the job reacquires the lock a few times,
     /// since after a failover the new primary may grant it with the attempt still unused. Otherwise the job gives up.
     fn relock(&mut self, replies: &[Reply], context: Context) -> Step {
-        if context.groups.is_empty() || self.relocks == MAX_RELOCKS {
+        if context.groups.is_empty() || self.relocks == MAX_RELOCKS || context.now >= self.wait_ends {
             return Step::End(End::StartUnrecorded(replies.to_vec()));
         }
         self.relocks += 1;

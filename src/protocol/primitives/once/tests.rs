@@ -471,3 +471,25 @@ fn a_lock_from_replaced_primaries_is_acquired_again_a_limited_number_of_times() 
     }
     assert_eq!(caller.reply(&[all(Reply::Absent)]), Step::End(End::StartUnrecorded(all(Reply::Absent))));
 }
+
+#[test]
+fn after_the_wait_a_start_is_retried_only_if_its_attempt_may_be_counted() {
+    let overdue = |batches| {
+        let mut caller = Caller::due(Some(1), GROUPS);
+        for _ in 0..batches {
+            caller.grant();
+        }
+        caller.job.wait_until(caller.context.now);
+        caller
+    };
+    for replies in [one(Reply::Absent), all(Reply::Absent)] {
+        assert_eq!(
+            overdue(0).reply(std::slice::from_ref(&replies)),
+            Step::End(End::StartUnrecorded(replies))
+        );
+    }
+
+    let mut counted = overdue(2);
+    counted.reply(&[all(Reply::Absent)]);
+    assert_eq!(counted.calls(), ["await lock"]);
+}
