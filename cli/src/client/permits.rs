@@ -97,3 +97,11 @@ impl Permits {
         self.held.iter().map(value).collect()
     }
 }
+
+/// The warning about a name that is held both as a plain lock and as a semaphore.
+pub fn namesake_warning(name: &str) -> String {
+    format!(
+        "warning: \"{name}\" is in use both as a lock and as a semaphore, and these do not exclude each other: give all runs \
+         --permits, or none"
+    )
+}

@@ -222,7 +222,7 @@ fn hold_at_least_prints_a_nonblock_hint_if_it_had_to_wait() {
 
 #[test]
 fn settings_that_would_silently_repeat_a_job_cause_a_warning() {
-    let cluster = ServerSet::start(1);
+    let cluster = durable_node();
     assert!(err(&call(&cluster, "run -q --once 1 --retention 7 job -- true", 0)).contains("means 7 seconds"));
     assert!(
         err(&call(&cluster, "run -q --once 2\r job -- true", 0)).contains("\"2\\r\" has surrounding space")
@@ -247,7 +247,7 @@ fn the_eviction_warning_names_job_records() {
 
 #[test]
 fn a_failed_attempt_reports_whether_it_will_be_retried() {
-    let cluster = ServerSet::start(1);
+    let cluster = durable_node();
     let first = err(&call(&cluster, "run -q --once 1 --attempts 3 job -- false", 1));
     assert!(first.contains("attempt 1 of 3") && first.contains("tries again"), "{first}");
     let second = call(&cluster, "--json run --once 1 --attempts 3 --max-hold 100ms job -- sleep 60", 124);

@@ -76,7 +76,7 @@ fn the_every_flag_warns_of_a_clock_offset_or_a_skip_long_after_the_last_run() {
 
 #[test]
 fn differing_host_time_zones_cause_a_warning_without_the_zone_flag() {
-    let cluster = ServerSet::start(1);
+    let cluster = durable_node();
     let run = |zone: &str, words: &str| {
         let mut command = cli(&cluster, &words.split(' ').collect::<Vec<_>>());
         command.env("TZ", zone);
@@ -108,7 +108,7 @@ fn time_zones_that_yield_the_same_periods_cause_no_warning() {
 
 #[test]
 fn cron_tz_without_the_zone_flag_causes_a_warning() {
-    let cluster = ServerSet::start(1);
+    let cluster = durable_node();
     let run = |cron_zone: &str, words: &str| {
         let mut command = cli(&cluster, &words.split(' ').collect::<Vec<_>>());
         command.env("TZ", "UTC").env("CRON_TZ", cron_zone);
@@ -168,7 +168,7 @@ fn periods_with_timestamp_ids_are_retained_for_a_hundred_times_their_interval() 
 
 #[test]
 fn the_same_time_in_another_period_id_format_causes_a_warning() {
-    let cluster = ServerSet::start(1);
+    let cluster = durable_node();
     let run = |id| err(&run_to_end(cli(&cluster, &["run", "-q", "--once", id, "job", "--", "true"])));
     assert_eq!(run("2020-01-01T00:00:00Z"), "");
     assert!(run("2020-01-01T01:00+01:00").contains("--once 2020-01-01T00:00:00Z"));
@@ -342,4 +342,23 @@ fn monitoring_detects_an_overdue_job_despite_a_wrong_clock() {
     let mut status = cli(&hosts.cluster, &["status", "--succeeded-within", "1h", "job"]);
     harness::with_clock_in(&mut status, &hosts.faketime, &hosts.scratch.path("clock"));
     assert_eq!(code(&run_to_end(status)), 80);
+}
+
+/// Cron starts the job at nine to five in UTC, but the crontab's `TZ` reaches only the command.
+#[test]
+fn each_run_that_is_skipped_because_cron_uses_another_zone_warns() {
+    let Some(hosts) = Hosts::start() else { return };
+    let mut skipped = 0;
+    for hour in 9..=17 {
+        let now = format!("2027-01-05T{hour:02}:00:01Z");
+        let output = hosts.run("America/New_York", &now, &["-q", "--schedule", "0 9-17 * * *"]);
+        let is_skipped = out(&output).is_empty();
+        assert_eq!(err(&output).contains("skipped by mistake"), is_skipped, "{now}: {output:?}");
+        assert_eq!(err(&output).contains("TZ"), is_skipped, "{now}: {output:?}");
+        skipped += u32::from(is_skipped);
+    }
+    assert_eq!(skipped, 4);
+
+    let second_host = hosts.run("America/New_York", "2027-01-05T17:05Z", &["--schedule", "0 9-17 * * *"]);
+    assert!(!err(&second_host).contains("skipped by mistake"), "{second_host:?}");
 }

@@ -202,3 +202,8 @@ impl Scratch {
         Pid::from_raw(text.trim().parse().unwrap_or_else(|_| panic!("no number in {name}: {text:?}")))
     }
 }
+
+/// One node with an append-only file, about which a job has nothing to warn.
+pub fn durable_node() -> ServerSet {
+    ServerSet::start_with(1, |_| harness::Server::builder().aof())
+}

@@ -103,3 +103,21 @@ fn migrating_with_the_next_nodes_flag_causes_no_warning() {
         assert_eq!((code(&output), err(&output).as_str()), (0, ""), "{flags:?}");
     }
 }
+
+#[test]
+fn a_job_warns_before_it_starts_if_a_restart_would_lose_its_record() {
+    let run = |servers: &ServerSet, flags: &[&str]| {
+        let command = [&["run", "-q"], flags, &["job", "--", "sh", "-c", "echo working >&2"]].concat();
+        err(&run_to_end(cli(servers, &command)))
+    };
+    let volatile = ServerSet::start(3);
+
+    let shown = run(&volatile, &["--once", "1"]);
+    let (before, _) = shown.split_once("working").expect("the job's output");
+    assert!(before.contains("appendonly yes") && before.contains("--allow-volatile-records"), "{shown}");
+    assert_eq!(before.lines().count(), 1, "{shown}");
+
+    assert_eq!(run(&volatile, &["--once", "1"]), "", "the job does not start");
+    assert_eq!(run(&volatile, &["--once", "2", "--allow-volatile-records"]), "working\n");
+    assert_eq!(run(&ServerSet::start_with(3, |_| Server::builder().aof()), &["--once", "1"]), "working\n");
+}

@@ -112,7 +112,7 @@ pub struct Args {
     #[arg(long, value_name = "PERIOD-ID", value_parser = parse_id, groups = ["kind", "period"], help_heading = JOBS)]
     pub once: Option<String>,
 
-    /// The time zone of --schedule or --every, such as Europe/Berlin. It must be the scheduler's [default: the host's]
+    /// The time zone of --schedule or --every, such as Europe/Berlin. It must be the scheduler's [default: TZ, or else the host's]
     #[arg(long, value_name = "ZONE", value_parser = parse_zone, requires = "calendar", conflicts_with = "once", help_heading = JOBS)]
     pub zone: Option<TimeZone>,
 
@@ -131,6 +131,10 @@ pub struct Args {
     /// Counts exit code 0 as a success even after a stop signal: for a command that finishes its work on TERM
     #[arg(long, requires = "period", help_heading = JOBS)]
     pub trust_exit_code: bool,
+
+    /// Accepts nodes without an append-only file, whose restarts can make a finished period run again
+    #[arg(long, requires = "period", help_heading = JOBS)]
+    pub allow_volatile_records: bool,
 
     /// The lock's name. If it begins with a dash, put an extra `--` before it
     #[arg(default_value = "", hide_default_value = true)]

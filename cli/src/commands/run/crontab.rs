@@ -104,12 +104,23 @@ impl Crontab {
 
     /// The longest time between two firings, apart from daylight saving.
     pub fn longest_gap(&self) -> Duration {
+        self.gaps().into_iter().max().unwrap_or_default()
+    }
+
+    /// The shortest time between two firings, apart from daylight saving.
+    pub fn shortest_gap(&self) -> Duration {
+        self.gaps().into_iter().min().unwrap_or_default()
+    }
+
+    /// The times between firings: those within a day, and those from each day to the next.
+    fn gaps(&self) -> Vec<Duration> {
         let dates: Vec<_> = self.sample_dates().collect();
         let times: Vec<_> = self.times().collect();
-        let between_dates = dates.windows(2).map(|pair| pair[0].duration_until(pair[1])).max();
         let first_to_last = times.first().zip(times.last()).map(|(first, last)| first.duration_until(*last));
-        let overnight = between_dates.unwrap_or_default() - first_to_last.unwrap_or_default();
-        times.windows(2).map(|pair| pair[0].duration_until(pair[1])).fold(overnight, Ord::max).unsigned_abs()
+        let overnight =
+            dates.windows(2).map(|pair| pair[0].duration_until(pair[1]) - first_to_last.unwrap_or_default());
+        let within_a_day = times.windows(2).map(|pair| pair[0].duration_until(pair[1]));
+        within_a_day.chain(overnight).map(SignedDuration::unsigned_abs).collect()
     }
 
     fn sample_dates(&self) -> impl Iterator<Item = Date> {
@@ -235,6 +246,15 @@ mod tests {
         ] {
             assert!(Crontab::parse(text).unwrap_err().contains(cause), "{text}");
         }
+    }
+
+    #[test]
+    fn the_shortest_gap_may_span_midnight() {
+        let minutes = |text| parse(text).shortest_gap().as_secs() / 60;
+        assert_eq!(
+            ["0 9-17 * * 1-5", "0 1,23 * * *", "0 1,23 * * 1", "@monthly"].map(minutes),
+            [60, 120, 22 * 60, 28 * 1_440]
+        );
     }
 
     #[test]

@@ -61,6 +61,7 @@ impl Lock {
             let request = job.once_per(redlock, period, options.apply(redlock.lock(key))).await;
             match request.clone().begin().await {
                 Ok(OnceStart::Due(guard)) => {
+                    job.warn_of_volatile_records(&guard);
                     job.open_attempt.set(Some(guard.attempt()));
                     Ok(Self::Once(guard))
                 }

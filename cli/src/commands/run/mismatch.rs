@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
-use redquorum::{JobRun, Redlock};
+use redquorum::{JobRun, OnceGuard, Redlock};
 
 use super::crontab::Crontab;
 use super::job::Job;
@@ -91,16 +91,33 @@ impl Job<'_> {
         }
     }
 
-    /// Warns if this run is skipped because of a success that is almost a whole period old. That success was probably
-    /// meant for the previous period.
+    /// Warns if this run is skipped, although it started about as long after the successful one as the schedule's times
+    /// can be apart. The scheduler then probably meant the two for different periods.
     pub fn warn_of_old_success(&self, period: &Period, success: &JobRun) {
-        let age = success.started_at.elapsed().unwrap_or_default();
-        if period.calendar.as_ref().is_some_and(|calendar| age >= calendar.length / 10 * 9) {
+        let Some(Calendar { started, shortest_gap, .. }) = &period.calendar else { return };
+        // Count from this run's start, because it may have stood by for as long as the job took.
+        let age = started.duration_since(success.started_at).unwrap_or_default();
+        if age < *shortest_gap / 10 * 9 {
+            return;
+        }
+        let follows_tz = self.args.zone.is_none() && std::env::var_os("TZ").is_some();
+        let cause =
+            if follows_tz { "; periods now follow TZ, which does not move cron's schedule" } else { "" };
+        self.warn(&format!(
+            "the run that completed \"{}\" started {} ago, nearly a whole period or more, so this may be the next run, \
+             skipped by mistake: give --schedule and --zone the scheduler's values{cause}",
+            period.id,
+            time(age)
+        ));
+    }
+
+    /// Warns if a restart of the nodes could make the job forget this period.
+    pub fn warn_of_volatile_records(&self, guard: &OnceGuard) {
+        if !self.args.allow_volatile_records && guard.has_volatile_records() {
             self.warn(&format!(
-                "the run that completed \"{}\" started {} ago, nearly a whole period, so this may be the next run, skipped \
-                 by mistake: give --schedule and --zone the scheduler's values",
-                period.id,
-                time(age)
+                "job \"{}\" can run again in this period after a restart of the nodes, because some keep no append-only \
+                 file: set appendonly yes as `redquorum doctor` shows, or accept that with --allow-volatile-records",
+                self.args.key
             ));
         }
     }

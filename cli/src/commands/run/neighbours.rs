@@ -6,7 +6,7 @@ use redquorum::Redlock;
 use super::job::Job;
 use crate::client::identity::identity;
 use crate::client::lock_view::{LockView, State};
-use crate::client::permits::Permits;
+use crate::client::permits::{Permits, namesake_warning};
 use crate::output::json::Event;
 
 impl Job<'_> {
@@ -42,21 +42,15 @@ impl Job<'_> {
         self.event(Event::Waiting { state, holder, waiting: found.waiting() }, &text);
     }
 
-    /// Warns if the name is in use both as a plain lock and as a semaphore, which do not exclude each other. Both kinds
-    /// of holder check after acquiring, so at least one of them sees the other.
+    /// Warns the holder of a permit if its name is also held as a plain lock. The reverse check is left to `status`,
+    /// because it would cost every run a cache miss for each possible slot.
     pub async fn warn_of_namesake(&self, redlock: &Redlock) {
         let key = &self.args.key;
-        let is_in_use = match self.args.permits {
-            _ if self.args.quiet && !self.output.json => false,
-            Some(_) => LockView::fetch(redlock, key).await.is_ok_and(|lock| lock.state() == State::Held),
-            None => Permits::fetch(redlock, key).await.is_ok_and(|permits| !permits.is_empty()),
-        };
-        if is_in_use {
-            let text = format!(
-                "warning: \"{key}\" is in use both as a lock and as a semaphore, and these do not exclude each other: give all \
-                 runs --permits, or none"
-            );
-            self.event(Event::Warning, &text);
+        if self.args.permits.is_none() || (self.args.quiet && !self.output.json) {
+            return;
+        }
+        if LockView::fetch(redlock, key).await.is_ok_and(|lock| lock.state() == State::Held) {
+            self.event(Event::Warning, &namesake_warning(key));
         }
     }
 }

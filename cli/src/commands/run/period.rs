@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod replay;
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -70,11 +70,14 @@ pub struct Period {
     pub calendar: Option<Calendar>,
 }
 
-/// The time zone and length of a period that was derived from the clock.
+/// How a period was derived from the clock.
 #[derive(Clone, Debug)]
 pub struct Calendar {
     pub zone: TimeZone,
-    pub length: Duration,
+    /// When this run was started.
+    pub started: SystemTime,
+    /// The least time that is expected between the starts of two periods.
+    pub shortest_gap: Duration,
 }
 
 impl Period {
@@ -95,7 +98,7 @@ impl Period {
         Ok(Self {
             id: every.id(now, zone.clone()),
             retention: covering_retention(longest, retention)?,
-            calendar: Some(Calendar { zone, length }),
+            calendar: Some(Calendar { zone, started: SystemTime::now(), shortest_gap: length }),
         })
     }
 
@@ -106,13 +109,17 @@ impl Period {
         now: Timestamp,
         retention: Option<Duration>,
     ) -> Result<Self, Failure> {
-        let (start, end) = Schedule { crontab, zone: &zone }.period(now).ok_or_else(|| {
+        let (start, _) = Schedule { crontab, zone: &zone }.period(now).ok_or_else(|| {
             Failure::system(format!("the schedule has no time near {now}: check this host's clock"))
         })?;
         Ok(Self {
             id: start.to_string(),
             retention: covering_retention(crontab.longest_gap(), retention)?,
-            calendar: Some(Calendar { zone, length: start.duration_until(end).unsigned_abs() }),
+            calendar: Some(Calendar {
+                zone,
+                started: SystemTime::now(),
+                shortest_gap: crontab.shortest_gap(),
+            }),
         })
     }
 }

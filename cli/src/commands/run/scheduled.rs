@@ -15,7 +15,9 @@ use crate::output::json::Event;
 
 impl Job<'_> {
     pub async fn once_per(&self, redlock: &Redlock, period: &Period, lock: LockRequest) -> OnceRequest {
-        let request = lock.once_per(&period.id, self.retention(redlock, period).await);
+        // `run` has a warning of its own, which names its flag.
+        let request =
+            lock.once_per(&period.id, self.retention(redlock, period).await).allow_volatile_records();
         let request = self.args.attempts.into_iter().fold(request, OnceRequest::attempts);
         let offset =
             period.calendar.as_ref().map(|calendar| calendar.zone.to_offset(Timestamp::now()).seconds());
