@@ -1,5 +1,6 @@
 //! Helpers on top of the library that several commands share.
 
+pub mod data_ages;
 pub mod errors;
 pub mod history;
 pub mod identity;

@@ -52,7 +52,7 @@ pub struct NodeProbe {
 impl NodeProbe {
     /// A probe result without a trial lock.
     pub fn of(node: &NodeStatus) -> Self {
-        Self { status: node.clone(), refused: None }
+        Self { status: node.clone(), refused: node.refusal.as_deref().map(str::to_owned) }
     }
 
     /// Whether the node's grants count now.
@@ -92,6 +92,7 @@ impl NodeProbe {
             role: node.role.map(|role| role.to_string()),
             run_id: node.run_id.as_deref().map(str::to_owned),
             uptime_ms: node.uptime.map(|uptime| uptime.as_secs() * 1_000),
+            data_age_ms: node.data_age.map(millis),
             persistence: node.persistence.as_ref().map(|persistence| persistence.to_string()),
             eviction_policy: node.eviction_policy.as_deref().map(str::to_owned),
             scripts: node.scripts.map(|scripts| match scripts {
@@ -121,7 +122,11 @@ impl NodeProbe {
 /// waiting once it has a quorum.
 pub async fn probe_nodes(config: &Config, redlock: &Redlock) -> Vec<NodeProbe> {
     let probes = current(redlock).into_iter().zip(config.all_nodes()).map(async |(status, node)| {
-        let refused = if status.health == Health::Up { refusal(config, node).await } else { None };
+        let refused = match (&status.health, &status.refusal) {
+            (Health::Up, Some(why)) => Some(why.to_string()),
+            (Health::Up, None) => refusal(config, node).await,
+            _ => None,
+        };
         NodeProbe { status, refused }
     });
     join_all(probes).await
@@ -133,6 +138,7 @@ pub fn current(redlock: &Redlock) -> Vec<NodeStatus> {
     let mut nodes = redlock.nodes();
     for node in nodes.iter_mut().filter(|node| matches!(node.health, Health::Down(_))) {
         (node.version, node.uptime, node.round_trip, node.group) = (None, None, None, None);
+        (node.data_age, node.refusal) = (None, None);
     }
     nodes
 }
@@ -260,6 +266,7 @@ pub fn vote(node: &NodeStatus) -> (String, Tone) {
         NodeVote::Replica => ("none: a replica".to_owned(), Tone::Bad),
         NodeVote::SameServer { earlier } => (format!("none: same server as n{earlier}"), Tone::Bad),
         NodeVote::Unconfirmed => ("unconfirmed".to_owned(), Tone::Bad),
+        NodeVote::Refusing => ("none: refuses writes".to_owned(), Tone::Bad),
         NodeVote::SeveralServers => ("none: several servers".to_owned(), Tone::Bad),
         other => (other.to_string(), Tone::Warning),
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use redquorum::{Health, NodeList, NodeVote};
 
+use crate::client::data_ages::DataAges;
 use crate::client::nodes::{
     NodeProbe, SAMPLES, connect_observer, list_name, lists, probe_nodes, state, topology_error,
     try_all_nodes, vote,
@@ -85,6 +86,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let nodes = probe_nodes(&config, &redlock).await;
     redlock.close(Duration::ZERO).await;
     let needed = nodes.len() / 2 + 1;
+    let ages = DataAges::of(&config, nodes.iter().map(|node| &node.status));
 
     if let Some(path) = &args.metrics {
         AtomicFile::new(path, MODE_PUBLIC)?.finish(metrics(&nodes).as_bytes())?;
@@ -92,9 +94,10 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     if output.json {
         let voting = nodes.iter().filter(|node| node.votes()).count();
         let nodes: Vec<_> = (1..).zip(&nodes).map(|(number, node)| node.value(number)).collect();
-        output.value(&json::Nodes { needed, voting, nodes })?;
+        output.value(&json::Nodes { needed, voting, nodes, restart_delay_ms: ages.restart_delay_ms() })?;
     } else if !args.check {
         show(output, &config, &nodes)?;
+        ages.show(output)?;
     }
     for (index, node) in nodes.iter().enumerate().filter(|_| !args.check) {
         if let NodeVote::SameServer { earlier } = node.status.vote {

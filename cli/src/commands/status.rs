@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use redquorum::{JobRun, NodeInspection, Redlock};
 
+use crate::client::data_ages::DataAges;
 use crate::client::history;
 use crate::client::latest_period::LatestPeriod;
 use crate::client::lock_view::{Expiry, LockView, State};
-use crate::client::nodes::{connect_observer, try_all_nodes};
-use crate::client::permits::Permits;
+use crate::client::nodes::{connect_observer, current, try_all_nodes};
+use crate::client::permits::{Permits, namesake_warning};
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
@@ -47,17 +48,19 @@ struct Named {
     permits: Permits,
     history: Option<Vec<JobRun>>,
     latest_period: Option<LatestPeriod>,
+    ages: DataAges,
 }
 
 impl Named {
-    async fn fetch(redlock: &Redlock, key: &str) -> Result<Self, Failure> {
+    async fn fetch(redlock: &Redlock, config: &Config, key: &str) -> Result<Self, Failure> {
         let (lock, permits, history) =
             tokio::join!(LockView::fetch(redlock, key), Permits::fetch(redlock, key), redlock.history(key));
         let lock = lock?;
         let history = history.ok();
         let latest_period =
             LatestPeriod::fetch(redlock, key, history.as_deref().unwrap_or_default(), &lock).await;
-        Ok(Self { lock, permits: permits?, history, latest_period })
+        let ages = DataAges::of(config, &current(redlock));
+        Ok(Self { lock, permits: permits?, history, latest_period, ages })
     }
 
     fn state(&self) -> State {
@@ -88,6 +91,7 @@ impl Named {
         for permit in &permits.unknown {
             show_lock(output, config, &permit.name, &permit.lock)?;
         }
+        self.ages.show(output)?;
         if let Some(runs) = history.as_ref().filter(|runs| !runs.is_empty()) {
             output.line("")?;
             output.show_records(&history::table(runs, lock))?;
@@ -122,17 +126,20 @@ impl Named {
 pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Failure> {
     let config = Config::find(global)?;
     let redlock = connect_observer(&config).await?;
-    let mut found = Named::fetch(&redlock, &args.key).await?;
+    let mut found = Named::fetch(&redlock, &config, &args.key).await?;
     if found.state() == State::Unknown || (args.succeeded_within.is_some() && found.history.is_none()) {
         // The nodes that have not connected yet may decide the result, so wait for them and read again.
         try_all_nodes(&redlock).await;
-        found = Named::fetch(&redlock, &args.key).await?;
+        found = Named::fetch(&redlock, &config, &args.key).await?;
     }
     redlock.close(Duration::ZERO).await;
     match output.json {
         true => output.value(&value(&args.key, &found))?,
         false if args.succeeded_within.is_some() => {}
         false => found.show(output, &config, &args.key)?,
+    }
+    if found.lock.state() == State::Held && !found.permits.is_empty() {
+        output.remark(&Event::Warning, Some(&args.key), &namesake_warning(&args.key));
     }
     if let Some(limit) = args.succeeded_within {
         return found.check_job(output, &args.key, limit);
@@ -200,7 +207,11 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
 }
 
 /// The JSON output of `status`.
-fn value(key: &str, named @ Named { lock: found, permits, history, latest_period }: &Named) -> json::Status {
+fn value(
+    key: &str,
+    named @ Named { lock: found, permits, history, latest_period, ages }: &Named,
+) -> json::Status {
+    let ages_ms = ages.ages_ms();
     let node = |(number, node): (usize, &NodeInspection)| {
         let state = node.state.as_ref().ok();
         let holder = state.and_then(|state| state.value.as_ref());
@@ -211,6 +222,7 @@ fn value(key: &str, named @ Named { lock: found, permits, history, latest_period
             remaining_ms: state.and_then(|state| state.remaining).map(millis),
             never_expires: holder.is_some() && state.is_some_and(|state| state.remaining.is_none()),
             waiting: state.map(|state| state.waiting),
+            data_age_ms: ages_ms.get(number - 1).copied().flatten(),
             trouble: node.state.as_ref().err().cloned(),
         }
     };
@@ -231,6 +243,7 @@ fn value(key: &str, named @ Named { lock: found, permits, history, latest_period
         answered: found.answered(),
         needed: found.needed(),
         nodes: (1..).zip(found.nodes()).map(node).collect(),
+        restart_delay_ms: ages.restart_delay_ms(),
         permits: permits.values(),
         history: history.as_ref().map(|runs| runs.iter().map(history::value).collect()),
         latest_period: latest_period.as_ref().map(LatestPeriod::value),

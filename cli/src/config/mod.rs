@@ -146,6 +146,15 @@ impl Config {
         given.wait.or(self.wait).unwrap_or(Wait::Default)
     }
 
+    /// The restart delay of a client from [`Self::builder`]; `None` if it is turned off.
+    pub fn restart_delay(&self) -> Option<Duration> {
+        match self.delay {
+            RestartDelay::Default => Some(self.ttl.unwrap_or(TTL)),
+            RestartDelay::Of(delay) => Some(delay),
+            RestartDelay::Off => None,
+        }
+    }
+
     /// Builds a client for locks with this TTL. If the nodes are down but `wait` has time left, returns a
     /// lazy client that keeps connecting.
     pub async fn client(&self, ttl: Duration, wait: Wait) -> Result<Redlock, BuildError> {

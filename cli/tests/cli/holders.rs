@@ -170,13 +170,16 @@ fn watch_shows_the_permits_of_a_semaphore() {
 #[test]
 fn sharing_a_name_between_lock_and_semaphore_causes_a_warning() {
     let cluster = ServerSet::start(3);
-    for (first, second) in [("k", "--permits 1 k"), ("--permits 9 k", "k")] {
-        let holder = holding(&cluster, first);
-        assert!(
-            err(&call(&cluster, &format!("run {second} -- true"), 0)).contains("do not exclude each other")
-        );
-        assert!(!err(&crate::primitives::stop(holder)).contains("exclude"));
-    }
+    let warns = |output| err(&output).contains("do not exclude each other");
+    let lock = holding(&cluster, "k");
+    assert!(!warns(call(&cluster, "status k", 0)));
+
+    let mut permit = holding(&cluster, "--permits 9 k");
+    permit.wait_for_stderr("do not exclude each other");
+    assert!(warns(call(&cluster, "status k", 0)));
+
+    assert!(!warns(crate::primitives::stop(lock)));
+    assert!(!warns(call(&cluster, "status k", 0)));
 }
 
 #[test]

@@ -223,3 +223,37 @@ fn ipv6_addresses_are_shown_in_brackets() {
     let output = run_to_end(cli_without_nodes(&["nodes", "--nodes", "redis://[::1]:1"]));
     assert!(out(&output).contains(" [::1]:1 "), "{output:?}");
 }
+
+/// A service with a longer restart delay than the CLI's gets no locks from a node that the CLI finds healthy.
+#[test]
+fn nodes_status_and_doctor_show_the_age_of_the_data_and_the_assumed_restart_delay() {
+    use crate::primitives::call;
+    let servers = ServerSet::start_with(3, |_| crate::doctor::good());
+    let five_minutes_ago = jiff::Timestamp::now().as_microsecond() - 300_000_000;
+    servers[1].command(&["SET", "redquorum:node", &format!("abc:{five_minutes_ago}")]);
+
+    for (words, ages) in [("nodes", "nodes"), ("status job", "nodes"), ("doctor", "data_ages_ms")] {
+        let shown = out(&call(&servers, words, 0));
+        assert!(shown.contains("n1 24 h, n2 5 min, n3 24 h") && shown.contains("delay: 10.0 s"), "{shown}");
+
+        let value = crate::primitives::json(&servers, &format!("{words} --restart-delay 1m"));
+        let age = &value[ages][1];
+        let age = age.get("data_age_ms").unwrap_or(age).as_f64().expect("an age");
+        assert!((300_000.0..360_000.0).contains(&age) && value["restart_delay_ms"] == 60_000.0, "{value}");
+    }
+}
+
+#[test]
+fn a_full_node_still_shows_its_locks_and_doctor_counts_its_fencing_counters() {
+    use crate::primitives::{call, holding};
+    let servers = ServerSet::start(1);
+    let _holder = holding(&servers, "--fenced held");
+    call(&servers, "run --fenced other -- true", 0);
+    servers.command(&["CONFIG", "SET", "maxmemory", "512kb"]);
+
+    call(&servers, "status --free held", 75);
+    call(&servers, "status --free other", 0);
+    let (_, _, value) = crate::doctor::diagnose(&servers.urls(), &["--only", "memory-full"]);
+    let advice = value["findings"][0]["mend"].as_str().expect("advice");
+    assert!(advice.contains("2 fencing counters") && advice.contains("fencing_retention"), "{advice}");
+}

@@ -501,6 +501,7 @@ mod tests {
             ttl: TTL,
             reply_timeout: Duration::from_millis(200),
             delay_is_off: false,
+            ages: Default::default(),
         }
     }
 

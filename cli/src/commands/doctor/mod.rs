@@ -17,6 +17,7 @@ use clap::builder::PossibleValuesParser;
 use futures::future::join_all;
 use redquorum::{BuildError, Health};
 
+use crate::client::data_ages::DataAges;
 use crate::client::nodes::{NodeProbe, connect_observer, probe_nodes, topology_error, try_all_nodes};
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
@@ -133,6 +134,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
     // be renewed in time.
     let max_adaptive_timeout = ttl / 4;
     Ok(Survey {
+        ages: DataAges::of(config, probes.iter().map(|node| &node.status)),
         endpoints,
         servers,
         members,

@@ -6,6 +6,7 @@ use redquorum::GroupStatus;
 
 use super::members::Members;
 use super::probe::ServerInfo;
+use crate::client::data_ages::DataAges;
 use crate::client::nodes::NodeProbe;
 use crate::config::endpoint::Endpoint;
 
@@ -94,6 +95,7 @@ pub struct Survey {
     pub ttl: Duration,
     pub reply_timeout: Duration,
     pub delay_is_off: bool,
+    pub ages: DataAges,
 }
 
 impl Survey {

@@ -7,7 +7,7 @@ use redquorum::{Health, NodeVote, Scripts};
 use super::model::{Finding, Fix, Survey};
 use super::probe::{Administrator, ProbeError, ServerInfo, is_denial};
 use crate::config::endpoint::Endpoint;
-use crate::output::format::{shell_quote, time};
+use crate::output::format::{count, shell_quote, time};
 
 /// The commands without which no lock can be acquired or released.
 const LOCK_COMMANDS: [&str; 8] = ["SET", "GET", "DEL", "PEXPIRE", "PTTL", "EVAL", "EVALSHA", "TIME"];
@@ -376,9 +376,27 @@ pub fn memory_full(survey: &Survey) -> Vec<Finding> {
                 true => configure(endpoint, server, &[("maxmemory", &wanted)]),
                 false => Fix::advice("give the server a machine with more memory"),
             };
-            (what, fix.and("find out what fills it, if that is not to be expected"))
+            (
+                what,
+                fix.and("find out what fills it, if that is not to be expected")
+                    .and(&fencing_counters(server)),
+            )
         })
     })
+}
+
+/// Advice on the fencing counters, of which each fenced name leaves one. Empty if the server is known to have none.
+fn fencing_counters(server: &ServerInfo) -> String {
+    let found = match (server.counters.len(), server.has_all_counters) {
+        (0, true) => return String::new(),
+        (0, false) => "it may have fencing counters".to_owned(),
+        (number, true) => format!("it has {}", count(number, "fencing counter")),
+        (number, false) => format!("it has at least {}", count(number, "fencing counter")),
+    };
+    format!(
+        "{found} (*:redquorum:fence): each fenced name keeps one of about 200 bytes for 7 days, unless its client sets a \
+         shorter fencing_retention"
+    )
 }
 
 pub fn write_stopped(survey: &Survey) -> Vec<Finding> {

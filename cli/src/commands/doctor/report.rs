@@ -56,6 +56,7 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
         }
         output.line("")?;
     }
+    survey.ages.show(output)?;
     let nodes = count(survey.endpoints.len(), "node");
     let of = |level: Level| findings.iter().filter(|(fault, _)| fault.level == level).count();
     let dangers = of(Level::Danger);
@@ -101,6 +102,8 @@ pub fn value(survey: &Survey, diagnosis: &Diagnosis) -> json::Doctor {
         not_checked: not_checked.clone(),
         ignored,
         findings: findings.iter().map(finding).collect(),
+        restart_delay_ms: survey.ages.restart_delay_ms(),
+        data_ages_ms: survey.ages.ages_ms(),
     }
 }
 

@@ -23,6 +23,8 @@ pub struct Status {
     pub answered: usize,
     pub needed: usize,
     pub nodes: Vec<StatusNode>,
+    /// The restart delay by which votes were judged. Null if it is turned off.
+    pub restart_delay_ms: Option<f64>,
     /// The permits in use, if the name belongs to a semaphore. If there are any, the state is `held`, and `waiting`
     /// includes the semaphore's waiters.
     pub permits: Vec<Permit>,
@@ -136,6 +138,8 @@ pub struct StatusNode {
     pub remaining_ms: Option<f64>,
     pub never_expires: bool,
     pub waiting: Option<u32>,
+    /// How long the node is known to have kept its data. A new client needs that to exceed its restart delay.
+    pub data_age_ms: Option<f64>,
     /// Why the node did not reply.
     pub trouble: Option<String>,
 }
@@ -147,6 +151,8 @@ pub struct Nodes {
     pub needed: usize,
     pub voting: usize,
     pub nodes: Vec<Node>,
+    /// The restart delay by which votes were judged. Null if it is turned off.
+    pub restart_delay_ms: Option<f64>,
 }
 
 /// The state of one node.
@@ -171,6 +177,8 @@ pub struct Node {
     pub role: Option<String>,
     pub run_id: Option<String>,
     pub uptime_ms: Option<u64>,
+    /// How long the node is known to have kept its data. A new client needs that to exceed its restart delay.
+    pub data_age_ms: Option<f64>,
     pub persistence: Option<String>,
     pub eviction_policy: Option<String>,
     #[schemars(extend("enum" = ["allowed", "replaced", "missing", null]))]
@@ -213,6 +221,10 @@ pub struct Doctor {
     /// Findings that --ignore left out.
     pub ignored: usize,
     pub findings: Vec<Finding>,
+    /// The restart delay by which votes were judged. Null if it is turned off.
+    pub restart_delay_ms: Option<f64>,
+    /// For each node, how long it is known to have kept its data. A new client needs that to exceed its restart delay.
+    pub data_ages_ms: Vec<Option<f64>>,
 }
 
 /// A fault that `doctor` found.
