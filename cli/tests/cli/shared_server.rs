@@ -1,6 +1,6 @@
 //! The CLI does no harm to servers that also hold an application's data.
 
-use harness::ServerSet;
+use harness::{ApplicationData, Server, ServerSet, server_binary, server_where, skip};
 
 use crate::holders::paste;
 use crate::primitives::{call, json};
@@ -46,4 +46,124 @@ fn status_doubts_an_applications_value_before_it_shows_how_to_delete_it() {
         servers.command(&["SET", "total", value]);
         assert_eq!(out(&call(&servers, "status total", 0)).contains("application's data"), is_doubted);
     }
+}
+
+#[test]
+fn no_command_changes_an_applications_key() {
+    let (servers, scratch) = (ServerSet::start(3), Scratch::new());
+    let data = ApplicationData::fill(&servers);
+    let parts = scratch.path("parts").display().to_string();
+
+    for name in data.names() {
+        let kinds = ["", "--fenced ", "--shared ", "--writer ", "--permits 1 ", "--once 1 --attempts 1 "];
+        let runs = kinds.map(|kind| format!("run --wait 50ms {kind}{name} -- true"));
+        let others = [
+            format!("acquire --wait 0 --parts {parts} {name}"),
+            format!("status --free {name}"),
+            format!("revoke {name}"),
+            format!("revoke {name}:slot:0"),
+        ];
+        let commands =
+            runs.iter().chain(&others).map(|words| cli(&servers, &words.split(' ').collect::<Vec<_>>()));
+        for output in commands.map(spawn).collect::<Vec<_>>().into_iter().map(Running::end) {
+            assert!([64, 69, 75].contains(&code(&output)), "{name}: {output:?}");
+        }
+    }
+    for (words, code) in
+        [("list", 0), ("nodes", 0), ("doctor", 1), ("bench --count 20", 0), ("demo --real", 0)]
+    {
+        call(&servers, words, code);
+    }
+
+    data.assert_unchanged();
+}
+
+/// A user with the ACL of the manual, changed by `more` rules. Returns its address.
+fn documented_user(server: &Server, more: &[&str]) -> Vec<String> {
+    let manual = include_str!("../../../docs/acl.md");
+    let rules = manual.lines().find_map(|line| line.strip_prefix("user app ")).expect("the documented ACL");
+    server.command(
+        &[&["ACL", "SETUSER", "app", "reset"], &rules.split(' ').collect::<Vec<_>>()[..], more].concat(),
+    );
+    server.command(&["COPY", "redquorum:node", "app:redquorum:node"]);
+    vec![server.url_with(Some("app"), Some("secret"), 0)]
+}
+
+#[test]
+fn a_run_causes_no_error_and_no_denial_and_few_commands() {
+    let newest = [((8, 4), (u32::MAX, 0)), ((u32::MAX, 0), (9, 0))]
+        .map(|(redis, valkey)| server_where(|version| version.at_least(redis, valkey)));
+    for program in newest.into_iter().flatten().chain([server_binary()]) {
+        let server = Server::builder().binary(&program).start();
+        if !server.version().at_least((7, 0), (0, 0)) {
+            return harness::skip_version("needs Redis 7.0");
+        }
+        for more in [&[][..], &["+@all", "allkeys", "allchannels"]] {
+            let urls = documented_user(&server, more);
+            let run = || run_to_end(cli_with(&urls, &["--prefix", "app:", "run", "job", "--", "true"]));
+            // The first client of a server finds its scripts missing.
+            run();
+            server.command(&["CONFIG", "RESETSTAT"]);
+
+            let output = run();
+
+            let [commands, misses, errors] =
+                ["total_commands_processed", "keyspace_misses", "total_error_replies"].map(|field| {
+                    server.info("stats", field).expect("a field").parse::<u32>().expect("a number")
+                });
+            assert_eq!((code(&output), errors), (0, 0), "{program:?} {more:?}: {output:?}");
+            assert!(
+                commands < 100 && misses < 40,
+                "{program:?} {more:?}: {commands} commands, {misses} misses"
+            );
+            assert_eq!(server.command(&["ACL", "LOG"]), redis::Value::Array(Vec::new()), "{program:?}");
+        }
+    }
+}
+
+#[test]
+fn list_leaves_the_eviction_order_alone_or_advises_a_prefix() {
+    let Some(program) = server_where(|version| version.at_least((7, 2), (7, 2))) else {
+        return skip("needs Redis 7.2 or Valkey");
+    };
+    let servers = ServerSet::start_with(1, |_| Server::builder().binary(&program));
+    let server = &servers[0];
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lfu"]);
+    // Every access then raises a key's count.
+    server.command(&["CONFIG", "SET", "lfu-log-factor", "0"]);
+    server.command(&["CONFIG", "SET", "lfu-decay-time", "0"]);
+    server.command(&["SET", "cold", "value"]);
+    let uses = || server.command(&["OBJECT", "FREQ", "cold"]);
+    let before = uses();
+
+    assert!(!err(&call(&servers, "list", 0)).contains("--prefix"));
+    assert_eq!(uses(), before);
+
+    server.command(&["ACL", "SETUSER", "default", "-client|no-touch"]);
+    assert!(!err(&call(&servers, "list job*", 0)).contains("--prefix"));
+    assert!(err(&call(&servers, "list", 0)).contains("--prefix"));
+    assert_ne!(uses(), before);
+    assert_eq!(server.command(&["ACL", "LOG"]), redis::Value::Array(Vec::new()));
+}
+
+/// Long names make the list of a few connections as long as that of very many: 12 MB for over 20,000.
+#[test]
+fn doctor_reads_the_connections_of_a_busy_server() {
+    let servers = ServerSet::start(1);
+    let connect = |name: &str| {
+        let mut connection = redis::Client::open(servers[0].url()).unwrap().get_connection().unwrap();
+        redis::cmd("CLIENT").arg("SETNAME").arg(name).exec(&mut connection).unwrap();
+        connection
+    };
+    let long = "x".repeat(1 << 20);
+    let mut connections: Vec<_> = (0..12).map(|_| connect(&long)).collect();
+    connections.extend(["worker@host", "worker@3f9a1c0b77de"].map(connect));
+    assert!(!out(&call(&servers, "doctor --only other-lists", 0)).contains("worker"));
+
+    connections.push(connect("billing@0badcafe"));
+    assert!(out(&call(&servers, "doctor --only other-lists", 0)).contains("billing"));
+
+    connections.extend((0..24).map(|_| connect(&long)));
+    let shown = out(&call(&servers, "doctor --only other-lists", 1));
+    assert!(shown.contains("MiB") && !shown.contains("+client|list"), "{shown}");
 }

@@ -7,6 +7,7 @@
 //! cluster takes seconds. A [`Proxy`] runs on its own thread, so neither a busy test runtime nor paused tokio
 //! time affects its faults.
 
+mod application_data;
 mod faketime;
 mod group;
 mod isolation;
@@ -28,6 +29,7 @@ mod tls;
 
 use std::path::Path;
 
+pub use application_data::ApplicationData;
 pub use faketime::{faketime, set_clock, stop_clock, with_clock_in};
 pub use group::Group;
 pub use isolation::alone;
