@@ -152,7 +152,7 @@ async fn each_key_of_an_unanswered_batch_is_cleaned_up() {
     }
 }
 
-/// The permission is missing from the start, or withdrawn later. Each connection is refused once.
+/// The permission is missing from the start, or withdrawn later. Only the earlier connection is refused, and only once.
 #[tokio::test]
 async fn without_the_permission_sets_are_sent_alone() {
     for server in servers(&[]) {
@@ -164,7 +164,7 @@ async fn without_the_permission_sets_are_sent_alone() {
             lock_free_keys(redlock).await;
         }
 
-        assert_eq!(server.info("stats", "acl_access_denied_cmd").as_deref(), Some("2"));
+        assert_eq!(server.info("stats", "acl_access_denied_cmd").as_deref(), Some("1"));
     }
 }
 
