@@ -8,6 +8,10 @@ pub(crate) use on::*;
 #[cfg(not(feature = "metrics"))]
 pub(crate) use off::*;
 
+#[cfg(feature = "metrics")]
+#[path = "metrics/handles.rs"]
+mod handles;
+
 /// The value of the label `kind`, if the caller gave one.
 pub(crate) type Kind = Option<&'static str>;
 
@@ -17,32 +21,15 @@ mod on {
     use std::sync::{Arc, PoisonError, RwLock};
     use std::time::Duration;
 
-    use ::metrics::{
-        Label, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
-    };
+    use ::metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
     use super::Kind;
+    pub(crate) use super::handles::has_local_recorder;
+    use super::handles::{Series, tick};
     use crate::protocol::in_doubt::CleanupCounts;
     use crate::protocol::lease::{End, Event, Lease, NotExtended, Released};
     use crate::protocol::message::Reply;
     use crate::protocol::time::Instant;
-
-    /// The address of the recorder that this thread reports to.
-    fn current_recorder() -> usize {
-        ::metrics::with_recorder(|recorder| std::ptr::from_ref(recorder).addr())
-    }
-
-    /// The address of the recorder of threads that have none of their own. Only a new thread can tell.
-    fn default_recorder() -> Option<usize> {
-        std::thread::Builder::new().spawn(current_recorder).ok()?.join().ok()
-    }
-
-    /// Whether a recorder is set for this thread only.
-    pub(crate) fn has_local_recorder() -> bool {
-        // Read twice, since a global recorder may be installed meanwhile.
-        let before = current_recorder();
-        default_recorder().is_some_and(|default| default != before) && before == current_recorder()
-    }
 
     /// Registers units and descriptions with the current recorder.
     pub(crate) fn describe() {
@@ -77,10 +64,10 @@ mod on {
     /// Exports the counters that alerts watch at zero. A counter that first appears at 1 shows no increase.
     fn register_failures(kind: Kind) {
         for outcome in ["no_quorum", "too_young", "too_late"] {
-            counter!("redquorum_acquires_total", labels(kind, Some(("outcome", outcome)))).increment(0);
+            Series::of_kind("redquorum_acquires_total", kind).label("outcome", outcome).count(0);
         }
         for reason in ["expired", "taken_over", "forgotten", "max_hold_reached"] {
-            counter!("redquorum_locks_lost_total", labels(kind, Some(("reason", reason)))).increment(0);
+            Series::of_kind("redquorum_locks_lost_total", kind).label("reason", reason).count(0);
         }
     }
 
@@ -93,11 +80,6 @@ mod on {
         }
     }
 
-    fn labels(kind: Kind, other: Option<(&'static str, &'static str)>) -> Vec<Label> {
-        let pairs = other.into_iter().chain(kind.map(|kind| ("kind", kind)));
-        pairs.map(|(name, value)| Label::from_static_parts(name, value)).collect()
-    }
-
     /// Measures one acquire. If dropped before `end`, it counts as cancelled.
     #[derive(Debug)]
     pub(crate) struct Acquire {
@@ -108,6 +90,7 @@ mod on {
 
     impl Acquire {
         pub(crate) fn begin(kind: Kind, now: impl FnOnce() -> Instant) -> Self {
+            tick();
             kind.into_iter().for_each(register_kind);
             Self { began: now(), is_open: true, kind }
         }
@@ -121,12 +104,13 @@ mod on {
         pub(crate) fn end(mut self, ended: Result<&Lease, &'static str>, now: impl FnOnce() -> Instant) {
             self.is_open = false;
             let outcome = ended.map_or_else(|why| why, |_| "held");
-            counter!("redquorum_acquires_total", labels(self.kind, Some(("outcome", outcome)))).increment(1);
-            histogram!("redquorum_acquire_seconds", labels(self.kind, Some(("outcome", outcome))))
+            Series::of_kind("redquorum_acquires_total", self.kind).label("outcome", outcome).count(1);
+            Series::of_kind("redquorum_acquire_seconds", self.kind)
+                .label("outcome", outcome)
                 .record(now().since(self.began));
             if let Ok(lease) = ended {
                 let waited = lease.round().started().since(self.began);
-                histogram!("redquorum_wait_seconds", labels(self.kind, None)).record(waited);
+                Series::of_kind("redquorum_wait_seconds", self.kind).record(waited);
             }
         }
     }
@@ -134,8 +118,7 @@ mod on {
     impl Drop for Acquire {
         fn drop(&mut self) {
             if self.is_open {
-                counter!("redquorum_acquires_total", labels(self.kind, Some(("outcome", "cancelled"))))
-                    .increment(1);
+                Series::of_kind("redquorum_acquires_total", self.kind).label("outcome", "cancelled").count(1);
             }
         }
     }
@@ -163,14 +146,16 @@ mod on {
             Reply::NotSent(_) => "not_sent",
             Reply::Unknown(_) => "unknown",
         };
-        let node = node.clone();
         let operation = if operation == "hand over" { "hand_over" } else { operation };
-        counter!("redquorum_node_answers_total", "node" => node, "operation" => operation, "outcome" => outcome)
-            .increment(1);
+        Series::of_node("redquorum_node_answers_total", node)
+            .label("operation", operation)
+            .label("outcome", outcome)
+            .count(1);
     }
 
     pub(crate) fn round_trip(node: &Arc<str>, took: Duration) {
-        histogram!("redquorum_node_seconds", "node" => node.clone()).record(took);
+        tick();
+        Series::of_node("redquorum_node_seconds", node).record(took);
     }
 
     pub(crate) fn node_up(node: &Arc<str>, up: bool) {
@@ -217,14 +202,14 @@ mod on {
 
     impl Waiting {
         pub(crate) fn new() -> Self {
-            gauge!("redquorum_waiters").increment(1.0);
+            Series::of_kind("redquorum_waiters", None).add(1.0);
             Self(())
         }
     }
 
     impl Drop for Waiting {
         fn drop(&mut self) {
-            gauge!("redquorum_waiters").decrement(1.0);
+            Series::of_kind("redquorum_waiters", None).add(-1.0);
         }
     }
 
@@ -252,15 +237,15 @@ mod on {
                 (None, _, Some(_), _) => {
                     let now = now();
                     self.began = Some(now);
-                    gauge!("redquorum_locks_held", labels(self.kind, None)).increment(1.0);
-                    histogram!("redquorum_round_seconds", labels(self.kind, None))
+                    Series::of_kind("redquorum_locks_held", self.kind).add(1.0);
+                    Series::of_kind("redquorum_round_seconds", self.kind)
                         .record(now.since(lease.round().started()));
                 }
                 (Some(began), None, _, Some(end)) => {
                     let now = now();
                     self.ended = Some(now);
-                    gauge!("redquorum_locks_held", labels(self.kind, None)).decrement(1.0);
-                    histogram!("redquorum_hold_seconds", labels(self.kind, None)).record(now.since(began));
+                    Series::of_kind("redquorum_locks_held", self.kind).add(-1.0);
+                    Series::of_kind("redquorum_hold_seconds", self.kind).record(now.since(began));
                     let lost = match end {
                         End::Lost => "forgotten",
                         End::Expired => "expired",
@@ -274,8 +259,7 @@ mod on {
                         },
                         End::NotAcquired | End::Transferred => return,
                     };
-                    counter!("redquorum_locks_lost_total", labels(self.kind, Some(("reason", lost))))
-                        .increment(1);
+                    Series::of_kind("redquorum_locks_lost_total", self.kind).label("reason", lost).count(1);
                 }
                 _ => {}
             }
@@ -284,8 +268,7 @@ mod on {
         /// Counts a finished extension or release.
         pub(crate) fn happened(&self, event: Event, now: impl FnOnce() -> Instant) {
             let extended = |outcome: &'static str| {
-                counter!("redquorum_extends_total", labels(self.kind, Some(("outcome", outcome))))
-                    .increment(1);
+                Series::of_kind("redquorum_extends_total", self.kind).label("outcome", outcome).count(1);
             };
             match event {
                 Event::Extended(_) => extended("extended"),
@@ -298,11 +281,9 @@ mod on {
                         Released::TakenOver => "taken_over",
                         Released::Unconfirmed => "unconfirmed",
                     };
-                    counter!("redquorum_releases_total", labels(self.kind, Some(("outcome", outcome))))
-                        .increment(1);
+                    Series::of_kind("redquorum_releases_total", self.kind).label("outcome", outcome).count(1);
                     if let Some(ended) = self.ended {
-                        histogram!("redquorum_release_seconds", labels(self.kind, None))
-                            .record(now().since(ended));
+                        Series::of_kind("redquorum_release_seconds", self.kind).record(now().since(ended));
                     }
                 }
                 Event::Held(_) | Event::Failed(_) => {}
