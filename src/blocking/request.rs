@@ -9,7 +9,7 @@ use super::guard::LockGuard;
 use super::runtime::Runtime;
 use crate::client::error::{AcquireError, ResumeError, WithLockError};
 use crate::client::guards::Guard;
-use crate::client::with_lock::{judge, released};
+use crate::client::with_lock::{judge, loss_cause, released};
 
 /// A request for a lock. Set its options, then end it with [`acquire`](Self::acquire), [`run`](Self::run) or
 /// [`with`](Self::with).
@@ -160,7 +160,13 @@ impl<G: Guard> LockRequest<G> {
         self,
         work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
     ) -> Result<T, E> {
-        self.with(work).map_err(crate::Error::from)?
+        let mut cause = None;
+        let ended = self.with(|guard| {
+            let output = work(guard);
+            cause = loss_cause(guard.inner());
+            output
+        });
+        ended.map_err(|error| crate::Error::from(error).caused_by(cause))?
     }
 }
 

@@ -82,9 +82,11 @@ impl RedlockBuilder {
         }
     }
 
+    /// Prepares for in-memory nodes on this clock.
     #[cfg(feature = "testing")]
-    pub(crate) fn clock(mut self, clock: Clock) -> Self {
+    pub(crate) fn in_memory(mut self, clock: Clock) -> Self {
         self.clock = Some(clock);
+        self.config.delay = Delay::OffInMemory;
         self
     }
 
@@ -229,10 +231,20 @@ impl RedlockBuilder {
     /// A fixed limit on one connection attempt, including the handshake. By default an attempt may take 10 s as long as
     /// it makes progress.
     ///
-    /// A shorter timeout makes [`build`](Self::build) fail sooner when nodes are down; a longer one allows for slow
-    /// networks and TLS handshakes.
+    /// A shorter timeout gives up a stalled attempt sooner; a longer one allows for slow networks and TLS handshakes. If set,
+    /// it is also the default [`startup_timeout`](Self::startup_timeout).
     pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
         self.config.connect_timeout = Some(connect_timeout);
+        self
+    }
+
+    /// How long [`build`](Self::build) keeps trying nodes that are not up yet. Default: 10 s, or the
+    /// [`connect_timeout`](Self::connect_timeout) if that is set. A first attempt that still makes progress may finish.
+    ///
+    /// A shorter time reports a wrong address sooner; a longer one allows for nodes that start after the service. A rejected
+    /// password fails at once. To start regardless, use [`lazy`](Self::lazy).
+    pub fn startup_timeout(mut self, startup_timeout: Duration) -> Self {
+        self.config.startup_timeout = Some(startup_timeout);
         self
     }
 
@@ -317,6 +329,9 @@ impl RedlockBuilder {
     ///
     /// Use it only in tests on freshly started or flushed nodes. In production, one node that restarts empty could then
     /// give a lock to a second holder. So could a failover, even with `confirm`.
+    ///
+    /// Unless [`max_ttl`](Self::max_ttl) is set, requests may then ask for any TTL up to the
+    /// [`fencing_retention`](Self::fencing_retention).
     pub fn without_restart_delay(mut self) -> Self {
         self.config.delay = Delay::Off;
         self
@@ -454,7 +469,7 @@ impl RedlockBuilder {
 mod tests {
     use super::*;
     use crate::config::{
-        BACKLOG, DEFAULT_CONNECT_TIMEOUT, DEFAULT_FENCING_RETENTION, DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST,
+        BACKLOG, DEFAULT_FENCING_RETENTION, DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST, DEFAULT_STARTUP_TIMEOUT,
         DEFAULT_TTL, DEFAULT_WAIT, KeepAlive, MAX_KEY_LENGTH,
     };
     use crate::protocol::renewal;
@@ -472,7 +487,7 @@ mod tests {
             format!("| `ttl` | {ttl} |"),
             format!("| `wait`, `wait_forever` | {wait}, not counting"),
             format!("| `retry_delay` | random, up to {least} at first, doubling to {most} |"),
-            format!("| `connect_timeout` | {} |", seconds(DEFAULT_CONNECT_TIMEOUT)),
+            format!("| `startup_timeout` | {}, or", seconds(DEFAULT_STARTUP_TIMEOUT)),
             "| `restart_delay`, `without_restart_delay` | the longest TTL of a request".to_owned(),
             format!("its marker | | every {}", seconds(crate::protocol::restart::PROBE_INTERVAL)),
             format!("from 1 byte to {MAX_KEY_LENGTH} bytes |"),

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 
 use crate::client::error::{BuildError, NodeTroubles};
 use crate::client::topology;
-use crate::config::LONGEST_CONNECT;
+use crate::config::{DEFAULT_STARTUP_TIMEOUT, LONGEST_CONNECT};
 use crate::node::redis::REJECTED;
 use crate::node::{Node, State};
 use crate::protocol::lists_in_use::{Compatibility, ENTRY_LIFETIME};
@@ -26,6 +26,21 @@ const READ_RECORDS_EVERY: Duration = Duration::from_millis(250);
 
 /// Extra time for the last of those polls.
 const GRACE_FOR_RECORDS: Duration = Duration::from_secs(1);
+
+/// Waits until a new client is [`connected`]. If the default time runs out, the error explains how to start without nodes.
+pub(super) async fn connected_at_startup(shared: &Shared) -> Result<(), BuildError> {
+    if let Some(limit) = shared.config.startup_timeout.or(shared.config.connect_timeout) {
+        return connected(shared, limit).await;
+    }
+    let deadline = shared.clock.now().after(DEFAULT_STARTUP_TIMEOUT);
+    let mut result = connected(shared, DEFAULT_STARTUP_TIMEOUT).await;
+    if let Err(BuildError::NotConnected { trouble, .. }) = &mut result
+        && shared.clock.now() >= deadline
+    {
+        trouble.outlasted_startup = true;
+    }
+    result
+}
 
 /// Waits up to `limit` until a quorum is connected, and for the rest briefly or while their votes are needed. Addresses with
 /// the same run ID or marker count once.

@@ -2,6 +2,7 @@
 
 use crate::client::error::Error;
 use crate::client::guards::Guard;
+use crate::client::with_lock::{finish, loss_cause, watched};
 use crate::client::{LockGuard, LockRequest, Redlock};
 
 impl Redlock {
@@ -19,6 +20,34 @@ impl Redlock {
     ///         Ok(tokio::fs::read_to_string("report.csv").await?.lines().count())
     ///     })
     ///     .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Work that blocks
+    ///
+    /// Renewal goes on while the work blocks its thread. It also goes on while the work is stuck, unless
+    /// [`max_hold`](LockRequest::max_hold) sets a limit.
+    ///
+    /// Do not use `spawn_blocking` inside `run`. If the future is dropped, as a web server does when its client disconnects, the
+    /// lock is released while the thread goes on. Give the thread the guard instead:
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # use std::time::Duration;
+    /// # fn render(_page: u32) {}
+    /// let guard = redlock.lock("report").keep_alive().max_hold(Duration::from_secs(600)).await?;
+    /// let is_complete = tokio::task::spawn_blocking(move || {
+    ///     for page in 1..=100 {
+    ///         if !guard.is_valid() {
+    ///             return false;
+    ///         }
+    ///         render(page);
+    ///     }
+    ///     // Dropping the guard releases the lock.
+    ///     guard.is_valid()
+    /// })
+    /// .await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -51,6 +80,9 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// Dropping the future drops the work and releases the lock in the background.
     pub async fn run<T, E: From<Error>>(self, work: impl AsyncFnOnce(&G) -> Result<T, E>) -> Result<T, E> {
-        self.with(work).await.map_err(Error::from)?
+        let guard = self.keep_alive().await.map_err(Error::from)?;
+        let ended = watched(&guard, work(&guard)).await;
+        let cause = loss_cause(&guard);
+        finish(guard, ended).await.map_err(|error| Error::from(error).caused_by(cause))?
     }
 }

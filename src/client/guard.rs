@@ -270,14 +270,8 @@ impl LockGuard {
                     report: self.extension_report(),
                 })
             }
-            Err(NotExtended::Lost) => {
-                tracing::warn!(%key, cause = self.extension_failure(), "lock lost: too few nodes still hold its key");
-                Err(ExtendError::Lost { key, report: self.extension_report() })
-            }
-            Err(NotExtended::Expired) => {
-                tracing::warn!(%key, cause = self.extension_failure(), "lock lost: it expired before it was extended");
-                Err(ExtendError::Expired { key })
-            }
+            Err(NotExtended::Lost) => Err(ExtendError::Lost { key, report: self.extension_report() }),
+            Err(NotExtended::Expired) => Err(ExtendError::Expired { key }),
         }
     }
 

@@ -55,6 +55,12 @@ pub struct Settings {
     /// See [`RedlockBuilder::restart_delay`].
     #[serde(deserialize_with = "duration", alias = "restart-delay")]
     pub restart_delay: Option<Duration>,
+    /// For tests only: see [`RedlockBuilder::without_restart_delay`]. It overrides `restart_delay`.
+    #[serde(alias = "without-restart-delay")]
+    pub without_restart_delay: bool,
+    /// See [`RedlockBuilder::startup_timeout`].
+    #[serde(deserialize_with = "duration", alias = "startup-timeout")]
+    pub startup_timeout: Option<Duration>,
     /// See [`RedlockBuilder::connect_timeout`].
     #[serde(deserialize_with = "duration", alias = "connect-timeout")]
     pub connect_timeout: Option<Duration>,
@@ -85,6 +91,7 @@ impl Settings {
             (self.wait, RedlockBuilder::wait),
             (self.max_hold, RedlockBuilder::max_hold),
             (self.restart_delay, RedlockBuilder::restart_delay),
+            (self.startup_timeout, RedlockBuilder::startup_timeout),
             (self.connect_timeout, RedlockBuilder::connect_timeout),
             (self.reply_timeout, RedlockBuilder::reply_timeout),
             (self.fencing_retention, RedlockBuilder::fencing_retention),
@@ -98,6 +105,9 @@ impl Settings {
         }
         if let Some(name) = &self.client_name {
             builder = builder.client_name(name);
+        }
+        if self.without_restart_delay {
+            builder = builder.without_restart_delay();
         }
         if self.keep_alive {
             builder = builder.keep_alive();

@@ -9,7 +9,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use uuid::Uuid;
 
 use crate::client::address::collect_list;
-use crate::client::connect::{connected, refuse_if_behind};
+use crate::client::connect::{connected_at_startup, refuse_if_behind};
 use crate::client::epochs::Epochs;
 use crate::client::error::BuildError;
 use crate::client::lists::Lists;
@@ -64,15 +64,14 @@ impl RedlockBuilder {
             let credentials = &mut validated.config.connection.credentials;
             *credentials = credentials.take().map(|provider| provider.on(runtime));
         }
-        let executor = Executor::owning(start_thread()?);
-        executor.watch_callers_runtime();
-        Ok(validated.start(executor))
+        Ok(validated.start(Executor::owning(start_thread()?)))
     }
 }
 
 impl Validated {
     pub(crate) fn start(self, executor: Executor) -> Redlock {
         let Self { lists, config, delay, test_clock, client_name } = self;
+        executor.follow_caller();
         let clock = match test_clock {
             Some(clock) => clock,
             None if executor.has_own_thread() => Clock::system_on_own_thread(executor.handle().clone()),
@@ -88,7 +87,7 @@ impl Redlock {
     pub(crate) async fn finish_building(&self) -> Result<(), BuildError> {
         let shared = self.shared();
         if !shared.config.is_lazy {
-            connected(&shared, shared.config.connect_timeout()).await?;
+            connected_at_startup(&shared).await?;
             refuse_if_behind(&shared).await?;
         }
         Ok(())

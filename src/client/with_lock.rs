@@ -19,7 +19,7 @@ impl Redlock {
     ///
     /// The work runs in the caller's task. If the lock is lost, the work is dropped at its next `await`; code between
     /// two `await`s cannot be interrupted. If the work finishes after the lock has ended, the error contains its
-    /// output.
+    /// output. For `spawn_blocking`, see [work that blocks](Self::run#work-that-blocks).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -198,6 +198,11 @@ pub(crate) fn judge<T>(guard: &impl Guard, output: T) -> Result<T, WithLockError
         Some((_, reason)) => Err(lost_to(guard, reason, Some(output))),
         None => Ok(output),
     }
+}
+
+/// Why a lost key of this guard was not renewed.
+pub(crate) fn loss_cause(guard: &impl Guard) -> Option<String> {
+    guard.locks().iter().filter(|lock| !lock.is_valid()).find_map(LockGuard::extension_failure)
 }
 
 fn lost_to<T>(guard: &impl Guard, reason: Lost, output: Option<T>) -> WithLockError<T> {

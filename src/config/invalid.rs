@@ -66,7 +66,8 @@ pub enum InvalidRequest {
     /// The TTL is longer than the client allows.
     #[error(
         "the TTL {ttl:?} is above the maximum {maximum:?}: for long work keep the TTL short and use `keep_alive`; raising \
-         `max_ttl` on the builder also lengthens the restart delay"
+         `max_ttl` on the builder also lengthens the restart delay. In tests only, `without_restart_delay` lifts the default \
+         maximum"
     )]
     TtlTooLong {
         /// The TTL given.

@@ -39,7 +39,11 @@ const MAX_DEFAULT_DELAY_WAIT: Duration = Duration::from_secs(180);
 /// By default, a connection attempt that keeps making progress may take this long.
 pub(crate) const LONGEST_CONNECT: Duration = Duration::from_secs(10);
 
-/// Enough for servers that start together with the client.
+/// How long `build` waits for nodes that are not up yet. It covers a sidecar that starts after the service, a server that loads
+/// its data, and the 5 s after which a resolver repeats a lost query.
+pub(crate) const DEFAULT_STARTUP_TIMEOUT: Duration = LONGEST_CONNECT;
+
+/// How long a client waits for nodes that should be up already: those of a new list, and those beyond the quorum.
 pub(crate) const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Initial upper bound of the backoff: a few round trips within a data centre.
@@ -69,6 +73,7 @@ pub(crate) struct Config {
     pub(crate) min_validity: Option<Duration>,
     pub(crate) reply_timeout: Option<Duration>,
     pub(crate) connect_timeout: Option<Duration>,
+    pub(crate) startup_timeout: Option<Duration>,
     pub(crate) connection: ConnectionOptions,
     pub(crate) wait: Option<Wait>,
     pub(crate) retry: (Duration, Duration),
@@ -106,8 +111,11 @@ pub(crate) enum Delay {
     MaxTtl,
     /// An explicit duration.
     Of(Duration),
-    /// Every node votes at once.
+    /// Every node votes at once, so no TTL is too long for the delay.
     Off,
+    /// The same for in-memory nodes, except that TTLs stay limited, so that a test meets the errors of production.
+    #[cfg(feature = "testing")]
+    OffInMemory,
 }
 
 impl Default for Config {
@@ -120,6 +128,7 @@ impl Default for Config {
             min_validity: None,
             reply_timeout: None,
             connect_timeout: None,
+            startup_timeout: None,
             connection: ConnectionOptions::default(),
             wait: None,
             retry: (DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST),
@@ -137,13 +146,20 @@ impl Default for Config {
 impl Config {
     /// The longest TTL that a request may ask for.
     pub(crate) fn max_ttl(&self) -> Duration {
-        self.max_ttl.unwrap_or(self.ttl)
+        match (self.max_ttl, self.delay) {
+            (Some(max_ttl), _) => max_ttl,
+            // A fencing counter must outlive its lock.
+            (None, Delay::Off) => self.ttl.max(self.fencing_retention),
+            (None, _) => self.ttl,
+        }
     }
 
     /// The validated restart delay; `None` if it is off.
     pub(crate) fn delay(&self) -> Result<Option<RestartDelay>, InvalidRequest> {
         let (delay, max_ttl) = match (self.delay, self.max_ttl()) {
             (Delay::Off, _) => return Ok(None),
+            #[cfg(feature = "testing")]
+            (Delay::OffInMemory, _) => return Ok(None),
             (Delay::MaxTtl, max_ttl) => (max_ttl, max_ttl),
             (Delay::Of(delay), max_ttl) => (delay, max_ttl),
         };
@@ -173,7 +189,7 @@ impl Config {
         self.reply_timeout.map_or_else(|| Timeouts::for_ttl(ttl), Timeouts::fixed)
     }
 
-    /// How long `build` waits for nodes that refuse connections.
+    /// How long the client waits for nodes that should be up already.
     pub(crate) fn connect_timeout(&self) -> Duration {
         self.connect_timeout.unwrap_or(DEFAULT_CONNECT_TIMEOUT)
     }
@@ -189,6 +205,7 @@ impl Config {
         for (name, timeout) in [
             ("reply timeout", self.reply_timeout.unwrap_or(Duration::MAX)),
             ("connect timeout", self.connect_timeout()),
+            ("startup timeout", self.startup_timeout.unwrap_or(Duration::MAX)),
             ("probe interval", self.connection.probe_interval),
             ("first retry pause", self.retry.0),
             ("longest retry pause", self.retry.1),
@@ -205,7 +222,7 @@ impl Config {
         }
         self.delay()?;
         let retention = self.fencing_retention;
-        let least = self.max_ttl();
+        let least = self.max_ttl.unwrap_or(self.ttl);
         let most = Retention::LONGEST;
         if retention < least || retention > most {
             return Err(InvalidRequest::FencingRetention { retention, least, most });

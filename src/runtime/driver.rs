@@ -4,8 +4,8 @@
 //! everything that may have been written. Cancellation needs nothing more, because the node tasks finish the calls that
 //! they admitted, and each release carries its own cleanup.
 
-mod expiry;
 mod extras;
+mod loss_log;
 mod transfer;
 
 use std::fmt;
@@ -15,7 +15,7 @@ use std::task::{Context, Poll};
 
 use tokio::task::coop::consume_budget;
 
-use super::loss::{LOSS_LEAD_TIME, Watched};
+use super::loss::{LOSS_LEAD_TIME, Lost, Watched};
 use super::timer::Timer;
 use crate::clock::Clock;
 use crate::metrics;
@@ -46,6 +46,7 @@ pub(crate) struct Driver {
     /// Makes `close` wait for the lease.
     counted: Option<Counted>,
     is_registered: bool,
+    is_loss_logged: bool,
     /// Why the last extension failed.
     obstacle: Option<Obstacle>,
 }
@@ -64,6 +65,7 @@ impl Driver {
             is_renewed,
             counted,
             is_registered,
+            is_loss_logged: false,
             obstacle: None,
             shared,
         }
@@ -130,8 +132,13 @@ impl Driver {
         }
         let waited = self.shared.clock.now().since(round.started());
         let is_overdue = round.verdict() == Verdict::Pending && waited > self.shared.timeouts().reply;
-        let obstacle = self.obstacle.or_else(|| Obstacle::of(round).filter(|_| is_overdue))?;
-        Some(super::cause::describe(obstacle, &self.shared))
+        if let Some(obstacle) = self.obstacle.or_else(|| Obstacle::of(round).filter(|_| is_overdue)) {
+            return Some(super::cause::describe(obstacle, &self.shared));
+        }
+        let has_expired = self.watched.lost_by(self.shared.clock.now()) == Some(Lost::Expired);
+        (has_expired && self.is_renewed == Some(true)).then(|| {
+            "no renewal was sent in time, because this process was paused, blocked or overloaded".to_owned()
+        })
     }
 
     /// The lease's validity, as published to its guard and watchers.
@@ -162,6 +169,7 @@ impl Driver {
     }
 
     fn end(&mut self, end: fn(&mut Lease, Instant)) {
+        let loss = self.take_loss();
         let was_held = self.lease.validity().is_some();
         if was_held && let Some(ranks) = self.shared.ranks(self.lease.key()) {
             self.lease.note_queues(self.shared.queues(&ranks));
@@ -170,6 +178,10 @@ impl Driver {
         let (Shared { contended_keys, wakeups, clock, .. }, lease) = (&*self.shared, &self.lease);
         if was_held && lease.end() == Some(End::Released) && contended_keys.contains(lease.key()) {
             wakeups.change(|cohorts| cohorts.handle_release(lease.owner(), lease.key(), clock.now()));
+        }
+        // Only now, so that a subscriber that panics cannot prevent the release.
+        if let Some(loss) = loss {
+            self.log_late_loss(loss);
         }
     }
 
@@ -184,9 +196,16 @@ impl Driver {
             Event::NotExtended(NotExtended::Unconfirmed | NotExtended::Lost) => {
                 self.obstacle = Obstacle::of(self.lease.round());
             }
+            // An extension that was still unanswered when the validity ended.
+            Event::NotExtended(NotExtended::Expired) if self.lease.round().verdict() != Verdict::Reached => {
+                self.obstacle = self.obstacle.or(Obstacle::of(self.lease.round()));
+            }
             // Retire the owner even if no undo was sent: its waiter continues with a new one (rule 2).
             Event::Failed(_) if self.lease.end().is_some() => self.listening = None,
             _ => {}
+        }
+        if matches!(event, Event::NotExtended(NotExtended::Lost | NotExtended::Expired)) {
+            self.log_loss();
         }
         Some(event)
     }
@@ -291,20 +310,22 @@ impl Drop for Driver {
         if self.extras.is_some() {
             self.postpone_release();
         }
-        let lapse = self.unreported_lapse();
         if self.is_registered
             && self.lease.validity().is_some()
             && self.shared.nodes.iter().any(Node::has_ended)
         {
             self.report_unreleased();
         }
+        let loss = self.take_loss();
         self.abandon();
         if self.listening.is_some() {
             let now = self.shared.clock.now();
             self.shared.wakeups.change(|cohorts| cohorts.forget_lease(&self.lease, now));
         }
         self.unregister();
-        lapse.inspect(|why| self.report_lapse(*why));
+        if let Some(loss) = loss {
+            self.log_late_loss(loss);
+        }
     }
 }
 

@@ -47,8 +47,8 @@ pub(crate) struct Shared {
     pub(crate) restart_delay_is_short: AtomicBool,
     /// Whether the current wait for the restart delay has been logged.
     pub(crate) waits_for_young_nodes: AtomicBool,
-    /// The earliest time, in nanoseconds, for the next warning about a guard that was dropped after its expiry.
-    pub(crate) next_expiry_warning: AtomicU64,
+    /// The guards that were dropped after their expiry since the last summary of them.
+    pub(crate) expired_guards: Arc<AtomicU64>,
     pub(crate) clock: Clock,
     /// Cancelled when this epoch takes no new locks, because the client is closing or has changed its nodes.
     pub(crate) closing: CancellationToken,
@@ -295,7 +295,7 @@ pub(crate) struct Counted(Arc<Shared>);
 
 impl Counted {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        shared.executor.watch_callers_runtime();
+        shared.executor.follow_caller();
         shared.leases.fetch_add(1, Ordering::SeqCst);
         Self(shared)
     }
@@ -304,6 +304,6 @@ impl Counted {
 impl Drop for Counted {
     fn drop(&mut self) {
         self.0.leases.fetch_sub(1, Ordering::SeqCst);
-        self.0.executor.watch_callers_runtime();
+        self.0.executor.follow_caller();
     }
 }

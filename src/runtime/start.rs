@@ -149,7 +149,7 @@ pub(crate) fn start(
     // If the runtime ends, it drops the task and this guard, which cancels `stop_waiting`.
     let alive = stop_waiting.clone().drop_guard();
     tasks.add(overdue::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
-    let (renewal, orders) = Renewal::channel();
+    let (renewal, orders) = Renewal::channel(clock.clone());
     tasks.add(renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
     let watching =
         data_loss::run(nodes.clone(), node_table.clone(), renewal.clone(), clock.clone(), shutdown.clone());
@@ -161,7 +161,7 @@ pub(crate) fn start(
         delay,
         restart_delay_is_short: AtomicBool::new(false),
         waits_for_young_nodes: AtomicBool::new(false),
-        next_expiry_warning: AtomicU64::new(0),
+        expired_guards: Arc::default(),
         clock,
         closing,
         stop_waiting,

@@ -95,7 +95,8 @@ impl MemoryCluster {
     }
 
     /// A builder for a client of these nodes, on their clock. The restart delay is off, so that new nodes can vote at
-    /// once. To test with it, use [`RedlockBuilder::restart_delay`] and [`MemoryNode::set_age`].
+    /// once. To test with it, use [`RedlockBuilder::restart_delay`] and [`MemoryNode::set_age`]. TTLs are limited by
+    /// [`RedlockBuilder::max_ttl`] as in production.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -111,7 +112,7 @@ impl MemoryCluster {
     /// # }
     /// ```
     pub fn builder(&self) -> RedlockBuilder {
-        RedlockBuilder::new().clock(self.clock.clone()).without_restart_delay().nodes(self.nodes())
+        RedlockBuilder::new().in_memory(self.clock.clone()).nodes(self.nodes())
     }
 
     /// The node at `index`, counted from 0.

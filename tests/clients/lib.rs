@@ -20,6 +20,9 @@ pub const SLACK: Duration = Duration::from_millis(500);
 /// The timeout for conditions that only have to hold eventually.
 pub const SOON: Duration = Duration::from_secs(10);
 
+/// The startup timeout of a client whose `build` is expected to fail.
+pub const FAIL_FAST: Duration = Duration::from_secs(1);
+
 /// The TTL of most locks here: far longer than any test, so that nothing is cleaned up by expiry.
 pub const TTL: Duration = Duration::from_secs(30);
 

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use redquorum::testing::MemoryCluster;
-use redquorum::{Error, FencingToken, Key, NodeAddress, Redlock, Settings};
+use redquorum::{AcquireError, Error, FencingToken, Key, NodeAddress, Redlock, Settings};
 use serde_json::json;
 
 #[derive(Debug, thiserror::Error)]
@@ -112,4 +112,60 @@ fn keys_are_readable_and_cannot_control_a_terminal() {
     assert_eq!(Key::new("müller 東京 हिन्दी".as_bytes()).to_string(), "müller 東京 हिन्दी");
     assert_eq!(Key::new("\x1b\n\u{9b}\u{202e}".as_bytes()).to_string(), r"\x1b\n\u{9b}\u{202e}");
     assert_eq!(Key::new(*b"a\xff").to_string(), r"a\xff");
+}
+
+/// The documented recipe: the thread owns the guard, so a cancelled handler releases nothing before the work has ended.
+#[tokio::test]
+async fn blocking_work_that_owns_its_guard_outlives_a_cancelled_handler() {
+    let redlock = MemoryCluster::new(3).builder().build().await.unwrap();
+    let (started, has_started) = tokio::sync::oneshot::channel();
+    let (finish, may_finish) = std::sync::mpsc::channel::<()>();
+    let request = redlock.lock("report").keep_alive();
+    let handler = tokio::spawn(async move {
+        let guard = request.await?;
+        let work = tokio::task::spawn_blocking(move || {
+            started.send(()).unwrap();
+            let _ = may_finish.recv();
+            guard.is_valid()
+        });
+        anyhow::Ok(work.await?)
+    });
+    has_started.await.unwrap();
+
+    handler.abort();
+    assert!(handler.await.unwrap_err().is_cancelled());
+    assert!(redlock.try_acquire("report").await.unwrap_err().is_contention());
+
+    drop(finish);
+    redlock.lock("report").wait(Duration::from_secs(5)).await.unwrap().release().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_restart_delay_only_max_ttl_limits_a_ttl() {
+    let cluster = MemoryCluster::new(3);
+    let long = Duration::from_secs(600);
+    let settings: Settings = serde_json::from_value(json!({ "without_restart_delay": true })).unwrap();
+    for builder in [Redlock::builder().without_restart_delay(), settings.builder()] {
+        let redlock = builder.clone().nodes(cluster.nodes()).build().await.unwrap();
+        let mut guard = redlock.lock("k").ttl(long).without_waiting().await.unwrap();
+        guard.extend(2 * long).await.unwrap();
+        guard.release().await.unwrap();
+
+        let limited = builder.max_ttl(long / 2).nodes(cluster.nodes()).build().await.unwrap();
+        assert!(matches!(limited.lock("k").ttl(long).await, Err(AcquireError::Invalid(_))));
+    }
+}
+
+/// In-memory clients refuse what a production client would.
+#[tokio::test(start_paused = true)]
+async fn errors_that_a_test_meets_on_new_nodes_name_the_way_out() {
+    let cluster = MemoryCluster::new(3);
+    let in_memory = cluster.builder().build().await.unwrap();
+    let too_long = in_memory.lock("k").ttl(Duration::from_secs(600)).await.unwrap_err();
+    let delayed = Redlock::builder().nodes(cluster.nodes()).build().await.unwrap();
+    let too_young = delayed.try_acquire("k").await.unwrap_err();
+
+    for error in [too_long.to_string(), too_young.to_string()] {
+        assert!(error.contains("tests") && error.contains("`without_restart_delay`"), "{error}");
+    }
 }

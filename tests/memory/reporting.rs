@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use harness::LogCapture;
-use redquorum::testing::{MemoryCluster, MemoryNode};
+use redquorum::testing::{ManualClock, MemoryCluster, MemoryNode};
 use redquorum::{Error, Redlock, ReleaseError};
 use tokio::time::sleep;
 
@@ -33,7 +33,8 @@ async fn guards_that_are_dropped_after_their_expiry_warn_once_a_minute() {
     sleep(TTL).await;
     drop(permits);
     assert_eq!(warnings(&logs, "`run` or `keep_alive`"), 1, "{}", logs.text());
-    sleep(6 * TTL).await;
+    sleep(7 * TTL).await;
+    assert_eq!(warnings(&logs, "count=2"), 1, "{}", logs.text());
     drop(reader);
     assert_eq!(warnings(&logs, "`run` or `keep_alive`"), 2, "{}", logs.text());
 }
@@ -57,6 +58,46 @@ async fn a_lock_lost_during_scoped_work_is_logged_once() {
         sleep(TTL).await;
         assert_eq!((warnings(&logs, "lock lost"), warnings(&logs, "keep_alive")), (1, 0), "{}", logs.text());
     }
+}
+
+/// The locks end at different points of their renewal schedule.
+#[tokio::test(start_paused = true)]
+async fn every_loss_in_an_outage_is_logged_with_its_cause() {
+    for fault in [MemoryNode::crash, MemoryNode::hang] {
+        let (cluster, redlock) = start().await;
+        let (logs, _listening) = LogCapture::start();
+        let mut runs = Vec::new();
+        for key in 0..50 {
+            let work = async |_: &_| std::future::pending::<Result<(), Error>>().await;
+            runs.push(tokio::spawn(redlock.lock(format!("k{key}")).run(work)));
+            sleep(TTL / 37).await;
+        }
+
+        cluster.majority().iter().for_each(fault);
+
+        for run in runs {
+            let error = run.await.unwrap().unwrap_err().to_string();
+            assert!(error.ends_with("the lock expired (n1 does not reply)"), "{error}");
+        }
+        let lost = (warnings(&logs, "lock lost"), warnings(&logs, "cause=\"n1 does not reply"));
+        assert_eq!(lost, (50, 50), "{}", logs.text());
+    }
+}
+
+/// The process is paused for a TTL, and the holder runs before the renewal task does.
+#[tokio::test]
+async fn a_loss_is_logged_even_if_no_renewal_was_sent() {
+    let clock = ManualClock::new();
+    let redlock = MemoryCluster::with_clock(3, clock.clone()).builder().keep_alive().build().await.unwrap();
+    let (logs, _listening) = LogCapture::start();
+    let (dropped, released) = tokio::try_join!(redlock.acquire("a"), redlock.acquire("b")).unwrap();
+
+    clock.advance(TTL);
+    drop(dropped);
+    let _ = released.release().await;
+
+    let lost = (warnings(&logs, "lock lost"), warnings(&logs, "no renewal was sent"));
+    assert_eq!(lost, (2, 2), "{}", logs.text());
 }
 
 #[tokio::test(start_paused = true)]

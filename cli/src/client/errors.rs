@@ -105,7 +105,11 @@ fn summarize(error: &AcquireError) -> String {
             format!("{error}; {}", node_errors(report, false).join("; "))
         }
         AcquireError::NodesTooYoung { report, .. } => {
-            [vec![error.to_string()], node_errors(report, true)].concat().join("; ")
+            // The next step says when the delay may be turned off.
+            let cause = error
+                .to_string()
+                .replace(" (in tests only, `without_restart_delay` turns the delay off)", "");
+            [vec![cause], node_errors(report, true)].concat().join("; ")
         }
         AcquireError::Held { report, .. } => {
             let text = error.to_string();

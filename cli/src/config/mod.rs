@@ -216,6 +216,7 @@ impl Config {
             RestartDelay::Of(delay) => builder.restart_delay(delay),
             RestartDelay::Off => builder.without_restart_delay(),
         };
+        builder = builder.startup_timeout(self.connect_timeout.unwrap_or(STARTUP_TIMEOUT));
         if let Some(timeout) = self.connect_timeout {
             builder = builder.connect_timeout(timeout);
         }
@@ -240,6 +241,9 @@ impl Config {
         builder
     }
 }
+
+/// How long a command tries nodes that refuse connections before `--wait` takes over. Somebody may be waiting for the error.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The environment variable that lists the values of all enclosing locks, separated by commas. Each value is
 /// unique, so it also identifies the processes of one `run`.

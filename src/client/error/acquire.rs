@@ -167,6 +167,7 @@ impl fmt::Display for AcquireError {
                     "lock \"{key}\" not acquired: the restart delay keeps too many nodes from voting, {time}. They are \
                      new, restarted or lost data, and may have forgotten a held lock"
                 )?;
+                f.write_str(" (in tests only, `without_restart_delay` turns the delay off)")?;
                 if f.alternate() && report.hint().is_none() {
                     f.write_str(
                         ". Wait; the delay is the longest TTL, so prefer a short TTL with `keep_alive`",

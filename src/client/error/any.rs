@@ -1,6 +1,6 @@
 //! One error type for callers that only pass errors on.
 
-use std::io;
+use std::{fmt, io};
 
 use super::acquire::AcquireError;
 use super::build::BuildError;
@@ -57,20 +57,39 @@ pub enum Error {
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
     /// The lock was lost while it was in use.
-    #[error("lock{} was lost: {reason}", key.as_ref().map(|key| format!(" \"{key}\"")).unwrap_or_default())]
+    #[error(fmt = lost)]
     #[non_exhaustive]
     Lost {
         /// The key on the servers, if the original error named it.
         key: Option<Key>,
         /// Why the lock was lost.
         reason: Lost,
+        /// Why it was not renewed, if [`Redlock::run`](crate::Redlock::run) knows. See
+        /// [`LockGuard::extension_failure`](crate::LockGuard::extension_failure).
+        cause: Option<String>,
     },
     /// A job's history or a semaphore's permits are not known.
     #[error(transparent)]
     Query(#[from] QueryError),
 }
 
+fn lost(key: &Option<Key>, reason: &Lost, cause: &Option<String>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match key {
+        Some(key) => write!(f, "lock \"{key}\" was lost: {reason}")?,
+        None => write!(f, "lock was lost: {reason}")?,
+    }
+    cause.iter().try_for_each(|cause| write!(f, " ({cause})"))
+}
+
 impl Error {
+    /// Adds the cause to a loss.
+    pub(crate) fn caused_by(mut self, why: Option<String>) -> Self {
+        if let Self::Lost { cause, .. } = &mut self {
+            *cause = why;
+        }
+        self
+    }
+
     /// Whether the lock was not acquired because another client has it. See [`AcquireError::is_contention`].
     pub fn is_contention(&self) -> bool {
         matches!(self, Self::Acquire(error) if error.is_contention())
@@ -79,7 +98,7 @@ impl Error {
 
 impl From<Lost> for Error {
     fn from(reason: Lost) -> Self {
-        Self::Lost { key: None, reason }
+        Self::Lost { key: None, reason, cause: None }
     }
 }
 
@@ -88,7 +107,7 @@ impl<T> From<WithLockError<T>> for Error {
     fn from(error: WithLockError<T>) -> Self {
         match error {
             WithLockError::Acquire(error) => Self::Acquire(error),
-            WithLockError::Lost { key, reason, .. } => Self::Lost { key: Some(key), reason },
+            WithLockError::Lost { key, reason, .. } => Self::Lost { key: Some(key), reason, cause: None },
         }
     }
 }

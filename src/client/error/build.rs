@@ -81,7 +81,7 @@ pub enum BuildError {
     /// A setting is invalid.
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
-    /// Too few nodes connected within the connect timeout. To start regardless, use
+    /// Too few nodes connected within the [startup timeout](crate::RedlockBuilder::startup_timeout). To start regardless, use
     /// [`RedlockBuilder::lazy`](crate::RedlockBuilder::lazy).
     #[error(fmt = not_connected)]
     NotConnected {
@@ -136,6 +136,16 @@ pub enum BuildError {
     },
 }
 
+/// What a node's error contains while it starts, and the cause in words that need no address.
+const STARTUP_CAUSES: [(&str, &str); 6] = [
+    ("LOADING", "a node is still loading its data"),
+    ("lookup", "a host name was not resolved"),
+    ("Connection refused", "nothing listens at a node's address"),
+    ("is a proxy", "a node closes each connection, as a proxy without its server or a TLS port does"),
+    ("no connection within", "a node does not reply"),
+    ("no answer yet", "a node does not reply"),
+];
+
 fn not_connected(
     connected: &usize,
     nodes: &usize,
@@ -145,6 +155,11 @@ fn not_connected(
     f: &mut fmt::Formatter<'_>,
 ) -> fmt::Result {
     write!(f, "connected to {connected} of {nodes} nodes within {within:?}, need {needed}")?;
+    if trouble.outlasted_startup {
+        let known = STARTUP_CAUSES.iter().find(|(sign, _)| trouble.as_str().contains(sign));
+        let cause = known.map(|(_, cause)| format!("{cause}; ")).unwrap_or_default();
+        write!(f, " ({cause}to start before the nodes are ready, build with `lazy()`)")?;
+    }
     if f.alternate() { write!(f, ": {trouble}") } else { Ok(()) }
 }
 

@@ -39,11 +39,15 @@ const RUNTIME_ENDED: &str = "the tokio runtime that the client was built in has 
 
 /// A human-readable description of what went wrong on each node. It includes addresses but no passwords.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeTroubles(Arc<str>);
+pub struct NodeTroubles {
+    text: Arc<str>,
+    /// Whether `build` has waited out its default time, so that its error should say how to start without the nodes.
+    pub(super) outlasted_startup: bool,
+}
 
 impl NodeTroubles {
     pub(crate) fn new(text: String) -> Self {
-        Self(text.into())
+        Self { text: text.into(), outlasted_startup: false }
     }
 
     /// Describes each node's reply to a broadcast.
@@ -67,13 +71,13 @@ impl NodeTroubles {
 
     /// The description, on one line.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 }
 
 impl fmt::Display for NodeTroubles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 

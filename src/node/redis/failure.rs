@@ -70,6 +70,9 @@ impl Failed {
         let hint = match () {
             () if is_rejected => REJECTED,
             () if !is_protocol_mismatch => "",
+            () if address.is_plain_tcp() && is_dropped(error) => {
+                " (is a proxy not connected to its server yet? or does the port speak TLS? then the address begins with rediss://)"
+            }
             () if address.is_plain_tcp() => {
                 " (does the port speak TLS? then the address begins with rediss://)"
             }

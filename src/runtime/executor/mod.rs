@@ -4,22 +4,20 @@
 //! the other workers sleep (tokio-rs/tokio#4730). Renewal would then stop. The caller's futures always run where it polls them.
 
 mod exit;
+mod subscriber;
 pub(crate) mod thread;
 mod worker;
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::runtime::Handle;
-use tracing::dispatcher::{self, WeakDispatch};
-use tracing::subscriber::NoSubscriber;
 
 use self::exit::ExitGuard;
 pub(crate) use self::exit::Leftovers;
+use self::subscriber::CallersSubscriber;
 use self::thread::ClientThread;
 use super::shared::Shared;
 
@@ -28,9 +26,7 @@ use super::shared::Shared;
 pub(crate) struct Executor {
     handle: Handle,
     kind: Kind,
-    /// The subscriber under which the client was built. It may be set for one thread or task only, so the client's thread
-    /// would miss it. The reference is weak, so that the global subscriber takes over when a temporary one ends.
-    subscriber: Option<WeakDispatch>,
+    subscriber: Arc<CallersSubscriber>,
 }
 
 #[derive(Clone, Debug)]
@@ -45,19 +41,19 @@ enum Kind {
 impl Executor {
     /// Uses a runtime of the application.
     pub(crate) fn on_runtime(handle: Handle) -> Self {
-        Self { handle, kind: Kind::CallersRuntime, subscriber: None }
+        Self { handle, kind: Kind::CallersRuntime, subscriber: Arc::default() }
     }
 
     /// Takes over the thread for an async client.
     pub(crate) fn owning(thread: ClientThread) -> Self {
         let handle = thread.handle().clone();
-        Self { handle, kind: Kind::AsyncThread(Arc::new(ExitGuard::new(thread))), subscriber: subscriber() }
+        Self { handle, kind: Kind::AsyncThread(Arc::new(ExitGuard::new(thread))), subscriber: Arc::default() }
     }
 
     /// Uses the thread of a blocking client.
     #[cfg(feature = "blocking")]
     pub(crate) fn borrowing(thread: &ClientThread) -> Self {
-        Self { handle: thread.handle().clone(), kind: Kind::BlockingThread, subscriber: subscriber() }
+        Self { handle: thread.handle().clone(), kind: Kind::BlockingThread, subscriber: Arc::default() }
     }
 
     pub(crate) fn handle(&self) -> &Handle {
@@ -73,8 +69,12 @@ impl Executor {
         matches!(&self.kind, Kind::AsyncThread(exit) if exit.is_elsewhere())
     }
 
-    /// Makes the shutdown of the calling thread's runtime wait for outstanding releases, unless another runtime's does.
-    pub(crate) fn watch_callers_runtime(&self) {
+    /// Ties the client's thread to the calling one: its events go to the caller's subscriber, and the shutdown of the caller's
+    /// runtime waits for its releases. An earlier caller's subscriber and runtime are kept while they exist.
+    pub(crate) fn follow_caller(&self) {
+        if self.has_own_thread() {
+            self.subscriber.adopt();
+        }
         if let Kind::AsyncThread(exit) = &self.kind {
             exit.watch_callers_runtime();
         }
@@ -88,18 +88,11 @@ impl Executor {
     }
 
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let Some(subscriber) = self.subscriber.clone() else {
+        if self.has_own_thread() {
+            self.handle.spawn(self.subscriber.clone().scope(task));
+        } else {
             self.handle.spawn(task);
-            return;
-        };
-        self.handle.spawn(async move {
-            let mut task = pin!(task);
-            poll_fn(|cx| {
-                let _default = subscriber.upgrade().map(|subscriber| dispatcher::set_default(&subscriber));
-                task.as_mut().poll(cx)
-            })
-            .await;
-        });
+        }
     }
 
     /// Spawns the tasks of an epoch.
@@ -113,9 +106,4 @@ impl Executor {
             tasks.into_iter().for_each(|task| self.spawn(task));
         }
     }
-}
-
-/// `None` without a subscriber. Setting even an empty one would make `tracing` stop forwarding events to `log`.
-fn subscriber() -> Option<WeakDispatch> {
-    dispatcher::get_default(|current| (!current.is::<NoSubscriber>()).then(|| current.downgrade()))
 }

@@ -33,6 +33,7 @@ use crate::protocol::validity::Ttl;
 /// The sender of orders to a client's renewal task.
 pub(crate) struct Renewal {
     orders: mpsc::UnboundedSender<Order>,
+    clock: Clock,
     next: AtomicU64,
     /// The guards' slots that are not renewed. The task knows the others.
     unrenewed: Mutex<BTreeMap<LeaseId, Weak<Slot>>>,
@@ -79,10 +80,11 @@ pub(crate) struct LeaseHandle {
 
 impl Renewal {
     /// Creates the sender, and the receiver for [`run`].
-    pub(crate) fn channel() -> (Arc<Self>, Orders) {
+    pub(crate) fn channel(clock: Clock) -> (Arc<Self>, Orders) {
         let (orders, receiver) = mpsc::unbounded_channel();
         let renewal = Self {
             orders,
+            clock,
             next: AtomicU64::new(0),
             unrenewed: Mutex::default(),
             data_loss_seen: AtomicU64::new(0),
@@ -207,7 +209,8 @@ impl Drop for LeaseHandle {
         // Release here if possible, because the runtime may end before the renewal task runs again.
         let driver = self.slot.try_lock().map(|mut locked| locked.take());
         if self.slot.is_renewed || driver.is_none() {
-            // End the validity before the release, which may be sent later by the task.
+            // End the validity before the release, which may be sent later by the task. One that has run out is a loss.
+            self.watched.has_ended(self.slot.renewal.clock.now());
             self.watched.over(Lost::Released);
         }
         drop(driver);

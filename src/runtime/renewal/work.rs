@@ -27,6 +27,10 @@ pub(crate) const MAX_EXTENSIONS_IN_FLIGHT: usize = 2_000;
 /// caches and need fewer system calls. More than four save no further CPU time, and would delay other calls.
 const MAX_EXTENSIONS_PER_PASS: usize = 4 * MAX_BATCH;
 
+/// The most orders, and the most leases with replies, between two passes. Callers on other threads can send orders faster
+/// than this task takes them, and must not keep it from renewing, or the node tasks from running.
+const MAX_INPUTS_PER_PASS: usize = 1_024;
+
 /// Renews leases until the client shuts down.
 pub(crate) async fn run(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdown: CancellationToken) {
     IN_RENEWAL_TASK.scope((), work(nodes, orders, clock, shutdown)).await;
@@ -38,13 +42,16 @@ async fn work(nodes: Arc<[Node]>, Orders(mut orders): Orders, clock: Clock, shut
     let mut work = Work { nodes, clock, replied, leases, due, in_flight, result_senders, closed: false };
     loop {
         // Process orders and replies first, so that neither a released lease nor a just-confirmed one is extended.
-        while let Ok(order) = orders.try_recv() {
+        let mut taken = 0;
+        for order in std::iter::from_fn(|| orders.try_recv().ok()).take(MAX_INPUTS_PER_PASS) {
             work.take_order(order);
+            taken += 1;
         }
-        while let Ok(id) = with_replies.try_recv() {
+        for id in std::iter::from_fn(|| with_replies.try_recv().ok()).take(MAX_INPUTS_PER_PASS) {
             work.process(id);
+            taken += 1;
         }
-        if work.pass() {
+        if work.pass() || taken >= MAX_INPUTS_PER_PASS {
             tokio::task::yield_now().await;
             continue;
         }
@@ -103,28 +110,9 @@ impl Wake for ReplyWaker {
 fn give_up(driver: &mut Driver, now: Instant) -> bool {
     let gives_up = driver.watched().view().is_outlived_by(driver.lease(), now);
     if gives_up {
-        tracing::warn!(key = %driver.lease().key(), "a kept lock was extended too late: its holder had been told of the loss, so it is released");
         driver.abandon();
     }
     gives_up
-}
-
-fn log(event: Event, driver: &Driver, now: Instant) {
-    let key = driver.lease().key();
-    match event {
-        Event::NotExtended(NotExtended::Unconfirmed) => {
-            tracing::debug!(%key, "extension not confirmed, trying again")
-        }
-        Event::NotExtended(NotExtended::Lost | NotExtended::Expired) => {
-            let why = driver.watched().lost_by(now).unwrap_or(Lost::Expired);
-            let cause = driver.extension_failure();
-            match driver.is_renewed {
-                Some(false) => tracing::warn!(%key, %why, cause, "lock lost after a node lost data"),
-                _ => tracing::warn!(%key, %why, cause, "kept lock lost"),
-            }
-        }
-        _ => {}
-    }
 }
 
 impl Work {
@@ -256,7 +244,9 @@ impl Work {
                 self.result_senders.remove(&id);
             }
             if let Some(event) = driver.poll_event() {
-                log(event, driver, now);
+                if event == Event::NotExtended(NotExtended::Unconfirmed) {
+                    tracing::debug!(key = %driver.lease().key(), "extension not confirmed, trying again");
+                }
                 if schedule.handle_event(event, driver.lease(), random(), now)
                     && let Some(result_sender) = self.result_senders.remove(&id)
                 {
@@ -265,6 +255,10 @@ impl Work {
                 if driver.is_on_single_group() {
                     schedule.hasten(driver.lease(), leases, random());
                 }
+            }
+            // Late replies can end a lease without an event.
+            if driver.lease().end().is_some() {
+                driver.log_loss();
             }
             driver.free_mailbox();
             schedule.due(driver.lease())
@@ -292,5 +286,31 @@ impl Work {
     fn next_timeout(&self) -> Instant {
         let due = self.due.first().filter(|_| self.in_flight.len() < MAX_EXTENSIONS_IN_FLIGHT);
         due.into_iter().chain(self.in_flight.first()).map(|(at, _)| *at).min().unwrap_or(Instant::FAR_FUTURE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    /// The task yields after a pass, so the passes of a full channel are counted by its polls.
+    #[tokio::test]
+    async fn a_flood_of_orders_does_not_postpone_the_next_pass() {
+        let clock = Clock::Tokio(tokio::time::Instant::now());
+        let (renewal, orders) = super::super::Renewal::channel(clock.clone());
+        let ping = |_| {
+            let (sender, answer) = oneshot::channel();
+            renewal.order(Order::Ping(sender));
+            answer
+        };
+        let mut answers: Vec<_> = (0..10 * MAX_INPUTS_PER_PASS).map(ping).collect();
+        let mut task = Box::pin(run(Arc::new([]), orders, clock, CancellationToken::new()));
+
+        assert_eq!((&mut task).now_or_never(), None);
+
+        answers.retain_mut(|answer| answer.try_recv() == Err(oneshot::error::TryRecvError::Closed));
+        assert_eq!(answers.len(), MAX_INPUTS_PER_PASS);
     }
 }

@@ -12,8 +12,9 @@ fn distant(server: &Server) -> Proxy {
     proxy
 }
 
+/// A client like the CLI's, whose connections end with the caller's runtime.
 async fn start(url: String) -> Redlock {
-    Redlock::builder().node(url).build().await.expect("connected")
+    Redlock::builder().node(url).on_current_runtime().build().await.expect("connected")
 }
 
 /// On a node that was used before: `HELLO`, the handshake and the `SET`.

@@ -80,7 +80,7 @@ async fn renewal_survives_a_slowdown() {
 async fn replies_received_while_the_runtime_is_blocked_do_not_time_out() {
     let cluster = ServerSet::start(1);
     let proxies = cluster.proxies();
-    let redlock = all_up(defaults([proxies[0].url()]).reply_timeout(ms(1_000))).await;
+    let redlock = all_up(defaults([proxies[0].url()]).reply_timeout(ms(1_000)).on_current_runtime()).await;
     proxies[0].replies(Mode::Hold);
     let block = async {
         eventually(SOON, "the key is set", || cluster[0].exists("k")).await;

@@ -8,3 +8,4 @@ mod leftovers;
 mod max_clients;
 mod replies;
 mod runtime_changes;
+mod startup;

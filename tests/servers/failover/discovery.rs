@@ -78,7 +78,11 @@ async fn a_tie_between_sentinels_selects_no_primary() {
     let servers = [Server::start(), Server::start()];
     let seeds = servers.each_ref().map(sentinel_naming);
 
-    let error = sentinel_builder(&seeds, 0).build().await.expect_err("no verdict");
+    let error = sentinel_builder(&seeds, 0)
+        .startup_timeout(clients::FAIL_FAST)
+        .build()
+        .await
+        .expect_err("no verdict");
 
     let text = format!("{error:#}");
     assert!(text.contains(&format!("{} names {}", endpoint(&seeds[1]), endpoint(&servers[1]))), "{text}");
@@ -118,7 +122,11 @@ async fn an_unreachable_announced_address_is_explained() {
     let seeds = [sentinel_naming(&server)];
     server.kill9();
 
-    let error = sentinel_builder(&seeds, 1).build().await.expect_err("unreachable");
+    let error = sentinel_builder(&seeds, 1)
+        .startup_timeout(clients::FAIL_FAST)
+        .build()
+        .await
+        .expect_err("unreachable");
 
     let text = format!("{error:#}");
     let announced = format!("{}, announced by {}", endpoint(&server), endpoint(&seeds[0]));
@@ -179,7 +187,12 @@ async fn a_redirect_to_another_cluster_is_refused() {
         reuse_address(&ours[0], &theirs[foreign]);
 
         assert_stays_away(&theirs[foreign], &theirs).await;
-        let error = builder(url).prefix(Sharded::PREFIX).build().await.expect_err("a new client");
+        let error = builder(url)
+            .prefix(Sharded::PREFIX)
+            .startup_timeout(clients::FAIL_FAST)
+            .build()
+            .await
+            .expect_err("a new client");
         assert!(format!("{error:#}").contains("another cluster"), "{error:#}");
     }
 }

@@ -71,8 +71,11 @@ async fn a_wrong_group_name_port_or_acl_is_reported() {
 async fn dead_seeds_are_listed() {
     let ports = [(); 2].map(|()| Port::reserve().expect("a port"));
     let [first, second] = ports.each_ref().map(|port| format!("127.0.0.1:{}", port.number()));
-    let error =
-        builder(format!("redis+sentinel://{first}/locks?addr={second}")).build().await.expect_err("dead");
+    let error = builder(format!("redis+sentinel://{first}/locks?addr={second}"))
+        .startup_timeout(clients::FAIL_FAST)
+        .build()
+        .await
+        .expect_err("dead");
     let text = format!("{error:#}");
     assert!(
         text.contains("no Sentinel named a primary")
@@ -105,7 +108,12 @@ async fn a_redirect_loop_ends() {
         });
     }
     let own = addresses[0];
-    let error = builder(format!("redis+cluster://{own}")).prefix("{a}").build().await.expect_err("no owner");
+    let error = builder(format!("redis+cluster://{own}"))
+        .prefix("{a}")
+        .startup_timeout(clients::FAIL_FAST)
+        .build()
+        .await
+        .expect_err("no owner");
     assert!(format!("{error:#}").contains("redirect loop"), "{error:#}");
 }
 

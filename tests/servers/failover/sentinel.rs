@@ -219,7 +219,12 @@ async fn tls_applies_to_sentinels_and_servers() {
     let url = format!("rediss+sentinel://{}/{}?confirm=0", endpoint(&sentinel), Group::NAME);
     let builder = builder(url).without_restart_delay().tls_root_certificates(ca(&sentinel));
 
-    let error = builder.clone().build().await.expect_err("the server's authority is unknown");
+    let error = builder
+        .clone()
+        .startup_timeout(clients::FAIL_FAST)
+        .build()
+        .await
+        .expect_err("the server's authority is unknown");
     assert!(format!("{error:#}").contains("certificate"), "{error:#}");
     let redlock = builder.tls_root_certificates(ca(&server)).build().await.expect("connected");
     let _guard = redlock.acquire("k").await.expect("free");

@@ -163,15 +163,24 @@ async fn child_process_counts_its_threads() {
     eventually(SOON, "no task is left", || runtime.num_alive_tasks() == 0).await;
 }
 
+/// The first subscriber is set before the client is built, and the second one later.
 #[tokio::test]
 async fn background_events_reach_a_subscriber_that_is_set_for_one_thread() {
     let server = Server::start();
-    let (logs, _listening) = LogCapture::start();
-    let _redlock = client([server.url()]).await;
+    let first = LogCapture::start();
+    let redlock = builder([server.url()]).without_restart_delay().build().await.unwrap();
+    let is_warned = |logs: &LogCapture| logs.text().contains("not connected, trying again");
 
     server.kill9();
+    eventually(SOON, "the first warning", || is_warned(&first.0)).await;
 
-    eventually(SOON, "the warning", || logs.text().contains("not connected, trying again")).await;
+    drop(first);
+    server.restart();
+    eventually(SOON, "connected again", || redlock.has_quorum()).await;
+    let (second, _listening) = LogCapture::start();
+    redlock.acquire("k").await.unwrap().release().await.unwrap();
+    server.kill9();
+    eventually(SOON, "the second warning", || is_warned(&second)).await;
 }
 
 #[tokio::test]

@@ -120,7 +120,10 @@ async fn defaults_work_after_a_restart() {
 #[tokio::test]
 async fn defaults_work_after_an_idle_period() {
     let cluster = ServerSet::start(5);
-    let redlock = connect(cluster.urls()).await;
+    // Blocking the runtime then pauses the client.
+    let redlock =
+        Redlock::builder().nodes(cluster.urls()).on_current_runtime().build().await.expect("a quorum");
+    until_all_vote(&redlock).await;
     tokio::time::sleep(ms(11_000)).await;
     all_at_once(&redlock).await;
 

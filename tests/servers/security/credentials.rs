@@ -97,7 +97,10 @@ async fn a_failing_credentials_provider_gives_a_clear_error_without_the_secret()
         let builder = Redlock::builder()
             .node(server.url())
             .credentials_provider(move |_| std::future::ready(result.clone()));
-        let error = format!("{:#}", builder.build().await.expect_err("no connection"));
+        let error = format!(
+            "{:#}",
+            builder.startup_timeout(clients::FAIL_FAST).build().await.expect_err("no connection")
+        );
         assert!(error.contains(expected) && !(shown + &error).contains("Zebra"), "{error}");
     }
 }
@@ -127,7 +130,10 @@ async fn custom_roots_and_client_certificates_work() {
         to(server.url()).tls_root_certificates(pem(&server, "ca.pem")),
         identified(server.url()).tls_root_certificates(pem(&other, "ca.pem")),
     ] {
-        let error = format!("{:#}", builder.build().await.expect_err("not trusted"));
+        let error = format!(
+            "{:#}",
+            builder.startup_timeout(clients::FAIL_FAST).build().await.expect_err("not trusted")
+        );
         assert!(error.to_lowercase().contains("certificate"), "{error}");
     }
     for builder in [

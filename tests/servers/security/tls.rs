@@ -210,7 +210,14 @@ async fn self_signed_certificates_work_or_get_a_clear_error() {
             Server::builder().tls().args(["--tls-cert-file", &certificate, "--tls-key-file", &key]).start();
         let roots = std::fs::read(&certificate).expect("the certificate");
 
-        match (clients::builder([server.url()]).tls_root_certificates(roots).build().await, cause) {
+        match (
+            clients::builder([server.url()])
+                .tls_root_certificates(roots)
+                .startup_timeout(clients::FAIL_FAST)
+                .build()
+                .await,
+            cause,
+        ) {
             (Ok(_), None) => {}
             (Err(error), Some(cause)) => assert!(format!("{error:#}").contains(cause), "{error:#}"),
             (built, cause) => panic!("{built:?}, expected {cause:?}"),

@@ -188,6 +188,11 @@ async fn a_redirect_is_explained_as_a_sharded_cluster() {
     let redirects = || shards[0].try_command(&["GET", "k"]).is_err_and(|error| error.code() == Some("MOVED"));
     harness::eventually(3 * SOON, "the cluster is formed", redirects).await;
 
-    let error = Redlock::builder().node(shards[0].url()).build().await.expect_err("another shard's key");
+    let error = Redlock::builder()
+        .node(shards[0].url())
+        .startup_timeout(clients::FAIL_FAST)
+        .build()
+        .await
+        .expect_err("another shard's key");
     assert!(format!("{error:#}").contains("sharded cluster"), "{error:#}");
 }

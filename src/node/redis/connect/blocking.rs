@@ -16,6 +16,10 @@ impl<T> Default for Blocking<T> {
 }
 
 impl<T: Send + 'static> Blocking<T> {
+    pub(super) fn is_pending(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Runs `call` on a new thread named `name`. If an earlier call is still in progress, waits for
     /// its result instead.
     pub(super) async fn run(
@@ -68,6 +72,7 @@ mod tests {
                 let attempt = tokio::time::timeout(Duration::from_millis(5), resolver.run("test", lookup()));
                 assert!(attempt.await.is_err(), "it has not answered");
             }
+            assert!(resolver.is_pending());
             finish.send(()).unwrap();
             assert_eq!(resolver.run("test", lookup()).await.unwrap(), [address]);
             assert_eq!(started.load(Ordering::SeqCst), lookups);

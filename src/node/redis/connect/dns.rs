@@ -41,6 +41,11 @@ pub(crate) struct Resolver {
 }
 
 impl Resolver {
+    /// Whether a lookup has been started, and its result has not been read.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.lookup.is_pending()
+    }
+
     /// Resolves a host name to at least one address.
     pub(crate) async fn resolve(&mut self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         self.is_unknown = false;

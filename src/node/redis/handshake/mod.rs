@@ -249,7 +249,9 @@ impl Connector {
     }
 
     fn timed_out(&self, settings: &Settings, limit: Duration) -> Failed {
-        let hint = if settings.address.is_tls() && !self.has_connected {
+        let hint = if self.dialer.resolver.is_pending() {
+            " (the name lookup has not returned)"
+        } else if settings.address.is_tls() && !self.has_connected && self.dialer.is_accepted {
             // A plain-text server reads a TLS hello as an incomplete command, and never replies.
             " (does this port speak TLS? servers have one of their own for it, tls-port)"
         } else {

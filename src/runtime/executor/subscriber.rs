@@ -1,0 +1,53 @@
+//! Passes the caller's `tracing` subscriber to the client's thread, which would miss one that is set for a thread or task.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tracing::Dispatch;
+use tracing::dispatcher::{self, WeakDispatch};
+use tracing::subscriber::NoSubscriber;
+
+/// The first subscriber under which the client was built or used. Once that has been dropped, the next caller's follows.
+#[derive(Debug, Default)]
+pub(super) struct CallersSubscriber {
+    is_known: AtomicBool,
+    dispatch: Mutex<Option<WeakDispatch>>,
+}
+
+impl CallersSubscriber {
+    /// Adopts the calling thread's subscriber, unless one is known.
+    pub(super) fn adopt(&self) {
+        if self.is_known.load(Ordering::Relaxed) {
+            return;
+        }
+        dispatcher::get_default(|current| {
+            // Setting even an empty subscriber would make `tracing` stop forwarding events to `log`.
+            if !current.is::<NoSubscriber>() {
+                let mut dispatch = self.dispatch.lock().unwrap_or_else(PoisonError::into_inner);
+                *dispatch = Some(current.downgrade());
+                self.is_known.store(true, Ordering::Relaxed);
+            }
+        });
+    }
+
+    /// Polls `task` under the subscriber.
+    pub(super) async fn scope(self: Arc<Self>, task: impl Future<Output = ()>) {
+        let mut task = pin!(task);
+        poll_fn(|cx| {
+            let _default = self.current().map(|subscriber| dispatcher::set_default(&subscriber));
+            task.as_mut().poll(cx)
+        })
+        .await;
+    }
+
+    fn current(&self) -> Option<Dispatch> {
+        let dispatch = self.dispatch.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = dispatch.as_ref()?.upgrade();
+        if current.is_none() {
+            self.is_known.store(false, Ordering::Relaxed);
+        }
+        current
+    }
+}

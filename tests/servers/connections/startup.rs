@@ -1,0 +1,40 @@
+//! A service that starts before its nodes are ready.
+
+use std::time::Instant;
+
+use clients::{SOON, builder, ms};
+use harness::{Proxy, Server};
+use redquorum::BuildError;
+
+#[tokio::test]
+async fn build_waits_for_a_node_that_starts_seconds_later() {
+    let server = Server::start();
+    let sidecar = Proxy::start(&server);
+    sidecar.refuse();
+    let start = async {
+        tokio::time::sleep(ms(3_000)).await;
+        sidecar.accept();
+    };
+
+    let (built, ()) = tokio::join!(builder([sidecar.url()]).build(), start);
+
+    built.expect("connected");
+}
+
+/// A port that closes each connection may be a proxy without its server, so TLS is not the only advice.
+#[tokio::test]
+async fn build_gives_up_after_ten_seconds_and_names_the_cause_and_lazy() {
+    let server = Server::start();
+    server.kill9();
+    let sidecar = Proxy::start(&server);
+    let started = Instant::now();
+
+    let errors = tokio::join!(builder([server.url()]).build(), builder([sidecar.url()]).build());
+
+    assert!((ms(10_000)..2 * SOON).contains(&started.elapsed()), "{:?}", started.elapsed());
+    for (built, cause) in [(errors.0, "nothing listens"), (errors.1, "a proxy")] {
+        let error = built.expect_err("no node");
+        assert!(matches!(error, BuildError::NotConnected { .. }), "{error:#}");
+        assert!(error.to_string().contains(cause) && error.to_string().contains("`lazy()`"), "{error:#}");
+    }
+}

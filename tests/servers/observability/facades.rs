@@ -1,0 +1,102 @@
+//! The process-wide logger of the `log` crate, and the global recorder of `metrics`. Each test has a process of its own.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use clients::{SOON, builder, client};
+use harness::{Server, alone, eventually};
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
+
+struct Lines(Mutex<String>);
+
+impl log::Log for Lines {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        *self.0.lock().unwrap() += &format!("{} {}\n", record.level(), record.args());
+    }
+
+    fn flush(&self) {}
+}
+
+#[tokio::test]
+async fn a_program_that_uses_the_log_crate_gets_the_warnings() {
+    static LINES: Lines = Lines(Mutex::new(String::new()));
+    if !alone("observability::facades::a_program_that_uses_the_log_crate_gets_the_warnings") {
+        return;
+    }
+    log::set_logger(&LINES).unwrap();
+    log::set_max_level(log::LevelFilter::Warn);
+    let server = Server::start();
+
+    let _redlock =
+        builder([format!("{}?confirm=1", server.url())]).without_restart_delay().build_lazy().unwrap();
+
+    eventually(SOON, "a safety warning", || LINES.0.lock().unwrap().contains("safety=true")).await;
+}
+
+static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
+
+/// Counts how often a metric is looked up by name.
+struct Counting(PrometheusRecorder);
+
+impl Recorder for Counting {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+
+    fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
+        LOOKUPS.fetch_add(1, Ordering::Relaxed);
+        self.0.register_counter(key, metadata)
+    }
+
+    fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
+        LOOKUPS.fetch_add(1, Ordering::Relaxed);
+        self.0.register_gauge(key, metadata)
+    }
+
+    fn register_histogram(&self, key: &Key, metadata: &Metadata<'_>) -> Histogram {
+        LOOKUPS.fetch_add(1, Ordering::Relaxed);
+        self.0.register_histogram(key, metadata)
+    }
+}
+
+#[tokio::test]
+async fn metric_handles_are_kept_and_follow_the_recorder() {
+    if !alone("observability::facades::metric_handles_are_kept_and_follow_the_recorder") {
+        return;
+    }
+    let server = Server::start();
+    let redlock = client([server.url()]).await;
+    let cycles = async |count: usize| {
+        for _ in 0..count {
+            redlock.acquire("k").await.unwrap().release().await.unwrap();
+        }
+    };
+    let held = |count: usize| format!("redquorum_acquires_total{{outcome=\"held\"}} {count}\n");
+    let late = PrometheusBuilder::new().build_recorder();
+    let global = late.handle();
+
+    metrics::set_global_recorder(Counting(late)).unwrap();
+    cycles(1).await;
+    // These recorders have the same address.
+    for _ in 0..2 {
+        let local = PrometheusBuilder::new().build_recorder();
+        let _counting = metrics::set_default_local_recorder(&local);
+        cycles(2).await;
+        assert!(local.handle().render().contains(&held(2)));
+    }
+    let text = global.render();
+    assert!(text.contains(&held(1)) && text.contains("redquorum_node_answers_total"), "{text}");
+
+    // The client takes up to a second to learn that the new recorder is the global one.
+    tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
+    LOOKUPS.store(0, Ordering::Relaxed);
+    cycles(500).await;
+    assert!(global.render().contains(&held(501)));
+    let lookups = LOOKUPS.load(Ordering::Relaxed);
+    assert!(lookups < 500, "{lookups} lookups");
+}
