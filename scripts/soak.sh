@@ -49,6 +49,7 @@ protocol_tests() { cargo_test --profile simulation --package redquorum-protocol-
 step_torture() { REDQUORUM_TORTURE_SECONDS=$(scaled 3600 90) tests --test torture -- --ignored long_torture_run; }
 step_reconfiguration() { REDQUORUM_TORTURE_SECONDS=$(scaled 600 90) tests --test torture -- --ignored nodes_change; }
 step_sentinel() { REDQUORUM_TORTURE_SECONDS=$(scaled 600 30) tests --test torture -- --ignored sentinel_group; }
+step_web_service() { REDQUORUM_TORTURE_SECONDS=$(scaled 600 45) tests --test torture -- --ignored web_service::; }
 step_failover() { tests --test servers -- --ignored failover::; }
 step_simulation() { REDQUORUM_SEEDS=$(scaled 1000000 20000) protocol_tests simulation::every_invariant; }
 step_checker() { protocol_tests --ignored checker:: groups::; }
@@ -89,7 +90,7 @@ step_containers() {
         "cargo test --locked --profile $profile --workspace --all-features --test torture -- --ignored containers --nocapture"
 }
 
-[ $# != 0 ] || set -- torture reconfiguration sentinel failover drills simulation checker loom cli servers no_scripts signals \
+[ $# != 0 ] || set -- torture reconfiguration sentinel web_service failover drills simulation checker loom cli servers no_scripts signals \
     hostile lua memory repeats config_files containers
 need_test_programs >/dev/null
 export REDQUORUM_SKIP_LOG=$PWD/target/soak-skipped.txt

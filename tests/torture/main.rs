@@ -17,6 +17,7 @@ mod run;
 mod servers;
 mod settings;
 mod time;
+mod web_service;
 mod worker;
 
 use std::path::PathBuf;
