@@ -17,6 +17,7 @@ mod primitives;
 mod renewal;
 mod scaling;
 mod scheduled;
+mod threading;
 mod wide_area;
 
 use std::error::Error;
@@ -39,6 +40,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("idle", idle::run),
     ("faults", faults::run),
     ("options", options::run),
+    ("threading", threading::run),
     ("confirm", confirm::run),
     ("scaling", scaling::run),
     ("wide-area", wide_area::run),
