@@ -72,10 +72,13 @@ impl RuntimeTimers {
     fn new(handle: Handle) -> Self {
         let runs = Arc::new(RwLock::new(true));
         let end = ShutdownSentinel(runs.clone());
-        let task = handle.spawn(async move {
-            let _end = end;
-            std::future::pending::<()>().await;
-        });
+        let task = crate::task::spawn(
+            &handle,
+            Box::pin(async move {
+                let _end = end;
+                std::future::pending::<()>().await;
+            }),
+        );
         Self { handle, runs, sentinel: Some(task.abort_handle()) }
     }
 
@@ -256,10 +259,13 @@ impl Clock {
     pub(crate) async fn yield_to_io(&self) {
         let Self::System(steady) = self else { return };
         // In the client's runtime, a timer fires only after the sockets have been polled. Other timers prove nothing.
-        let turn = steady.runtime.handle.spawn(async {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-            tokio::task::yield_now().await;
-        });
+        let turn = crate::task::spawn(
+            &steady.runtime.handle,
+            Box::pin(async {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                tokio::task::yield_now().await;
+            }),
+        );
         tokio::select! {
             biased;
             _ = turn => {}

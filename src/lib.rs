@@ -109,6 +109,8 @@ mod registry;
 mod runtime;
 #[cfg(feature = "runtime")]
 mod sync;
+#[cfg(feature = "runtime")]
+mod task;
 #[cfg(feature = "testing")]
 pub mod testing;
 

@@ -46,14 +46,17 @@ impl CredentialsProvider {
             let (mut sender, fetched) = oneshot::channel();
             let node: Arc<str> = node.into();
             let (provider, name) = (self.0.clone(), node.clone());
-            runtime.spawn(async move {
-                let credentials = tokio::select! {
-                    biased;
-                    () = sender.closed() => return,
-                    credentials = provider(&name) => credentials,
-                };
-                let _ = sender.send(credentials);
-            });
+            crate::task::spawn(
+                &runtime,
+                Box::pin(async move {
+                    let credentials = tokio::select! {
+                        biased;
+                        () = sender.closed() => return,
+                        credentials = provider(&name) => credentials,
+                    };
+                    let _ = sender.send(credentials);
+                }),
+            );
             let provider = self.0.clone();
             Box::pin(async move {
                 match fetched.await {

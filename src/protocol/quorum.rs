@@ -6,6 +6,8 @@
 use std::fmt;
 use std::ops::{BitAnd, BitOr, Sub};
 
+use crate::protocol::small::sort_few_by;
+
 /// The most nodes of a client, so that a [`NodeSet`] fits a machine word. This is far above any sensible use.
 pub const MAX_NODES: usize = 64;
 
@@ -188,7 +190,7 @@ impl Quorum {
         moments: impl IntoIterator<Item = (T, NodeId)>,
     ) -> Option<T> {
         let mut moments: Vec<_> = moments.into_iter().collect();
-        moments.sort_unstable();
+        sort_few_by(&mut moments, Ord::cmp);
         let moment = moments.into_iter().find(|(_, node)| {
             nodes.insert(*node);
             self.is_reached_by(nodes)

@@ -82,7 +82,12 @@ impl<'a> Broadcast<'a> {
     }
 
     /// Waits until the replies are `enough`, all have arrived, or the timeout has passed.
-    pub(crate) async fn until(mut self, enough: impl Fn(&[Reply]) -> bool) -> Vec<Reply> {
+    pub(crate) async fn until(self, enough: impl Fn(&[Reply]) -> bool + Sync) -> Vec<Reply> {
+        self.collect(&enough).await
+    }
+
+    /// Not generic, so that it is compiled once.
+    async fn collect(mut self, enough: &(dyn Fn(&[Reply]) -> bool + Sync)) -> Vec<Reply> {
         consume_budget().await;
         let clock = &self.shared.clock;
         let started = clock.now();

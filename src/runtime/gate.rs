@@ -19,12 +19,15 @@ impl Gate {
     ) -> Self {
         let slot = Arc::new(Mutex::new(Some(handle)));
         let watched = Arc::downgrade(&slot);
-        runtime.spawn(async move {
-            // After a release, leave the gate to the guard, so that both releases are sent before its drop returns.
-            if lock_ended.await != Lost::Released {
-                drop(watched.upgrade().map(Self));
-            }
-        });
+        crate::task::spawn(
+            runtime,
+            Box::pin(async move {
+                // After a release, leave the gate to the guard, so that both releases are sent before its drop returns.
+                if lock_ended.await != Lost::Released {
+                    drop(watched.upgrade().map(Self));
+                }
+            }),
+        );
         Self(slot)
     }
 }

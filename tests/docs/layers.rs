@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// The layers, the lowest first. Layers in one row do not import from each other.
 const LAYERS: &[&[&str]] = &[
-    &["protocol", "sync"],
+    &["protocol", "sync", "task"],
     &["clock", "metrics", "config"],
     &["registry"],
     &["node"],

@@ -1,8 +1,10 @@
 //! Sends commands outside the request pipeline, for the handshake and the probes.
 //!
 //! These futures queue their commands on the first poll, so joined futures keep their order and
-//! share one round trip.
+//! share one round trip. They are boxed, because each caller would otherwise compile its own copy of the
+//! `redis` crate's futures.
 
+use futures::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 
@@ -20,19 +22,29 @@ macro_rules! command {
 pub(super) use command;
 
 /// Sends one command. The outer error is a connection failure, and the inner one an error reply.
-pub(super) async fn query(connection: &MultiplexedConnection, command: Cmd) -> RedisResult<Response> {
-    connection.clone().send_packed_command(&command).await.map(Value::extract_error)
+pub(super) fn query(
+    connection: &MultiplexedConnection,
+    command: Cmd,
+) -> BoxFuture<'_, RedisResult<Response>> {
+    Box::pin(async move { connection.clone().send_packed_command(&command).await.map(Value::extract_error) })
 }
 
 /// Sends these commands together, and returns a response for each.
-pub(super) async fn query_all(
+pub(super) fn query_all(
     connection: &MultiplexedConnection,
     commands: impl IntoIterator<Item = Cmd>,
-) -> RedisResult<Vec<Response>> {
+) -> BoxFuture<'_, RedisResult<Vec<Response>>> {
     let mut pipeline = Pipeline::new();
     for command in commands {
         pipeline.add_command(command);
     }
+    Box::pin(query_pipeline(connection, pipeline))
+}
+
+async fn query_pipeline(
+    connection: &MultiplexedConnection,
+    pipeline: Pipeline,
+) -> RedisResult<Vec<Response>> {
     if pipeline.is_empty() {
         return Ok(Vec::new());
     }

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use crate::protocol::small::sort_few_by;
+
 /// One seed's reply. `P` identifies a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vote<P> {
@@ -126,7 +128,7 @@ fn rank<'a, P: PartialEq>(votes: impl Iterator<Item = &'a Vote<P>>) -> Vec<Candi
             None => ranking.push(Candidate { primary: &vote.primary, votes: 1, epoch: vote.epoch }),
         }
     }
-    ranking.sort_by_key(|candidate| std::cmp::Reverse((candidate.votes, candidate.epoch)));
+    sort_few_by(&mut ranking, |a, b| (b.votes, b.epoch).cmp(&(a.votes, a.epoch)));
     ranking
 }
 

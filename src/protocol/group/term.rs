@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use crate::protocol::restart::Id;
+use crate::protocol::small::sort_few_by;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Drift;
 
@@ -145,7 +146,7 @@ impl Reading {
     fn newest_link_after(&self, spare: u64) -> Option<Link> {
         let mut links = self.links.clone()?;
         links.retain(|link| !link.is_syncing);
-        links.sort_unstable_by_key(|link| std::cmp::Reverse(link.id));
+        sort_few_by(&mut links, |a, b| b.id.cmp(&a.id));
         links.into_iter().nth(spare as usize)
     }
 

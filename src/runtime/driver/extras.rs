@@ -102,12 +102,17 @@ impl Driver {
         let shared = Arc::downgrade(&self.shared);
         let clock = self.shared.clock.clone();
         let shutdown = self.shared.shutdown.clone();
-        runtime.spawn(async move {
-            shutdown.run_until_cancelled(clock.sleep_until(until)).await?;
-            let mut driver = Self::new(lease, hold, shared.upgrade()?);
-            driver.mailbox = mailbox;
-            drop(driver);
-            Some(())
-        });
+        crate::task::spawn(
+            &runtime,
+            Box::pin(async move {
+                if shutdown.run_until_cancelled(clock.sleep_until(until)).await.is_none() {
+                    return;
+                }
+                let Some(shared) = shared.upgrade() else { return };
+                let mut driver = Self::new(lease, hold, shared);
+                driver.mailbox = mailbox;
+                drop(driver);
+            }),
+        );
     }
 }

@@ -86,10 +86,13 @@ impl ExitGuard {
         }
         let is_spawned = Arc::new(AtomicBool::new(false));
         let sentinel = Sentinel { exit: exit.clone(), is_spawned: is_spawned.clone() };
-        runtime.spawn(async move {
-            let sentinel = sentinel;
-            sentinel.exit.thread_ended.cancelled().await;
-        });
+        crate::task::spawn(
+            &runtime,
+            Box::pin(async move {
+                let sentinel = sentinel;
+                sentinel.exit.thread_ended.cancelled().await;
+            }),
+        );
         is_spawned.store(true, Ordering::SeqCst);
     }
 }

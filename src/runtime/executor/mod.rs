@@ -89,9 +89,9 @@ impl Executor {
 
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if self.has_own_thread() {
-            self.handle.spawn(self.subscriber.clone().scope(task));
+            crate::task::spawn(&self.handle, Box::pin(self.subscriber.clone().scope(task)));
         } else {
-            self.handle.spawn(task);
+            crate::task::spawn(&self.handle, Box::pin(task));
         }
     }
 

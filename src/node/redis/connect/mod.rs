@@ -12,13 +12,13 @@ pub(super) mod io;
 mod tls;
 
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::future::select_ok;
-use redis::aio::MultiplexedConnection;
+use redis::aio::{AsyncStream, MultiplexedConnection};
 use redis::io::tcp::{TcpSettings, socket2::SockRef};
 use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisResult};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use self::bounded_stream::Bounded;
@@ -71,20 +71,21 @@ impl Dialer {
         match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
                 let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).await?;
-                hello(&info, config, Bounded::new(stream, |it| it.into(), unread), peer).await
+                hello(&info, config, Box::pin(Bounded::new(stream, |it| it.into(), unread)), peer).await
             }
             #[cfg(unix)]
             ConnectionAddr::Unix(path) => {
                 let stream = tokio::net::UnixStream::connect(path).await?;
                 self.is_accepted = true;
-                hello(&info, config, Bounded::new(stream, |it| it.into(), unread), None).await
+                hello(&info, config, Box::pin(Bounded::new(stream, |it| it.into(), unread)), None).await
             }
             #[cfg(feature = "tls-no-provider")]
             ConnectionAddr::TcpTls { host, port, insecure, tls_params: None } => {
                 let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).await?;
                 let stream = self.tls.connect(host, stream, &options.tls, *insecure).await?;
                 unread.note_progress();
-                hello(&info, config, Bounded::new(stream, |it| it.get_ref().0.into(), unread), peer).await
+                hello(&info, config, Box::pin(Bounded::new(stream, |it| it.get_ref().0.into(), unread)), peer)
+                    .await
             }
             address => {
                 #[cfg(feature = "tls-no-provider")]
@@ -151,10 +152,11 @@ pub(crate) async fn diagnostic_connection(
     Ok(connection)
 }
 
+/// `stream` has the type that the `redis` crate uses itself, so that its connection code is compiled only once.
 async fn hello(
     info: &ConnectionInfo,
     config: AsyncConnectionConfig,
-    stream: Bounded<impl AsyncRead + AsyncWrite + Unpin + Send + 'static>,
+    stream: Pin<Box<dyn AsyncStream + Send + Sync>>,
     peer: Option<Peer>,
 ) -> RedisResult<Connected> {
     let (connection, driver) =

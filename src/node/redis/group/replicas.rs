@@ -2,7 +2,6 @@
 //!
 //! Missing evidence is safe: the term is then assumed to have begun later.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -19,6 +18,7 @@ use crate::node::redis::settings::Settings;
 use crate::node::topology::Endpoint;
 use crate::protocol::group::{ACK_TIMEOUT, Link};
 use crate::protocol::restart::{Role, UPTIME_ROUNDING};
+use crate::protocol::small::SmallMap;
 
 pub(super) fn list() -> Cmd {
     command!("CLIENT", "LIST", "TYPE", "replica")
@@ -71,12 +71,16 @@ pub(super) async fn uptimes(
     let queries = servers.map(|server| tokio::time::timeout(limit, info(asker, server)));
     let replies = join_all(queries).await.into_iter().flatten().flatten();
     // Deduplicate by run ID, because two addresses may lead to one server.
-    let by_server: BTreeMap<_, _> = replies
-        .filter(|info| info.role == Some(Role::Replica))
-        .filter(|info| info.replication.as_deref() == Some(history))
-        .filter_map(|info| info.run_id.zip(info.uptime))
-        .collect();
-    by_server.into_values().map(|uptime| uptime.saturating_sub(UPTIME_ROUNDING)).collect()
+    let mut by_server = SmallMap::default();
+    for info in replies {
+        if info.role == Some(Role::Replica)
+            && info.replication.as_deref() == Some(history)
+            && let (Some(run_id), Some(uptime)) = (info.run_id, info.uptime)
+        {
+            by_server.insert(run_id, uptime);
+        }
+    }
+    by_server.values().map(|uptime| uptime.saturating_sub(UPTIME_ROUNDING)).collect()
 }
 
 /// Whether the replicas reach the primary at the same address as this client. Otherwise a proxy or NAT lies in between, and
