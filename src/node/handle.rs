@@ -329,11 +329,12 @@ impl Inbox {
         ConnectionId(self.connections)
     }
 
-    /// Records in the metrics whether the node votes. Call it regularly, since a restart delay ends without an event.
+    /// Records in the metrics whether the node votes. Call it regularly while connected, since a restart delay ends without
+    /// an event.
     pub(crate) fn report_vote(&self, now: Instant) {
-        let Admission { id, address, replaced, state, node_table, .. } = &*self.admission;
+        let Admission { id, address, replaced, suspect, node_table, .. } = &*self.admission;
         if !replaced.load(Ordering::Relaxed) {
-            metrics::node_votes(address, *state.borrow() == State::Up && node_table.votes(*id, now));
+            metrics::node_votes(address, !suspect.load(Ordering::Relaxed) && node_table.votes(*id, now));
         }
     }
 

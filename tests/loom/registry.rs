@@ -29,5 +29,9 @@ impl NodeTable {
         Eligibility::COUNTS
     }
 
+    pub(crate) fn votes(&self, _: NodeId, _: Instant) -> bool {
+        true
+    }
+
     pub(crate) fn note_round_trip(&self, _: NodeId, _: Duration) {}
 }
