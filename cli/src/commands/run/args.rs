@@ -112,7 +112,7 @@ pub struct Args {
     #[arg(long, value_name = "PERIOD-ID", value_parser = parse_id, groups = ["kind", "period"], help_heading = JOBS)]
     pub once: Option<String>,
 
-    /// The time zone of --schedule or --every, such as Europe/Berlin. It must be the scheduler's [default: TZ, or else the host's]
+    /// The time zone of --schedule or --every, such as Europe/Berlin. It must be the scheduler's [default: TZ, or else the host's zone]
     #[arg(long, value_name = "ZONE", value_parser = parse_zone, requires = "calendar", conflicts_with = "once", help_heading = JOBS)]
     pub zone: Option<TimeZone>,
 
