@@ -91,8 +91,8 @@ pub enum AcquireError {
     Closed,
     /// The request is invalid. Nothing was sent.
     Invalid(InvalidRequest),
-    /// The Tokio runtime in which the client was built has shut down, and its connections with it. Build a client per
-    /// runtime; each `#[tokio::test]` has its own.
+    /// The runtime of a client [without its own thread](crate::RedlockBuilder::on_current_runtime) has shut down, or this is a
+    /// forked process. Build another client.
     RuntimeEnded,
     /// The operating system provided no random bytes for the lock's value. Nothing was sent.
     NoRandomness(String),

@@ -51,7 +51,8 @@ pub enum ChangeError {
     },
     /// The client was closed.
     Closed,
-    /// The Tokio runtime in which the client was built has shut down.
+    /// The runtime of a client [without its own thread](crate::RedlockBuilder::on_current_runtime) has shut down, or this is a
+    /// forked process.
     RuntimeEnded,
 }
 

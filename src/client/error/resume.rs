@@ -64,8 +64,8 @@ pub enum ResumeError {
     },
     /// The client was closed.
     Closed,
-    /// The Tokio runtime in which the client was built has shut down. Build a client per runtime. The lock keeps its
-    /// old validity.
+    /// The runtime of a client [without its own thread](crate::RedlockBuilder::on_current_runtime) has shut down, or this is a
+    /// forked process. Build another client. The lock keeps its old validity.
     RuntimeEnded,
     /// The request is invalid. Nothing was sent, and the lock keeps its old validity.
     Invalid(InvalidRequest),

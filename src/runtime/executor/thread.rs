@@ -29,6 +29,10 @@ pub(crate) struct ClientThread {
     worker: Worker,
 }
 
+// Guards refer to the thread, and must stay unwind-safe. Its join handle and channel are used only when it is dropped.
+impl std::panic::UnwindSafe for ClientThread {}
+impl std::panic::RefUnwindSafe for ClientThread {}
+
 impl ClientThread {
     /// Starts the thread.
     ///

@@ -61,3 +61,18 @@ async fn each_ip_address_of_a_host_name_is_used_as_a_seed() {
         }
     }
 }
+
+#[tokio::test]
+async fn build_waits_for_a_name_that_resolves_seconds_later() {
+    let Some(network) = Network::enter() else { return };
+    let server = Server::start();
+    let publish = async {
+        tokio::time::sleep(ms(3_000)).await;
+        network.resolve(NAME, &[Ipv4Addr::LOCALHOST]);
+    };
+
+    let (built, ()) =
+        tokio::join!(clients::builder([format!("redis://{NAME}:{}", server.port())]).build(), publish);
+
+    built.expect("connected");
+}
