@@ -5,6 +5,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::FutureExt;
 use futures::future::join_all;
 
 use crate::client::Redlock;
@@ -168,7 +169,7 @@ impl ListRequest {
             }
         }
         for keys in unsettled.chunks(INSPECT_BATCH) {
-            let inspected = join_all(keys.iter().map(|key| inspection(shared, key))).await;
+            let inspected = join_all(keys.iter().map(|key| inspection(shared, key).boxed())).await;
             locks.extend(inspected.into_iter().filter(|lock| !lock.is_gone()));
         }
         locks.sort_by(|a, b| a.key().cmp(b.key()));

@@ -10,6 +10,9 @@
 //! | [`probe`], [`query`] | what the client asks a server about itself |
 //! | [`group`] | finding and confirming the primary of a replicated group |
 //! | [`session`] | one connection from handshake to end: the request path |
+//!
+//! The large futures of connecting, discovery and probing are `boxed()` where they are called. Otherwise the code that drops
+//! them is compiled again in each codegen unit that polls one of their callers.
 
 pub(crate) mod address;
 mod command;
@@ -35,6 +38,7 @@ mod tests;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt;
 use tokio::time::Instant as TokioInstant;
 use tokio_util::sync::CancellationToken;
 
@@ -77,7 +81,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                     tokio::time::sleep_until(attempt + pause).await;
                 }
                 attempt = TokioInstant::now();
-                connector.connect(&settings, &mut history.health).await
+                connector.connect(&settings, &mut history.health).boxed().await
             });
             tokio::select! {
                 biased;

@@ -4,6 +4,7 @@
 //! share one round trip. They are boxed, because each caller would otherwise compile its own copy of the
 //! `redis` crate's futures.
 
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
@@ -53,13 +54,15 @@ async fn query_pipeline(
 }
 
 /// Sends the commands that are present together, and returns each response in its command's position.
-pub(super) async fn query_some<const N: usize>(
+pub(super) fn query_some<const N: usize>(
     connection: &MultiplexedConnection,
     commands: [Option<Cmd>; N],
-) -> RedisResult<[Option<Response>; N]> {
+) -> impl Future<Output = RedisResult<[Option<Response>; N]>> {
     let present = commands.each_ref().map(Option::is_some);
-    let mut responses = query_all(connection, commands.into_iter().flatten()).await?.into_iter();
-    Ok(present.map(|is_present| is_present.then(|| responses.next()).flatten()))
+    query_all(connection, commands.into_iter().flatten()).map_ok(move |responses| {
+        let mut responses = responses.into_iter();
+        present.map(|is_present| is_present.then(|| responses.next()).flatten())
+    })
 }
 
 /// Whether an ACL forbids the command, or the server does not know it. Neither indicates an

@@ -4,6 +4,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
+use futures::FutureExt;
+
 use super::blocking::Blocking;
 
 /// A connection's host name, and the IP address that it resolved to.
@@ -24,7 +26,7 @@ impl Peer {
 
     /// Resolves the host name again, and returns whether it still has this address.
     pub(crate) async fn is_current(&self) -> io::Result<bool> {
-        let found = Resolver::default().resolve(&self.host, self.port).await?;
+        let found = Resolver::default().resolve(&self.host, self.port).boxed().await?;
         Ok(found.iter().any(|found| self.addresses.contains(&found.ip())))
     }
 }

@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use futures::future::select_ok;
 use redis::aio::{AsyncStream, MultiplexedConnection};
 use redis::io::tcp::{TcpSettings, socket2::SockRef};
@@ -70,21 +71,26 @@ impl Dialer {
         self.is_accepted = false;
         match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
-                let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).await?;
-                hello(&info, config, Box::pin(Bounded::new(stream, |it| it.into(), unread)), peer).await
+                let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).boxed().await?;
+                hello(&info, config, Box::pin(Bounded::new(stream, |it| it.into(), unread)), peer)
+                    .boxed()
+                    .await
             }
             #[cfg(unix)]
             ConnectionAddr::Unix(path) => {
                 let stream = tokio::net::UnixStream::connect(path).await?;
                 self.is_accepted = true;
-                hello(&info, config, Box::pin(Bounded::new(stream, |it| it.into(), unread)), None).await
+                hello(&info, config, Box::pin(Bounded::new(stream, |it| it.into(), unread)), None)
+                    .boxed()
+                    .await
             }
             #[cfg(feature = "tls-no-provider")]
             ConnectionAddr::TcpTls { host, port, insecure, tls_params: None } => {
-                let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).await?;
+                let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).boxed().await?;
                 let stream = self.tls.connect(host, stream, &options.tls, *insecure).await?;
                 unread.note_progress();
                 hello(&info, config, Box::pin(Bounded::new(stream, |it| it.get_ref().0.into(), unread)), peer)
+                    .boxed()
                     .await
             }
             address => {
@@ -100,7 +106,7 @@ impl Dialer {
                 };
                 unread.note_progress();
                 let connection =
-                    Client::open(info)?.get_multiplexed_async_connection_with_config(&config).await?;
+                    Client::open(info)?.get_multiplexed_async_connection_with_config(&config).boxed().await?;
                 unread.note_progress();
                 Ok(Connected { connection, io: Io::new(None), peer })
             }
@@ -147,7 +153,7 @@ pub(crate) async fn diagnostic_connection(
 ) -> RedisResult<MultiplexedConnection> {
     let unread = Arc::new(Unread::within(Limits::DIAGNOSTIC));
     let Connected { connection, io, .. } =
-        Dialer::for_node(topology).connect(options, info, config, &unread).await?;
+        Dialer::for_node(topology).connect(options, info, config, &unread).boxed().await?;
     io.detach();
     Ok(connection)
 }

@@ -112,7 +112,7 @@ impl<'a> Poll<'a> {
 }
 
 async fn resolve(name: &mut Name, asker: Asker<'_>) -> Result<Vec<Server>, Failed> {
-    let lookup = name.resolver.resolve(&name.endpoint.host, name.endpoint.port);
+    let lookup = name.resolver.resolve(&name.endpoint.host, name.endpoint.port).boxed();
     let mut addresses = match tokio::time::timeout(asker.timeout, lookup).await {
         Ok(addresses) => addresses.map_err(|error| Failed::refused(shown(&error.to_string())))?,
         Err(_) => return Err(Failed::away(format!("the name was not resolved within {:?}", asker.timeout))),

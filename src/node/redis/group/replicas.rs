@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::join_all;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, ConnectionAddr, ProtocolVersion, Value};
@@ -87,7 +88,7 @@ pub(super) async fn uptimes(
 /// the replicas' addresses may mean other machines here, which must not be sent the password.
 async fn shares_network(primary: &MultiplexedConnection, address: &Address) -> bool {
     let Some(Endpoint { host, port }) = own_endpoint(address) else { return false };
-    let own = Resolver::default().resolve(&host, port).await.unwrap_or_default();
+    let own = Resolver::default().resolve(&host, port).boxed().await.unwrap_or_default();
     let Some(text) = query(primary, list()).await.ok().and_then(text) else { return false };
     let local = |line| field(line, "laddr")?.parse::<SocketAddr>().ok();
     !text.is_empty() && text.lines().all(|line| local(line).is_some_and(|local| own.contains(&local)))
@@ -104,7 +105,7 @@ fn own_endpoint(address: &Address) -> Option<Endpoint> {
 
 async fn info(asker: Asker<'_>, replica: Server) -> Option<Info> {
     let sections = ["server", "replication"].map(|section| Some(command!("INFO", section)));
-    let responses = asker.send(&replica, asker.address, sections).await.ok()?;
+    let responses = asker.send(&replica, asker.address, sections).boxed().await.ok()?;
     let mut info = Info::default();
     responses.iter().flatten().flatten().for_each(|section| info.read(section));
     info.redact(asker.address);

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use redis::{AsyncConnectionConfig, Cmd, ProtocolVersion, RedisError, RedisResult, Value};
 
 use crate::config::ConnectionOptions;
@@ -114,8 +115,8 @@ impl Asker<'_> {
         let discovery = self.address.topology().discovery.as_ref();
         let asked = async {
             match discovery.and_then(|discovery| discovery.sentinel.as_ref()) {
-                Some(sentinel) => self.ask_sentinel(seed, sentinel).await,
-                None => self.ask_cluster(seed, is_configured).await,
+                Some(sentinel) => self.ask_sentinel(seed, sentinel).boxed().await,
+                None => self.ask_cluster(seed, is_configured).boxed().await,
             }
         };
         let timed_out = |_| Err(Failed::away(format!("no reply within {:?}", self.timeout)));
@@ -128,7 +129,7 @@ impl Asker<'_> {
         let ask = async |login: &Address| {
             let questions = ["GET-MASTER-ADDR-BY-NAME", "MASTER"];
             let questions = questions.map(|question| Some(command!("SENTINEL", question, &sentinel.group)));
-            let [primary, state] = self.send(seed, login, questions).await?;
+            let [primary, state] = self.send(seed, login, questions).boxed().await?;
             RedisResult::Ok((primary.unwrap_or(Ok(Value::Nil))?, value(state)))
         };
         let mut login = self.address.with_login(sentinel.user.as_deref(), sentinel.password.as_deref());
@@ -141,7 +142,7 @@ impl Asker<'_> {
         }
         let (primary, state) = replies.map_err(|error| sentinel_failure(&error, &login, sentinel))?;
         if primary == Value::Nil {
-            let listed = self.send(seed, &login, [Some(command!("INFO", "sentinel"))]).await;
+            let listed = self.send(seed, &login, [Some(command!("INFO", "sentinel"))]).boxed().await;
             let mut info = Info::default();
             info.read(&value(listed.ok().and_then(|[listed]| listed)));
             info.redact(&login);
@@ -181,7 +182,8 @@ impl Asker<'_> {
             Some(command!("CLUSTER", "MYID")),
             (!is_configured).then(|| command!("INFO", "replication")),
         ];
-        let [marker, id, replication] = self.send(seed, self.address, questions).await.map_err(failed)?;
+        let [marker, id, replication] =
+            self.send(seed, self.address, questions).boxed().await.map_err(failed)?;
         let id = match value(id) {
             Value::BulkString(id) => Some(Id::of(&id)),
             _ => None,
@@ -216,7 +218,7 @@ impl Asker<'_> {
         let info = login.at(&seed.endpoint).with_protocol(ProtocolVersion::RESP2);
         let mut dialer = Dialer::for_node(login.topology());
         dialer.addresses.clone_from(&seed.addresses);
-        let mut connected = dialer.connect(self.options, info, config, &Arc::default()).await?;
+        let mut connected = dialer.connect(self.options, info, config, &Arc::default()).boxed().await?;
         connected.io.run(query_some(&connected.connection, commands)).await
     }
 }

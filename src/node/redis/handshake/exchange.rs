@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::{OptionFuture, join, join5};
 use redis::aio::MultiplexedConnection;
 use redis::{RedisResult, Value};
@@ -78,7 +79,7 @@ pub(super) async fn run(
             _ if !settings.in_queue => Ok(Subscription::Ready),
             (None, _) => Ok(Subscription::Absent("the server speaks RESP2 only".into())),
             (_, Some(reason)) => Ok(Subscription::Absent(reason)),
-            (Some(pushes), None) => pushes.subscribe(connection, settings, address).await,
+            (Some(pushes), None) => pushes.subscribe(connection, settings, address).boxed().await,
         }
     };
     let (greeting, subscription) =
@@ -127,7 +128,7 @@ pub(super) async fn run(
         let checks = join5(
             query_some(connection, [lacks_canary.then(|| Canary::of(settings).load())]),
             OptionFuture::from(
-                health.run_to_count().map(|run| counter::increment(connection, settings, run, true)),
+                health.run_to_count().map(|run| counter::increment(connection, settings, run, true).boxed()),
             ),
             OptionFuture::from(has_set_get.then(|| query(connection, holder_probe(&settings.prefix)))),
             query_all(
@@ -252,7 +253,7 @@ async fn greet(
         query(connection, command!("PING")),
         query_some(connection, setup),
         query_all(connection, release_probes(&names::none(&settings.prefix))),
-        reading::read(connection, &settings.clock, &plan),
+        reading::read(connection, &settings.clock, &plan).boxed(),
         Permissions::check(connection, &settings.prefix, settings.in_queue),
     )
     .await;
@@ -303,7 +304,7 @@ async fn mark(
     }
     let Some(age) = adoption.age(health.uptime()) else { return Ok(()) };
     let plan = health.plan(settings, false, tracked);
-    let mut marked = marker::set(connection, &settings.clock, &plan, age).await?;
+    let mut marked = marker::set(connection, &settings.clock, &plan, age).boxed().await?;
     health.handle_probe(&marked);
     health.share_lists(&mut marked, &settings.lists_in_use);
     Ok(())

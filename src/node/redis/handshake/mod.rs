@@ -10,6 +10,7 @@ pub(super) mod pushes;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use redis::{AsyncConnectionConfig, ProtocolVersion, RedisError};
 
 use self::credentials::Fetch;
@@ -103,7 +104,7 @@ impl Connector {
                 Some(discovery) => {
                     let locator =
                         self.locator.get_or_insert_with(|| Arc::new(Locator::new(discovery.clone()))).clone();
-                    self.connect_to_primary(settings, &address, health, locator).await
+                    self.connect_to_primary(settings, &address, health, locator).boxed().await
                 }
                 None => self
                     .connect_to(settings, &address, health, &Arc::default())
@@ -223,7 +224,7 @@ impl Connector {
         let result = loop {
             let result = tokio::select! {
                 biased;
-                result = self.negotiate(settings, address, health, unread) => result,
+                result = self.negotiate(settings, address, health, unread).boxed() => result,
                 limit = stalled(settings, unread) => return Err((self.timed_out(settings, limit), None)),
             };
             // A server that shuts down closes a connection just as a TLS port does, but it refuses the next one.
@@ -279,22 +280,25 @@ impl Connector {
             let protocol = if pushes.is_some() { ProtocolVersion::RESP3 } else { ProtocolVersion::RESP2 };
             let info = address.with_protocol(protocol);
             let config = config(settings, pushes.as_ref());
-            let mut connected = match self.dialer.connect(&settings.connection, info, config, unread).await {
-                Ok(connected) => connected,
-                Err(error) if address.database() != 0 && lacks_select(&error) => {
-                    self.reject_sentinel(settings, address, unread).await?;
-                    return Err(error.into());
-                }
-                Err(error) => match hello_support(&error, address.has_password()) {
-                    _ if pushes.is_none() => break error,
-                    HelloSupport::Yes => break error,
-                    HelloSupport::Unknown if self.not_about_hello == Some(error.to_string()) => break error,
-                    HelloSupport::Unknown | HelloSupport::No => {
-                        hello_error = Some(error.to_string());
-                        continue;
+            let mut connected =
+                match self.dialer.connect(&settings.connection, info, config, unread).boxed().await {
+                    Ok(connected) => connected,
+                    Err(error) if address.database() != 0 && lacks_select(&error) => {
+                        self.reject_sentinel(settings, address, unread).await?;
+                        return Err(error.into());
                     }
-                },
-            };
+                    Err(error) => match hello_support(&error, address.has_password()) {
+                        _ if pushes.is_none() => break error,
+                        HelloSupport::Yes => break error,
+                        HelloSupport::Unknown if self.not_about_hello == Some(error.to_string()) => {
+                            break error;
+                        }
+                        HelloSupport::Unknown | HelloSupport::No => {
+                            hello_error = Some(error.to_string());
+                            continue;
+                        }
+                    },
+                };
             if address.topology().is_cluster() {
                 self.members = connected.io.run(members(&connected.connection, &self.seed_ids)).await?;
             }
@@ -305,7 +309,8 @@ impl Connector {
                 health,
                 pushes.as_deref(),
                 polls.take(),
-            );
+            )
+            .boxed();
             match connected.io.run(exchange).await {
                 Ok(Negotiated { subscription: Subscription::Unproven(reason), .. }) => polls = Some(reason),
                 Ok(negotiated) => {
@@ -339,7 +344,7 @@ impl Connector {
         let (user, password) = address.credentials();
         let info = address.with_login(user, password).with_protocol(ProtocolVersion::RESP2);
         let mut connected =
-            self.dialer.connect(&settings.connection, info, config(settings, None), unread).await?;
+            self.dialer.connect(&settings.connection, info, config(settings, None), unread).boxed().await?;
         connected.io.run(exchange::reject_sentinel(&connected.connection, settings, address)).await
     }
 }

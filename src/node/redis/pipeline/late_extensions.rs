@@ -5,7 +5,7 @@
 //! command from a dead connection runs after a newer, longer extension, it shortens the TTL again.
 //! So while an owner has one outstanding, its longer extensions are reported as unknown.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use crate::protocol::message::{Operation, Owner, Reply, ServerMessage, Unknown};
 use crate::protocol::validity::Ttl;
@@ -17,7 +17,7 @@ const MAX_OWNERS: usize = 16_384;
 /// For each owner, the shortest TTL that an unanswered extension may still set on one server.
 #[derive(Debug, Default)]
 pub(crate) struct LateExtensions {
-    owners: BTreeMap<Owner, Ttl>,
+    owners: HashMap<Owner, Ttl>,
     /// The shortest TTL among the extensions that did not fit in `owners`.
     overflow: Option<Ttl>,
 }

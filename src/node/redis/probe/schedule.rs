@@ -4,6 +4,7 @@
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture, join};
 use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
@@ -121,7 +122,7 @@ impl<'a> Prober<'a> {
         let settings = self.settings;
         let Some(run) = self.health.run_to_count() else { return };
         self.begin(|connection| async move {
-            Ok(Done::Counted(Some(counter::increment(&connection, settings, run, true).await?)))
+            Ok(Done::Counted(Some(counter::increment(&connection, settings, run, true).boxed().await?)))
         });
     }
 
@@ -286,8 +287,9 @@ impl<'a> Prober<'a> {
             writes.push(Canary::of(settings).load());
         }
         self.begin(|connection| async move {
-            let count =
-                OptionFuture::from(run.map(|run| counter::increment(&connection, settings, run, false)));
+            let count = OptionFuture::from(
+                run.map(|run| counter::increment(&connection, settings, run, false).boxed()),
+            );
             join(count, query_all(&connection, writes)).await.0.transpose().map(Done::Counted)
         });
     }
@@ -303,7 +305,7 @@ impl<'a> Prober<'a> {
             self.is_idle = true;
             let plan = self.health.plan(settings, false, self.tracked);
             self.begin(|connection| async move {
-                Ok(Done::Probed(Box::new(reading::read(&connection, &settings.clock, &plan).await?)))
+                Ok(Done::Probed(Box::new(reading::read(&connection, &settings.clock, &plan).boxed().await?)))
             });
         }
     }
@@ -318,7 +320,7 @@ impl<'a> Prober<'a> {
         let Some(age) = adoption.age(self.health.uptime()) else { return };
         let plan = self.health.plan(settings, false, self.tracked);
         self.begin(|connection| async move {
-            Ok(Done::Probed(Box::new(marker::set(&connection, &settings.clock, &plan, age).await?)))
+            Ok(Done::Probed(Box::new(marker::set(&connection, &settings.clock, &plan, age).boxed().await?)))
         });
     }
 
