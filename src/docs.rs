@@ -54,6 +54,7 @@ macro_rules! document {
         /// [failover.md#why-confirmation-is-needed]: crate::docs::failover#why-confirmation-is-needed
         /// [fencing.md]: crate::docs::fencing
         /// [fencing.md#exactly-once]: crate::docs::fencing#exactly-once
+        /// [fencing.md#retention]: crate::docs::fencing#retention
         /// [fencing.md#the-guarantee]: crate::docs::fencing#the-guarantee
         /// [guide.md]: crate::docs::guide
         /// [guide.md#errors]: crate::docs::guide#errors
@@ -67,6 +68,7 @@ macro_rules! document {
         /// [jobs.md#minimum-hold]: crate::docs::jobs#minimum-hold
         /// [jobs.md#monitoring]: crate::docs::jobs#monitoring
         /// [keys.md]: crate::docs::keys
+        /// [limits.md#a-shared-server]: crate::docs::limits#a-shared-server
         /// [limits.md#changing-nodes]: crate::docs::limits#changing-nodes
         /// [limits.md#fencing]: crate::docs::limits#fencing
         /// [limits.md#primitives]: crate::docs::limits#primitives
