@@ -28,6 +28,10 @@ pub(crate) const TRUNCATED_LEN: usize = 64;
 /// section (about 10 KB) and a full batch of failed extensions (about 20 KB).
 const MAX_REPLY_SIZE: usize = 256 << 10;
 
+/// The deepest nesting of a reply. Real ones have a few levels. The parser recurses, and without optimisation it can
+/// overflow a thread's stack before it reaches its own limit.
+const MAX_DEPTH: usize = 16;
+
 /// The limit on the estimated memory use of all unread replies. The replies of a handshake take about a tenth of this.
 const MAX_UNREAD_SIZE: usize = 1 << 20;
 
@@ -60,7 +64,7 @@ const MAX_HEADER_LEN: usize = 32;
 /// The length of `\r\n`.
 const CRLF_LEN: usize = 2;
 
-/// A reply exceeds the size limit.
+/// A reply exceeds the size limit, or is nested too deeply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct TooLarge;
 
@@ -243,7 +247,7 @@ impl Scanner {
             return Ok(());
         }
         let announced = usize::try_from(values).unwrap_or(usize::MAX).saturating_mul(VALUE_OVERHEAD);
-        if self.size.saturating_add(announced) > self.limits.reply {
+        if self.size.saturating_add(announced) > self.limits.reply || self.aggregates.len() == MAX_DEPTH {
             return Err(TooLarge);
         }
         self.aggregates.push(values);
@@ -410,7 +414,9 @@ impl ReplyLimiter {
             Ok(size) => _ = self.unread.size.fetch_add(size, Ordering::SeqCst),
             Err(TooLarge) => {
                 let limit = self.unread.limits.reply >> 10;
-                return Err(self.unread.fail(format!("an answer of more than {limit} KiB")));
+                return Err(self.unread.fail(format!(
+                    "an answer of more than {limit} KiB, or of more than {MAX_DEPTH} levels"
+                )));
             }
         }
         if std::mem::take(&mut self.scanner.has_truncated) {
@@ -532,7 +538,8 @@ mod tests {
             let bytes = [endless, &vec![b'x'; MAX_REPLY_SIZE]].concat();
             assert_eq!(measure(&bytes), Err(TooLarge), "{}", endless.escape_ascii());
         }
-        assert_eq!(measure(&b"*1\r\n".repeat(100_000)), Err(TooLarge));
+        assert!(measure(&b"*1\r\n".repeat(MAX_DEPTH)).is_ok());
+        assert_eq!(measure(&b"*1\r\n".repeat(MAX_DEPTH + 1)), Err(TooLarge));
     }
 
     /// An overlong length field is forwarded unchanged, for the parser to reject.
