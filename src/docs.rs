@@ -22,9 +22,9 @@ macro_rules! document {
         /// [addresses.md]: crate::docs::addresses
         /// [addresses.md#replicated-groups]: crate::docs::addresses#replicated-groups
         /// [benchmarks.md]: crate::docs::benchmarks
-        /// [benchmarks.md#capacity]: crate::docs::benchmarks#capacity
         /// [benchmarks.md#failover]: crate::docs::benchmarks#failover
         /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
+        /// [benchmarks.md#what-a-client-costs-a-server]: crate::docs::benchmarks#what-a-client-costs-a-server
         /// [cli.md#bench]: crate::docs::cli#bench
         /// [cli.md#configuration]: crate::docs::cli#configuration
         /// [cli.md#exit-codes]: crate::docs::cli#exit-codes
