@@ -47,7 +47,7 @@ for release in b25cb16 09c2398 717130a e40bd472; do
     python3 tests/compat/api.py "$releases/$release/doc/redquorum" "$target/doc/redquorum" || status=1
 done
 
-workspace=(--locked --workspace --all-features)
+workspace=(--locked --features redquorum-harness/slow)
 cargo build "${workspace[@]}" --bins --examples --message-format json-render-diagnostics >"$target/artifacts.json"
 REDQUORUM_REDIS_SERVER=$(scripts/servers.sh default) REDQUORUM_RELEASES=$releases \
     cargo test "${workspace[@]}" --test compat -- --ignored "$@" || status=1

@@ -168,7 +168,7 @@ class Programs:
         executable = self.built[program]["executable"]
         listed, ignored = (set(output(executable, "--list", *it).splitlines()) for it in ([], ["--ignored"]))
         names = (line.removesuffix(": test") for line in listed - ignored if line.endswith(": test"))
-        return sorted(name for name in names if not name.startswith("examples::"))
+        return sorted(names)
 
     def first_failure(self, program: str, names: list[str], seconds: float, **variables: str) -> str | None:
         """Runs tests until one fails, and returns its name, or "timeout" or "crash"."""

@@ -42,7 +42,7 @@ cargo_test() {
 }
 
 # Always with the packages and features of `make test`, so that nothing is built twice.
-tests() { cargo_test --profile "$profile" --workspace --all-features "$@"; }
+tests() { cargo_test --profile "$profile" --features redquorum-harness/slow "$@"; }
 protocol_tests() { cargo_test --profile simulation --package redquorum-protocol-tests -- "$@"; }
 
 # A torture run needs about a minute to inject every kind of fault.
@@ -87,7 +87,7 @@ step_repeats() {
 step_config_files() { REDQUORUM_FUZZ=$(scaled 1000000 20000) tests --bin redquorum -- any_file; }
 step_containers() {
     REDQUORUM_TORTURE_SECONDS=$(scaled 60 30) scripts/compose-test.sh \
-        "cargo test --locked --profile $profile --workspace --all-features --test torture -- --ignored containers --nocapture"
+        "cargo test --locked --profile $profile --features redquorum-harness/slow --test torture -- --ignored containers --nocapture"
 }
 
 [ $# != 0 ] || set -- torture reconfiguration sentinel web_service failover drills simulation checker loom cli servers no_scripts signals \

@@ -14,7 +14,7 @@ beside=${BESIDE:-2}
 cases=(data_loss:: different_ttls:: transfers:: node_clocks:: key_ttls:: starved_work::)
 logs=target/holders
 
-built=(cargo test --workspace --exclude redquorum-protocol-tests --all-features --test servers --no-run)
+built=(cargo test --features redquorum-harness/slow --test servers --no-run)
 program=$("${built[@]}" 2>&1 | tee >(cat >&2) | sed -E 's/\x1b\[[0-9;]*m//g; s/^ *Executable .* \((.*)\)$/\1/; t; d')
 [ -n "$program" ] && scripts/servers.sh matrix >/dev/null || exit
 mkdir -p "$logs"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Sets up what the tests need and runs them, without retries. With REDQUORUM_NO_SKIPS=1 a missing prerequisite is a failure.
 #
-#   scripts/test.sh           all tests
+#   scripts/test.sh           `cargo test`, and then the slow suites
 #   scripts/test.sh matrix    the tests that depend on the server's version, on every supported one
 #   scripts/test.sh ARGS...   `cargo nextest run ARGS...`
 
@@ -9,7 +9,9 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/tools.sh
 
-workspace=(--locked --workspace --all-features)
+# The same packages and features as plain `cargo test`, so that only the test harness is built twice.
+workspace=(--locked --features redquorum-harness/slow)
+slow_suites=(--test cli --test hostile --test servers --test torture)
 simulated=(--locked --cargo-profile simulation --package redquorum-protocol-tests)
 failed=()
 background=()
@@ -18,11 +20,11 @@ set_up() {
     need_test_programs
     need cargo-nextest || cargo install --locked cargo-nextest
 
-    export REDQUORUM_SKIP_LOG=$PWD/target/skipped.txt REDQUORUM_EXAMPLES_BUILT=1
+    export REDQUORUM_SKIP_LOG=$PWD/target/skipped.txt
     # Starts each test directly, not through a second copy of nextest.
     export NEXTEST_DOUBLE_SPAWN=0
+    mkdir -p target
     : >"$REDQUORUM_SKIP_LOG"
-    cargo build "${workspace[@]}" --tests --examples
 }
 
 # step NAME COMMAND...: records a failure and goes on.
@@ -37,7 +39,7 @@ nextest() {
 
 native_commands() {
     if [ -n "$REDQUORUM_VALKEY" ]; then
-        REDQUORUM_REDIS_SERVER=$REDQUORUM_VALKEY nextest --profile native
+        REDQUORUM_REDIS_SERVER=$REDQUORUM_VALKEY nextest --test servers --profile native
     else
         echo "SKIPPED native commands: needs Valkey" >>"$REDQUORUM_SKIP_LOG"
         [ -z "${REDQUORUM_NO_SKIPS:-}" ]
@@ -69,8 +71,9 @@ simulation() {
     GLIBC_TUNABLES=glibc.malloc.hugetlb=1 nice -n 7 cargo nextest run "${simulated[@]}" --profile simulation
 }
 
-documentation() {
-    cargo test --quiet "${workspace[@]}" --doc -- --test-threads 1
+quick_suite() {
+    # Cargo does not end a test that hangs.
+    cargo test --locked --no-run && timeout --foreground 15m cargo test --locked --no-fail-fast -- --quiet
 }
 
 containers() {
@@ -81,14 +84,18 @@ containers() {
 set_up
 case ${1:-} in
 '')
-    cargo nextest run "${simulated[@]}" --no-run
+    # The later step shows any errors of this build.
+    nice -n 7 cargo nextest run "${simulated[@]}" --no-run >/dev/null 2>&1 &
+    building=$!
+    step "cargo test" quick_suite
+    step "build of the slow suites" nextest "${slow_suites[@]}" --no-run
+    wait $building || true
     beside "simulation and model checker" simulation
-    # These take its place, beside the last of the workspace's tests.
+    # These take its place, beside the last of the slow suites' tests.
     simulating=$!
     beside "native commands on Valkey" native_commands $simulating
     beside "containers" containers $simulating
-    beside "documentation examples" documentation $simulating
-    step "workspace" nextest -E 'not binary(protocol)'
+    step "slow suites" nextest "${slow_suites[@]}"
     collect
     ;;
 matrix)

@@ -105,7 +105,7 @@ fn process(cli: &Path, flags: &[&str]) -> io::Result<Process> {
 /// The CLI in this program's profile. Cargo gives a benchmark no path to the programs of another package.
 pub fn build_cli() -> io::Result<PathBuf> {
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["build", "--quiet", "--workspace", "--all-features", "--bins"]).current_dir(harness::top());
+    cargo.args(["build", "--quiet", "--package", "redquorum-cli"]).current_dir(harness::top());
     cargo.args((!cfg!(debug_assertions)).then_some("--release"));
     // Build scripts would take the variables of this package for a change.
     for (name, _) in std::env::vars_os() {

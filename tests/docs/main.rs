@@ -251,8 +251,16 @@ fn documented_cargo_targets_and_features_exist() {
             manifests.iter().any(|manifest| manifest.contains(&format!("\nname = \"{name}\"\n")))
         });
     }
-    let named = found(r"(?:cargo (?:run|test|install|build|check) |`)[^\n`]*--features ([a-z,]+)", text);
-    all(named, |list| list.split(',').all(|feature| manifests[0].contains(&format!("\n{feature} = ["))));
+    let named = found(r"(?:cargo (?:run|test|install|build|check) |`)[^\n`]*--features ([a-z,/-]+)", text);
+    let exists = |feature: &str| {
+        let (package, feature) = feature.split_once('/').unwrap_or(("redquorum", feature));
+        let declares = |manifest: &String| {
+            manifest.contains(&format!("\nname = \"{package}\"\n"))
+                && manifest.contains(&format!("\n{feature} = ["))
+        };
+        manifests.iter().any(declares)
+    };
+    all(named, |list| list.split(',').all(exists));
 }
 
 /// A name with as many underscores as those of tests have is the name of something in the sources.

@@ -3,7 +3,6 @@
 
 mod addresses;
 mod ergonomics;
-mod examples;
 mod interface;
 mod metrics;
 mod nodes;

@@ -17,9 +17,19 @@ pub fn assert_as(name: &str, value: &Value) {
     let mut schema = schema();
     schema["$ref"] = format!("#/$defs/{name}").into();
     schema["unevaluatedProperties"] = false.into();
-    if let Err(error) = jsonschema::validate(&schema, value) {
-        panic!("{name}: {error}: {value:#}");
+    let (mut compiler, mut schemas) = (boon::Compiler::new(), boon::Schemas::new());
+    compiler.add_resource("urn:schema", schema).expect("a location");
+    let index = compiler.compile("urn:schema", &mut schemas).expect("a valid schema");
+    if let Err(error) = schemas.validate(value, index) {
+        panic!("{name}: {error:#}: {value:#}");
     }
+}
+
+#[test]
+#[should_panic(expected = "undocumented")]
+fn an_undocumented_field_is_invalid() {
+    let value = serde_json::json!({"period": "monday", "succeeded_ago_ms": null, "undocumented": 1});
+    assert_as("latest_period", &value);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
@@ -700,16 +700,37 @@ impl Version {
 }
 
 /// The server executable for tests: `REDQUORUM_REDIS_SERVER`, or else one found in `PATH`.
+///
+/// If there is none, the process exits with one message, instead of failing each test with it.
 pub fn server_binary() -> PathBuf {
-    if let Some(path) = env::var_os("REDQUORUM_REDIS_SERVER").filter(|path| !path.is_empty()) {
-        return path.into();
-    }
+    static FOUND: LazyLock<PathBuf> = LazyLock::new(|| {
+        find_server_binary().unwrap_or_else(|cause| {
+            // `eprintln!` would be captured, and lost at the exit.
+            let _: io::Result<()> = writeln!(
+                io::stderr(),
+                "
+error: these tests need a Redis or Valkey server, but {cause}.
+\
+                 Install one (`apt install redis-server`), name it in REDQUORUM_REDIS_SERVER, or run `make test`, which fetches one."
+            );
+            std::process::exit(1)
+        })
+    });
+    FOUND.clone()
+}
+
+fn find_server_binary() -> Result<PathBuf, String> {
     let path = env::var_os("PATH").unwrap_or_default();
-    ["redis-server", "valkey-server"]
-        .iter()
-        .flat_map(|name| env::split_paths(&path).map(move |dir| dir.join(name)))
-        .find(|candidate| candidate.is_file())
-        .expect("a server program: run scripts/servers.sh default, or set REDQUORUM_REDIS_SERVER")
+    let in_path = |name: &Path| env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.is_file());
+    match env::var_os("REDQUORUM_REDIS_SERVER").filter(|name| !name.is_empty()).map(PathBuf::from) {
+        Some(named) if named.is_file() => Ok(named),
+        Some(named) => {
+            in_path(&named).ok_or(format!("REDQUORUM_REDIS_SERVER is {named:?}, which does not exist"))
+        }
+        None => in_path("redis-server".as_ref())
+            .or_else(|| in_path("valkey-server".as_ref()))
+            .ok_or("neither redis-server nor valkey-server is on PATH".to_owned()),
+    }
 }
 
 /// Copies a directory. Retries if a file disappears meanwhile, as during an AOF rewrite.

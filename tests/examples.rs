@@ -1,44 +1,22 @@
 //! Runs the examples as a user does. Each ends without an error, and prints what it should show.
+//!
+//! Plain `cargo test` builds the examples. With `--test examples`, run `cargo build --examples` first.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-use std::sync::LazyLock;
 
-/// The folder with the programs of all examples.
-///
-/// Cargo gives no test their paths, and they may be older than their sources. So the test asks cargo to build them, with the
-/// same settings as for all tests of the workspace: then nothing is built twice.
-fn programs() -> &'static Path {
-    static PROGRAMS: LazyLock<PathBuf> = LazyLock::new(|| {
-        // target/debug/deps/memory-0123456789abcdef
-        let this = std::env::current_exe().expect("this program");
-        let built = this.ancestors().nth(2).expect("a folder for this kind of build");
-        // `make test` has just built them.
-        if std::env::var_os("REDQUORUM_EXAMPLES_BUILT").is_some() {
-            return built.join("examples");
-        }
-        let mut cargo = Command::new(env!("CARGO"));
-        cargo.args(["build", "--quiet", "--workspace", "--all-features", "--examples"]);
-        if !cfg!(debug_assertions) {
-            cargo.arg("--release");
-        }
-        // Cargo sets variables about this test's package. Build scripts would take them for a change, and run again.
-        for (name, _) in std::env::vars_os() {
-            let told = name.to_string_lossy();
-            if told.starts_with("CARGO_PKG_") || told.starts_with("CARGO_MANIFEST_") {
-                cargo.env_remove(&name);
-            }
-        }
-        cargo.env("CARGO_TARGET_DIR", built.parent().expect("a target folder")).current_dir(harness::top());
-        assert!(cargo.status().expect("cargo runs").success(), "the examples are not built");
-        built.join("examples")
-    });
-    &PROGRAMS
+/// Cargo gives a test no path to an example.
+fn program(name: &str) -> PathBuf {
+    // target/debug/deps/examples-0123456789abcdef
+    let this = std::env::current_exe().expect("this program");
+    let program = this.ancestors().nth(2).expect("a folder for this profile").join("examples").join(name);
+    assert!(program.exists(), "the example {name} is not built: run `cargo build --examples`");
+    program
 }
 
 /// Runs an example; returns what it printed.
 fn shown(name: &str) -> String {
-    let output = Command::new(programs().join(name)).env("ONCE", "1").output().expect("it runs");
+    let output = Command::new(program(name)).env("ONCE", "1").output().expect("it runs");
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{shown}\n{}", String::from_utf8_lossy(&output.stderr));
     shown
