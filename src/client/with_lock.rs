@@ -19,7 +19,7 @@ impl Redlock {
     ///
     /// The work runs in the caller's task. If the lock is lost, the work is dropped at its next `await`; code between
     /// two `await`s cannot be interrupted. If the work finishes after the lock has ended, the error contains its
-    /// output. For `spawn_blocking`, see [work that blocks](Self::run#work-that-blocks).
+    /// output. For `spawn_blocking`, see "Work that blocks" under [`run`](Self::run).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
