@@ -41,7 +41,7 @@ def declarations(page: str) -> Iterator[str]:
             yield item
     for markup in re.findall(r'class="code-header">(.*?)</h[34]>', page, re.DOTALL):
         line = text(markup)
-        if not re.search(r"^impl\S* (!|Freeze |UnsafeUnpin )", line):
+        if not re.search(r"^impl(<.*>)? (!|Freeze |UnsafeUnpin )", line):
             yield re.sub(r"(\(|, )[a-z_]+: ", r"\1", line)  # Parameter names do not matter.
 
 
