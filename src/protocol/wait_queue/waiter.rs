@@ -16,15 +16,18 @@
 
 mod claims;
 mod leaving;
+mod replies;
 mod signals;
+mod state;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 pub use self::claims::ClaimFailure;
+use self::state::{Entry, FailedClaims, Offers, Pacing, Poll, Polls, QueueNode, Role, State, Target, Want};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::message::{
-    CallId, ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Place, Reply, Unknown,
+    CallId, ClientId, ConnectionId, Key, NotSent, Operation, Owner, Place, Reply, Unknown,
 };
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::{NodeId, NodeSet};
@@ -36,21 +39,9 @@ use crate::protocol::wait_queue::rank::{QUEUE_TTL, Ranks};
 /// also tell the node that the client is alive.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(1_050);
 
-/// The poll interval of the first waiter in a queue if its client cannot receive wake-ups. The n-th waiter uses n times
-/// this interval, up to 20 times.
-const UNWOKEN_POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The pause after a poll that hit the limit for skipping dead entries, so that the server can run other commands. Up
-/// to 1 ms of jitter is added.
-const UNFINISHED_POLL_PAUSE: Duration = Duration::from_millis(1);
-
 /// The poll interval of the first waiter while a different Redlock library holds the key. Such a library's release
 /// sends no wake-up.
 const FOREIGN_HOLDER_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// How long a waiter stays with a node that is unreachable or refuses temporarily. It covers a reconnection, which
-/// takes about 300 ms.
-const FAILOVER_GRACE: Duration = Duration::from_millis(400);
 
 /// After this long on a lower-ranked node, a waiter tries a usable higher-ranked node again. A timer is needed because
 /// the waiter may have left that node over a few lost replies, in which case no reconnect signals its recovery.
@@ -113,117 +104,28 @@ pub enum Event {
     Unable(Reply),
 }
 
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-enum State {
-    /// The waiter is waiting for the client's rate limiter to let it enter the queue. This state has no timeout, since
-    /// all delayed waiters would then enter at the same time.
-    Entering,
-    /// A poll is in flight.
-    Polling {
-        since: Instant,
-        until: Instant,
-        renaming: Option<Entry>,
-    },
-    /// The waiter is in the queue, and polls again at this time.
-    Queued {
-        poll: Instant,
-    },
-    /// A claim is in progress. The claim's lease, not the waiter, now tracks the owner's writes to the queue node.
-    Claiming,
-    /// The claim failed. The waiter keeps its reservation, and claims again at this time.
-    Reserved {
-        until: Instant,
-    },
-    /// The reservation was given up, or the node is unreachable. The waiter re-enters at this time.
-    BackingOff {
-        until: Instant,
-    },
-    /// The waiter needs a new owner value, for the given purpose.
-    Wanting(Want),
-    Out,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum Want {
-    /// The new owner will enter the queue on the node at this index of the ranking.
-    Enter(usize),
-    /// The new owner takes over the current owner's queue entry and reservation.
-    Rename,
-}
-
-/// An owner value that the waiter uses, with the record of its writes to the queue node.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-struct Entry {
-    owner: Owner,
-    doubt: Doubt,
-}
-
-impl Entry {
-    fn of(owner: Owner) -> Self {
-        Self { owner, doubt: Doubt::default() }
-    }
-}
-
 /// The state machine of one waiter. The module documentation has the driver's contract.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Waiter {
     key: Key,
     settings: WaiterSettings,
-    ranks: Ranks,
-    /// The index in `ranks` of the node on which the waiter queues.
-    rank: usize,
-    /// When the waiter moved to its current node.
-    since: Instant,
+    target: Target,
+    node: QueueNode,
     own: Entry,
     /// The sort key of the waiter's queue entry, which is its arrival time. The waiter reuses the score on other nodes,
     /// so that earlier waiters stay ahead.
     score: Option<u64>,
-    /// Whether the waiter has had a queue entry on its current node.
-    had_entry: bool,
-    /// Whether the rate limiter has already admitted the waiter to the node that it is moving to.
-    passed_pacer: bool,
-    /// The node whose poll last timed out, and how long the waiter waited for it. [`Waiter::poll_missed`] takes this
-    /// value.
-    missed: Option<(NodeId, Duration)>,
+    role: Role,
+    state: State,
+    polls: Polls,
+    failed_claims: FailedClaims,
     /// Set while the holder's key has no TTL: when the waiter first saw that, or last tried to claim the key.
     no_ttl_since: Option<Instant>,
-    /// Whether the last claim failed because of keys without a TTL.
-    blocked_by_no_ttl: bool,
-    /// Whether the last claim was refused because of a foreign value: see [`ClaimFailure::foreign`].
-    blocked_by_foreign: bool,
-    /// Whether the poll after the last failed claim gives up the reservation: see [`Waiter::claim_failed`].
-    yields: bool,
-    /// Whether the latest claim started with plain sets, whose replies never show a TTL.
-    claimed_with_sets: bool,
-    /// Whether the client gets no wake-ups from this node, so that the waiter relies on polling.
-    polls: bool,
-    /// Whether this waiter polls for all of its client's waiters on this key and node.
-    leads: bool,
-    state: State,
-    /// When the waiter last polled.
-    asked: Instant,
-    call: CallId,
-    /// The ID of the first call made with the current owner. Replies with lower IDs belong to previous owners, and are
-    /// ignored.
-    first_call: CallId,
-    misses: u32,
-    failed_claims: u32,
-    /// The number of consecutive claims that failed although no other client seemed to hold the lock, as in a split
-    /// vote.
-    claims_without_holder: u32,
     jitter: u64,
-    /// Whether the waiter has given up its reservation but may still have a queue entry. It must remove that entry
-    /// before it enters a queue again.
-    must_leave: bool,
-    /// See [`Waiter::wait_for_turns`].
-    waits_for_turns: bool,
-    /// The semaphore slot that the queue most recently offered to this waiter.
-    slot: u8,
-    /// The slots that the queue may still withhold because this waiter failed to claim them. No wake-up announces the
-    /// end of that, so this waiter polls then, or passes the slots on if it leaves.
-    withheld: Vec<u8>,
     sends: VecDeque<ToSend>,
     event: Option<Event>,
+    /// See [`Waiter::poll_missed`].
+    missed: Option<(NodeId, Duration)>,
 }
 
 impl Waiter {
@@ -233,35 +135,19 @@ impl Waiter {
         Self {
             key,
             settings,
-            ranks,
-            rank: 0,
-            since: Instant::default(),
+            target: Target::QueuedKey,
+            node: QueueNode { ranks, ..QueueNode::default() },
             own: Entry::of(Owner::from_bytes([0; 16])),
             score: None,
-            had_entry: false,
-            passed_pacer: false,
-            missed: None,
+            role: Role::Leader,
+            state: State::Wanting(Want::Enter { rank: 0, pacing: Pacing::Needed }),
+            polls: Polls::default(),
+            failed_claims: FailedClaims::default(),
             no_ttl_since: None,
-            blocked_by_no_ttl: false,
-            blocked_by_foreign: false,
-            yields: false,
-            claimed_with_sets: false,
-            polls: false,
-            leads: true,
-            state: State::Wanting(Want::Enter(0)),
-            asked: Instant::default(),
-            call: CallId::default(),
-            first_call: CallId::default(),
-            misses: 0,
-            failed_claims: 0,
-            claims_without_holder: 0,
             jitter,
-            must_leave: false,
-            waits_for_turns: false,
-            slot: 0,
-            withheld: Vec::new(),
             sends: VecDeque::new(),
             event: None,
+            missed: None,
         }
     }
 
@@ -280,18 +166,33 @@ impl Waiter {
     /// to a reader that queues at a read-write lock's gate. Such a waiter acquires its lock with a separate owner, so
     /// it must leave the queue explicitly even after it succeeds.
     pub fn wait_for_turns(&mut self) {
-        self.waits_for_turns = true;
+        self.target = Target::OtherKey(Offers::default());
     }
 
     /// Whether [`Waiter::wait_for_turns`] was called.
     pub fn waits_for_turns(&self) -> bool {
-        self.waits_for_turns
+        self.target != Target::QueuedKey
     }
 
     /// The key that the waiter may claim when its turn comes: the offered slot for a semaphore, and otherwise the key
     /// that it queues for.
     pub fn offered_key(&self) -> Key {
-        self.semaphore().map_or_else(|| self.key.clone(), |semaphore| semaphore.slot(self.slot))
+        match (self.semaphore(), &self.target) {
+            (Some(semaphore), Target::OtherKey(offers)) => semaphore.slot(offers.latest),
+            _ => self.key.clone(),
+        }
+    }
+
+    /// The slots that were offered to a semaphore's waiter; `None` for any other waiter.
+    fn offers(&mut self) -> Option<&mut Offers> {
+        match (self.semaphore(), &mut self.target) {
+            (Some(_), Target::OtherKey(offers)) => Some(offers),
+            _ => None,
+        }
+    }
+
+    fn has_withheld_slots(&self) -> bool {
+        matches!(&self.target, Target::OtherKey(offers) if !offers.withheld.is_empty())
     }
 
     fn semaphore(&self) -> Option<Semaphore> {
@@ -302,18 +203,19 @@ impl Waiter {
     /// no such slot.
     fn accept_offer(&mut self, slot: u8) -> bool {
         let exists = self.semaphore().is_some_and(|semaphore| semaphore.slots().contains(&slot));
-        if exists {
-            self.slot = slot;
+        if exists && let Some(offers) = self.offers() {
+            offers.latest = slot;
         }
         exists
     }
 
     /// Whether the waiter still has its reservation after a failed claim.
     pub fn keeps_reservation(&self) -> bool {
-        matches!(
-            self.state,
-            State::Reserved { .. } | State::Polling { renaming: Some(_), .. } | State::Wanting(Want::Rename)
-        )
+        match self.state {
+            State::Reserved { .. } | State::Wanting(Want::Rename | Want::Yield) => true,
+            State::Polling { poll, .. } => poll != Poll::Plain,
+            _ => false,
+        }
     }
 
     /// Whether the waiter needs a fresh owner value to enter a queue, or to replace the owner of a failed claim.
@@ -323,16 +225,15 @@ impl Waiter {
 
     /// The node on which the waiter queues, or is about to queue.
     pub fn node(&self) -> NodeId {
-        let rank = match self.state {
-            State::Wanting(Want::Enter(rank)) => rank,
-            _ => self.rank,
-        };
-        self.ranks.as_slice().get(rank).copied().unwrap_or(NodeId::new(0))
+        match self.state {
+            State::Wanting(Want::Enter { rank, .. }) => self.node.at(rank),
+            _ => self.node.id(),
+        }
     }
 
     /// The nodes that are preferred over the waiter's current node as the host of the queue.
     pub fn better(&self) -> NodeSet {
-        self.ranks.as_slice().iter().take(self.rank).copied().collect()
+        self.node.ranks.as_slice().iter().take(self.node.rank).copied().collect()
     }
 
     /// Replaces the ranking, which changes when a node connects for the first time or gets a new marker. The waiter
@@ -341,20 +242,20 @@ impl Waiter {
     /// Call it before [`Waiter::handle_signals`], [`Waiter::handle_timeout`] and [`Waiter::claim_failure`]. Updating
     /// the ranking only on polls is not enough, because only a cohort's leader polls.
     pub fn rank_anew(&mut self, ranks: Ranks) {
-        let node = self.current_node();
+        let node = self.node.id();
         let ranks = ranks.and(node);
         let rank = ranks.as_slice().iter().position(|ranked| *ranked == node);
         // The state `Want::Enter` holds an index into the ranking, so the ranking must not be replaced in that state.
         if let (false, Some(rank)) = (self.wants_owner(), rank) {
-            self.ranks = ranks;
-            self.rank = rank;
+            self.node.ranks = ranks;
+            self.node.rank = rank;
         }
     }
 
     /// Sets whether the waiter must rely on polling because the client gets no wake-ups from the node. This can change
     /// during a wait if the client's ACL permissions change.
     pub fn set_polls(&mut self, polls: bool) {
-        self.polls = polls;
+        self.node.needs_polling = polls;
     }
 
     /// Sets the reply timeout for the waiter's next requests, since round trips may have changed during a long wait.
@@ -364,12 +265,12 @@ impl Waiter {
 
     /// Whether the waiter has been on a lower-ranked node long enough to retry a higher-ranked one.
     pub fn wants_back(&self, now: Instant) -> bool {
-        self.rank > 0 && now.since(self.since) >= RETURN_AFTER
+        self.node.rank > 0 && now.since(self.node.since) >= RETURN_AFTER
     }
 
     /// When the waiter last polled.
     pub fn asked(&self) -> Instant {
-        self.asked
+        self.polls.sent
     }
 
     pub fn key(&self) -> &Key {
@@ -387,7 +288,7 @@ impl Waiter {
 
     /// Whether the waiter is about to enter a queue, and still needs permission from the client's rate limiter.
     pub fn wants_turn(&self) -> bool {
-        matches!(self.state, State::Wanting(Want::Enter(_))) && !self.passed_pacer
+        matches!(self.state, State::Wanting(Want::Enter { pacing: Pacing::Needed, .. }))
     }
 
     /// Supplies the new owner that [`Waiter::wants_owner`] asks for. The owner must already be registered for wake-ups.
@@ -396,23 +297,24 @@ impl Waiter {
     /// on [`Signal::Enter`](crate::protocol::wait_queue::signal::Signal::Enter).
     pub fn supply(&mut self, owner: Owner, polls: bool, at_once: bool, now: Instant) {
         let State::Wanting(want) = self.state else { return };
-        self.polls = polls;
-        let renaming = match want {
-            Want::Enter(rank) => {
-                if rank != self.rank {
-                    self.had_entry = false;
-                    self.since = now;
+        self.node.needs_polling = polls;
+        let at_once = at_once || !self.wants_turn();
+        let poll = match want {
+            Want::Enter { rank, .. } => {
+                if rank != self.node.rank {
+                    self.node.had_entry = false;
+                    self.node.since = now;
                 }
-                self.rank = rank;
-                None
+                self.node.rank = rank;
+                Poll::Plain
             }
-            Want::Rename => Some(self.own),
+            Want::Rename => Poll::Rename(self.own),
+            Want::Yield => Poll::Yield(self.own),
         };
         self.own = Entry::of(owner);
-        self.first_call = CallId(self.call.0 + 1);
-        if at_once || self.passed_pacer || renaming.is_some() {
-            self.passed_pacer = false;
-            self.send_poll(renaming, now);
+        self.polls.first_of_owner = CallId(self.polls.latest.0 + 1);
+        if at_once {
+            self.send_poll(poll, now);
         } else {
             self.state = State::Entering;
         }
@@ -427,18 +329,19 @@ impl Waiter {
     /// Sets whether this waiter polls for all of its client's waiters on the key. If so, it sends its next poll no
     /// later than `poll`. If not, it has no poll timer, except for a withheld slot.
     pub fn set_leads(&mut self, leads: bool, poll: Instant) {
-        self.leads = leads;
+        self.role = if leads { Role::Leader } else { Role::Follower };
+        let has_withheld_slots = self.has_withheld_slots();
         if let State::Queued { poll: own } = &mut self.state {
             if leads {
                 *own = poll.min(*own);
-            } else if self.withheld.is_empty() {
+            } else if !has_withheld_slots {
                 *own = Instant::FAR_FUTURE;
             }
         }
     }
 
     pub fn leads(&self) -> bool {
-        self.leads
+        self.role == Role::Leader
     }
 
     /// The next call to make. Report each with [`Waiter::handle_sent`] before the next.
@@ -454,7 +357,7 @@ impl Waiter {
     /// Reports whether the node admitted a call.
     pub fn handle_sent(&mut self, call: CallId, admitted: Result<ConnectionId, NotSent>, now: Instant) {
         match admitted {
-            Ok(connection) if call >= self.first_call => {
+            Ok(connection) if call >= self.polls.first_of_owner => {
                 self.own.doubt.polled(connection, now, self.settings.hand_over, QUEUE_TTL);
             }
             Ok(_) => {}
@@ -464,89 +367,27 @@ impl Waiter {
         }
     }
 
-    /// Processes the reply to a poll. Returns the round trip, if the reply has a position or a reservation.
-    pub fn handle_reply(
-        &mut self,
-        call: CallId,
-        connection: ConnectionId,
-        reply: Reply,
-        now: Instant,
-    ) -> Option<Duration> {
-        if call < self.first_call {
-            return None;
-        }
-        if !matches!(reply, Reply::NotSent(_)) {
-            self.own.doubt.answered(connection, &reply, now);
-        }
-        if call != self.call {
-            return None;
-        }
-        let State::Polling { renaming, since, .. } = self.state.clone() else { return None };
-        let took = matches!(reply, Reply::Reserved | Reply::Offered { .. } | Reply::Queued(_))
-            .then(|| now.since(since));
-        match reply {
-            Reply::Reserved | Reply::Offered { .. } | Reply::Queued(_) => {
-                if let Some(earlier) = &renaming
-                    && !earlier.doubt.is_all_on(connection)
-                {
-                    // A command of the previous owner may still be in flight on another connection.
-                    self.release(*earlier);
-                }
-                self.misses = 0;
-                if let Reply::Offered { slot, score } = reply {
-                    self.accept_offer(slot);
-                    self.score = score.or(self.score);
-                }
-                match reply {
-                    Reply::Queued(place) => self.handle_place(place, now),
-                    _ if renaming.is_some() => {
-                        self.state = State::Reserved { until: now.after(self.retry_pause()) };
-                    }
-                    _ => self.claim(!self.is_outlasted()),
-                }
-            }
-            Reply::NotSent(NotSent::Backlog) => {
-                // The node's send backlog is full, but drains within a few round trips. Only clients with thousands of
-                // waiters get here.
-                self.release_renamed(renaming);
-                self.state = State::Queued { poll: now.after(self.poll_interval() / 8) };
-            }
-            Reply::QueueFull | Reply::SlotQueuesInUse | Reply::Forbidden(_) => {
-                self.release_renamed(renaming);
-                self.unable(reply);
-            }
-            // A timeout, a lost connection or a busy server may be temporary.
-            reply => self.missed(renaming, reply, now),
-        }
-        took
-    }
-
     /// Call this once [`Waiter::poll_timeout`] has passed.
     pub fn handle_timeout(&mut self, now: Instant) {
         if self.poll_timeout().is_none_or(|due| now < due) {
             return;
         }
-        match self.state.clone() {
+        match self.state {
             // This timer fired late, so the client may have been too busy to read the node's reply. Wait one more
             // timeout before failing over. If the node really is unresponsive, its connection will be closed anyway.
-            State::Polling { renaming, since, until }
-                if now.since(until) >= self.settings.reply_timeout / 4 =>
-            {
-                self.state =
-                    State::Polling { renaming, since, until: now.after(self.settings.reply_timeout) };
+            State::Polling { poll, until } if now.since(until) >= self.settings.reply_timeout / 4 => {
+                self.state = State::Polling { poll, until: now.after(self.settings.reply_timeout) };
             }
-            State::Polling { renaming, .. } => {
-                self.missed(renaming, Reply::Unknown(Unknown::Timeout(self.settings.reply_timeout)), now);
+            State::Polling { poll, .. } => {
+                self.missed(poll, Reply::Unknown(Unknown::Timeout(self.settings.reply_timeout)), now);
             }
-            State::Queued { .. } => self.send_poll(None, now),
+            State::Queued { .. } => self.send_poll(Poll::Plain, now),
             State::Reserved { .. } => self.claim(false),
+            State::GivingWay { .. } => self.go_to(0, Pacing::Needed),
             State::BackingOff { .. } => {
-                // After giving up a reservation, start again from the best node.
-                let rank = if self.must_leave { 0 } else { self.rank };
-                self.leave_if_pending();
-                self.state = State::Wanting(Want::Enter(rank));
+                self.state = State::Wanting(Want::Enter { rank: self.node.rank, pacing: Pacing::Needed });
             }
-            State::Entering | State::Claiming | State::Wanting(_) | State::Out => {}
+            State::Entering | State::Claiming { .. } | State::Wanting(_) | State::Out => {}
         }
     }
 
@@ -555,10 +396,11 @@ impl Waiter {
         match self.state {
             State::Queued { poll } if poll == Instant::FAR_FUTURE => None,
             State::Queued { poll } => Some(poll),
-            State::Reserved { until } | State::BackingOff { until } | State::Polling { until, .. } => {
-                Some(until)
-            }
-            State::Entering | State::Claiming | State::Wanting(_) | State::Out => None,
+            State::Reserved { until }
+            | State::GivingWay { until }
+            | State::BackingOff { until }
+            | State::Polling { until, .. } => Some(until),
+            State::Entering | State::Claiming { .. } | State::Wanting(_) | State::Out => None,
         }
     }
 
@@ -573,115 +415,28 @@ impl Waiter {
         }
     }
 
-    fn send_poll(&mut self, renaming: Option<Entry>, now: Instant) {
+    fn send_poll(&mut self, poll: Poll, now: Instant) {
         let WaiterSettings { client, hand_over, .. } = self.settings;
-        self.yields &= renaming.is_some();
         let operation = Operation::Queue {
             key: self.key.clone(),
             owner: self.own.owner,
             client,
-            polls: self.polls,
-            rename_from: renaming.map(|earlier| earlier.owner),
-            yields: self.yields,
+            polls: self.node.needs_polling,
+            rename_from: poll.earlier().map(|earlier| earlier.owner),
+            yields: poll.yields(),
             score: self.score,
             hand_over,
         };
-        self.call = CallId(self.call.0 + 1);
-        self.asked = now;
-        self.state = State::Polling { since: now, until: now.after(self.settings.reply_timeout), renaming };
+        self.polls.latest = CallId(self.polls.latest.0 + 1);
+        self.polls.sent = now;
+        self.state = State::Polling { poll, until: now.after(self.settings.reply_timeout) };
         self.push(operation, None);
     }
 
     fn claim(&mut self, retries_refusals: bool) {
-        self.state = State::Claiming;
-        self.claimed_with_sets = retries_refusals;
-        self.event = Some(Event::Claim(Reservation {
-            node: self.current_node(),
-            doubt: self.own.doubt,
-            retries_refusals,
-        }));
-    }
-
-    fn handle_place(&mut self, place: Place, now: Instant) {
-        let dropped = place.entered && self.had_entry && !self.yields;
-        self.score = Some(place.score);
-        self.had_entry = true;
-        if self.semaphore().is_some() {
-            // A semaphore's waiter needs no backoff of its own. The queue waits before it offers a failed slot again,
-            // and may offer a different one.
-            self.failed_claims = 0;
-        }
-        let mut pause = if self.polls {
-            UNWOKEN_POLL_INTERVAL * place.before.saturating_add(1).min(20)
-        } else {
-            POLL_INTERVAL
-        };
-        pause = pause.min(self.poll_interval());
-        let remaining = place.holder.as_ref().and_then(|holder| holder.remaining);
-        // A withheld slot is reported like a held one, and is withheld for at most the length of an offer.
-        if !place.unfinished && remaining.is_none_or(|left| left > self.settings.hand_over.duration()) {
-            self.withheld.clear();
-        }
-        if place.before <= 1 || !self.withheld.is_empty() {
-            // Add a millisecond, because a server still shows the key in the millisecond in which it expires.
-            pause = remaining.map_or(pause, |left| pause.min(left.saturating_add(Duration::from_millis(1))));
-        }
-        let foreign =
-            place.holder.as_ref().is_some_and(|holder| !matches!(holder.value, HolderValue::Owner(_)));
-        if place.before == 0 && foreign {
-            pause = pause.min(FOREIGN_HOLDER_POLL_INTERVAL);
-        }
-        let endless = place.before == 0 && place.holder.is_some() && remaining.is_none();
-        self.no_ttl_since = endless.then(|| self.no_ttl_since.unwrap_or(now));
-        if let Some(since) = self.no_ttl_since {
-            if now.since(since) >= NO_TTL_CLAIM_INTERVAL {
-                self.no_ttl_since = Some(now);
-                if let Some(semaphore) = self.semaphore() {
-                    self.slot = semaphore.random_slot(self.draw(u64::MAX));
-                }
-                self.claim(false);
-                return;
-            }
-            pause = pause.min(since.after(NO_TTL_CLAIM_INTERVAL).since(now));
-        }
-        if self.yields && place.holder.is_none() {
-            pause = self.yield_pause(now.since(self.asked));
-        }
-        if place.unfinished {
-            pause = UNFINISHED_POLL_PAUSE + Duration::from_micros(self.draw(1_000));
-        }
-        // Always set the poll timer here. `Cohorts` clears it if another waiter of this client polls for the key.
-        self.state = State::Queued { poll: now.after(pause) };
-        self.event = Some(Event::Queued { place, dropped });
-    }
-
-    /// Handles a poll that timed out, could not be sent or was refused temporarily. If the waiter already had an entry
-    /// on the node, it retries there once. Otherwise it fails over to the next node in the ranking, or stops queueing
-    /// if none is left.
-    fn missed(&mut self, renaming: Option<Entry>, reply: Reply, now: Instant) {
-        self.misses += 1;
-        if let Reply::Unknown(Unknown::Timeout(waited)) = reply {
-            self.missed = Some((self.current_node(), waited));
-        }
-        let loses_reservation = renaming.is_some();
-        self.release_renamed(renaming);
-        if self.misses == 1 && self.had_entry {
-            if loses_reservation {
-                // This poll was to move the queue entry to a new owner, and the node did not confirm that, so release
-                // both owners. That loses the reservation, but the waiter keeps its position when it re-enters.
-                self.leave();
-                self.state = State::BackingOff { until: now.after(FAILOVER_GRACE) };
-            } else {
-                self.state = State::Queued { poll: now.after(FAILOVER_GRACE) };
-            }
-            return;
-        }
-        self.misses = 0;
-        if self.rank + 1 < self.ranks.as_slice().len() {
-            self.go_to(self.rank + 1);
-        } else {
-            self.unable(reply);
-        }
+        self.state = State::Claiming { with_sets: retries_refusals };
+        self.event =
+            Some(Event::Claim(Reservation { node: self.node.id(), doubt: self.own.doubt, retries_refusals }));
     }
 
     fn unable(&mut self, reply: Reply) {
@@ -690,15 +445,11 @@ impl Waiter {
         self.event = Some(Event::Unable(reply));
     }
 
-    fn current_node(&self) -> NodeId {
-        self.ranks.as_slice().get(self.rank).copied().unwrap_or(NodeId::new(0))
-    }
-
     fn push(&mut self, operation: Operation, cleanup: Option<Cleanup>) {
         // Releases need no call ID, because their cleanups track the outcome.
-        let call = if operation.releases() { CallId::default() } else { self.call };
+        let call = if operation.releases() { CallId::default() } else { self.polls.latest };
         let leaves = operation.releases() && operation.owner() == Some(self.own.owner);
-        self.sends.push_back(ToSend { node: self.current_node(), call, operation, cleanup, leaves });
+        self.sends.push_back(ToSend { node: self.node.id(), call, operation, cleanup, leaves });
     }
 
     fn poll_interval(&mut self) -> Duration {

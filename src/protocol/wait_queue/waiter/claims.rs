@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::{FOREIGN_HOLDER_POLL_INTERVAL, NO_TTL_CLAIM_INTERVAL, State, Waiter, Want};
+use super::state::{Blocker, State, Want};
+use super::{FOREIGN_HOLDER_POLL_INTERVAL, NO_TTL_CLAIM_INTERVAL, Waiter};
 use crate::protocol::in_doubt::Doubt;
 use crate::protocol::message::{Holder, HolderValue, Operation, Reply};
 use crate::protocol::quorum::NodeId;
@@ -54,9 +55,9 @@ impl Waiter {
         ClaimFailure {
             best: !self.better().any(answered),
             refused: !round.held().is_empty(),
-            holder: round.shows_a_holder(self.current_node()),
+            holder: round.shows_a_holder(self.node.id()),
             remaining: round.shortest_remaining(),
-            endless: !self.claimed_with_sets && round.is_endless(),
+            endless: self.state != State::Claiming { with_sets: true } && round.is_endless(),
             foreign: round.votes().any(|vote| {
                 matches!(vote.reply, Some(Reply::Held(Holder { value: HolderValue::Foreign(_), .. })))
             }),
@@ -79,47 +80,49 @@ impl Waiter {
     /// reservation up would make every waiter in the queue claim in turn.
     pub fn claim_failed(&mut self, doubt: Doubt, claim_failure: ClaimFailure, now: Instant) {
         self.own.doubt = doubt;
-        self.failed_claims = self.failed_claims.saturating_add(1);
-        self.claims_without_holder =
-            if claim_failure.holder { 0 } else { self.claims_without_holder.saturating_add(1) };
-        let gives_way = self.claims_without_holder >= MAX_CLAIMS_WITHOUT_HOLDER && self.draw(2) == 0;
-        self.blocked_by_no_ttl = claim_failure.holder && claim_failure.endless;
-        self.blocked_by_foreign = claim_failure.foreign;
-        if self.blocked_by_no_ttl {
+        self.failed_claims.count = self.failed_claims.count.saturating_add(1);
+        self.failed_claims.without_holder =
+            if claim_failure.holder { 0 } else { self.failed_claims.without_holder.saturating_add(1) };
+        let gives_way = self.failed_claims.without_holder >= MAX_CLAIMS_WITHOUT_HOLDER && self.draw(2) == 0;
+        self.failed_claims.blocker = if claim_failure.foreign { Blocker::Foreign } else { Blocker::Owner };
+        if claim_failure.holder && claim_failure.endless {
+            self.failed_claims.blocker = Blocker::NoTtl;
             let longer = self.settings.hand_over.duration().max(NO_TTL_RESERVATION);
             self.settings.hand_over = Ttl::unchecked(longer);
         }
         if claim_failure.best && !gives_way {
-            if self.semaphore().is_some() && !self.withheld.contains(&self.slot) {
-                self.withheld.push(self.slot);
+            if let Some(offers) = self.offers()
+                && !offers.withheld.contains(&offers.latest)
+            {
+                offers.withheld.push(offers.latest);
             }
             self.state = State::Wanting(Want::Rename);
             self.event = None;
             self.limit_retry(claim_failure.remaining);
-            self.yields = self.should_yield(claim_failure);
-            if self.yields {
+            if self.should_yield(claim_failure) {
+                self.state = State::Wanting(Want::Yield);
                 // Without a score, the waiter got its reservation on arrival, so all others came later.
                 self.score.get_or_insert(0);
             }
             return;
         }
+        let until = now.after(self.retry_pause() + Duration::from_millis(self.draw(40)));
         if claim_failure.best && !claim_failure.refused {
             self.leave();
+            self.state = State::BackingOff { until };
         } else {
             let key = self.offered_key();
             let owner = self.own.owner;
-            // Only free the key for now. After the backoff, `leave_if_pending` sends the hand-over that removes the
-            // queue entry, with a cleanup in case it fails.
+            // Only free the key for now. The hand-over that removes the queue entry follows after the backoff, with a
+            // cleanup in case it fails.
             self.push(Operation::Release { key, owner, asks: false }, None);
-            self.must_leave = true;
+            self.state = State::GivingWay { until };
         }
-        let pause = self.retry_pause() + Duration::from_millis(self.draw(40));
-        self.state = State::BackingOff { until: now.after(pause) };
     }
 
     /// Whether so many claims have failed that a release in flight is no longer the likely cause.
     pub(super) fn is_outlasted(&self) -> bool {
-        self.failed_claims >= CLAIMS_BEFORE_YIELDING
+        self.failed_claims.count >= CLAIMS_BEFORE_YIELDING
     }
 
     fn should_yield(&self, ClaimFailure { holder, endless, remaining, .. }: ClaimFailure) -> bool {
@@ -130,32 +133,36 @@ impl Waiter {
     fn limit_retry(&mut self, remaining: Option<Duration>) {
         // Lower the backoff so that it does not outlast the holder's key.
         if let Some(left) = remaining {
-            let mut tries = self.failed_claims;
+            let mut tries = self.failed_claims.count;
             while tries > 1 && retry(tries) > left.max(FIRST_RETRY) {
                 tries -= 1;
             }
-            self.failed_claims = tries;
+            self.failed_claims.count = tries;
         }
     }
 
     /// The pause before the next claim. It is at most half the reservation's TTL, because a node skips a client that
     /// lets its reservation expire.
     pub(super) fn retry_pause(&self) -> Duration {
-        if self.blocked_by_no_ttl {
+        if self.failed_claims.blocker == Blocker::NoTtl {
             return NO_TTL_CLAIM_INTERVAL;
         }
-        self.limit_pause(retry(self.failed_claims).min(self.settings.hand_over.duration() / 2))
+        self.limit_pause(retry(self.failed_claims.count).min(self.settings.hand_over.duration() / 2))
     }
 
     /// The pause of a waiter that has yielded, before the poll that reserves the key again.
     pub(super) fn yield_pause(&self, round_trip: Duration) -> Duration {
-        let pause = retry(self.failed_claims).max(round_trip.saturating_mul(YIELDED_ROUND_TRIPS));
+        let pause = retry(self.failed_claims.count).max(round_trip.saturating_mul(YIELDED_ROUND_TRIPS));
         self.limit_pause(pause.min(self.settings.hand_over.duration()))
     }
 
     /// Shortens a pause after a failed claim if the holder's release would not wake the waiter.
     fn limit_pause(&self, pause: Duration) -> Duration {
-        if self.blocked_by_foreign { pause.min(FOREIGN_HOLDER_POLL_INTERVAL) } else { pause }
+        if self.failed_claims.blocker == Blocker::Foreign {
+            pause.min(FOREIGN_HOLDER_POLL_INTERVAL)
+        } else {
+            pause
+        }
     }
 }
 

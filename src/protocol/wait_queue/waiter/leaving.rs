@@ -1,7 +1,8 @@
 //! How a waiter leaves a queue, temporarily or for good. Every owner value that it has sent to the queue node is
 //! released there.
 
-use super::{Entry, State, Waiter, WaiterSettings, Want};
+use super::state::{Entry, Pacing, Poll, State, Want};
+use super::{Waiter, WaiterSettings};
 use crate::protocol::in_doubt::Cleanup;
 use crate::protocol::message::Operation;
 
@@ -9,28 +10,30 @@ impl Waiter {
     /// Leaves the queue, in any state. A claim in progress is undone by its lease.
     pub fn give_up(&mut self) {
         match std::mem::replace(&mut self.state, State::Out) {
-            State::Polling { renaming, .. } => {
-                self.release_renamed(renaming);
+            State::Polling { poll, .. } => {
+                self.release_renamed(poll);
                 self.leave();
             }
             State::Queued { .. }
             | State::Entering
             | State::Reserved { .. }
-            | State::Wanting(Want::Rename) => self.leave(),
-            State::Claiming if self.waits_for_turns => self.leave(),
-            State::BackingOff { .. } => self.leave_if_pending(),
-            State::Claiming | State::Wanting(Want::Enter(_)) | State::Out => {}
+            | State::GivingWay { .. }
+            | State::Wanting(Want::Rename | Want::Yield) => self.leave(),
+            State::Claiming { .. } if self.waits_for_turns() => self.leave(),
+            State::Claiming { .. }
+            | State::BackingOff { .. }
+            | State::Wanting(Want::Enter { .. })
+            | State::Out => {}
         }
     }
 
-    pub(super) fn go_to(&mut self, rank: usize) {
-        if matches!(self.state, State::BackingOff { .. }) {
-            self.leave_if_pending();
-        } else {
+    /// Leaves the current queue, to enter that of the node at this index of the ranking.
+    pub(super) fn go_to(&mut self, rank: usize, pacing: Pacing) {
+        if !matches!(self.state, State::BackingOff { .. }) {
             self.leave();
         }
-        self.misses = 0;
-        self.state = State::Wanting(Want::Enter(rank));
+        self.node.misses = 0;
+        self.state = State::Wanting(Want::Enter { rank, pacing });
     }
 
     pub(super) fn leave(&mut self) {
@@ -41,26 +44,19 @@ impl Waiter {
     /// Lets the queue offer the withheld slots to other waiters. If such a call is lost, their next poll does that.
     fn pass_on_withheld_slots(&mut self) {
         let WaiterSettings { client, hand_over, .. } = self.settings;
-        for slot in std::mem::take(&mut self.withheld) {
-            // The waiter's own release has covered the slot that it was offered last.
-            if let Some(semaphore) = self.semaphore().filter(|_| slot != self.slot) {
-                let key = semaphore.slot(slot);
-                self.push(Operation::HandOver { key, owner: self.own.owner, client, hand_over }, None);
-            }
-        }
-    }
-
-    /// Removes the queue entry that the waiter may still have after it gave up its reservation.
-    pub(super) fn leave_if_pending(&mut self) {
-        if std::mem::take(&mut self.must_leave) {
-            self.leave();
+        let (Some(semaphore), Some(offers)) = (self.semaphore(), self.offers()) else { return };
+        let latest = offers.latest;
+        // The waiter's own release has covered the slot that it was offered last.
+        for slot in std::mem::take(&mut offers.withheld).into_iter().filter(|slot| *slot != latest) {
+            let key = semaphore.slot(slot);
+            self.push(Operation::HandOver { key, owner: self.own.owner, client, hand_over }, None);
         }
     }
 
     /// Releases the waiter's previous owner. This is needed if the node did not confirm that the queue entry has moved
     /// to the new owner.
-    pub(super) fn release_renamed(&mut self, renaming: Option<Entry>) {
-        if let Some(earlier) = renaming {
+    pub(super) fn release_renamed(&mut self, poll: Poll) {
+        if let Some(earlier) = poll.earlier() {
             self.release(earlier);
         }
     }
@@ -76,7 +72,7 @@ impl Waiter {
 
     fn cleanup(&self, Entry { owner, doubt }: Entry) -> Cleanup {
         let WaiterSettings { client, hand_over, drift, .. } = self.settings;
-        let cleanup = Cleanup::new(self.current_node(), self.offered_key(), owner, doubt, hand_over, drift);
+        let cleanup = Cleanup::new(self.node.id(), self.offered_key(), owner, doubt, hand_over, drift);
         cleanup.in_queue(client, hand_over)
     }
 }

@@ -1,6 +1,7 @@
 //! How a waiter reacts to [`Signals`].
 
-use super::{State, Waiter};
+use super::Waiter;
+use super::state::{Pacing, Poll, State};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::signal::Signals;
@@ -28,7 +29,7 @@ impl Waiter {
         if signals.nudged {
             self.handle_nudge(now);
         }
-        if let Some(best) = self.ranks.as_slice().iter().find(|node| signals.usable.contains(**node)) {
+        if let Some(best) = self.node.ranks.as_slice().iter().find(|node| signals.usable.contains(**node)) {
             self.handle_usable(*best, now);
         }
         if let Some(node) = signals.leaves {
@@ -47,14 +48,14 @@ impl Waiter {
     }
 
     fn awaits_wake_up(&self) -> bool {
-        matches!(self.state, State::Queued { .. } | State::Polling { renaming: None, .. })
+        matches!(self.state, State::Queued { .. } | State::Polling { poll: Poll::Plain, .. })
     }
 
     /// Polls at once, because the node may have dropped this waiter's entry, or this waiter has taken over the polling
     /// for its client.
     pub(super) fn handle_nudge(&mut self, now: Instant) {
         if let State::Queued { .. } = self.state {
-            self.send_poll(None, now);
+            self.send_poll(Poll::Plain, now);
         }
     }
 
@@ -62,13 +63,15 @@ impl Waiter {
     /// current one. If the waiter is already queued there and polls for its client, it polls now, since it may have
     /// missed a wake-up.
     pub(super) fn handle_usable(&mut self, node: NodeId, now: Instant) {
-        let rank = self.ranks.as_slice().iter().position(|ranked| *ranked == node);
+        let rank = self.node.rank_of(node);
         match (rank, &self.state) {
-            (Some(rank), State::Queued { .. } | State::BackingOff { .. }) if rank < self.rank => {
-                self.go_to(rank)
+            (Some(rank), State::Queued { .. } | State::GivingWay { .. } | State::BackingOff { .. })
+                if rank < self.node.rank =>
+            {
+                self.go_to(rank, Pacing::Needed)
             }
-            (Some(rank), State::Queued { .. }) if rank == self.rank && self.leads => {
-                self.send_poll(None, now)
+            (Some(rank), State::Queued { .. }) if rank == self.node.rank && self.leads() => {
+                self.send_poll(Poll::Plain, now)
             }
             _ => {}
         }
@@ -76,24 +79,22 @@ impl Waiter {
 
     /// Moves the waiter off a node whose clock has stopped, unless that node is the last in the ranking.
     fn handle_useless(&mut self, node: NodeId) {
-        let is_current = node == self.current_node();
-        let is_last = self.rank + 1 >= self.ranks.as_slice().len();
-        if is_current && !is_last && matches!(self.state, State::Queued { .. }) {
-            self.go_to(self.rank + 1);
+        let is_current = node == self.node.id();
+        if is_current && !self.node.is_last() && matches!(self.state, State::Queued { .. }) {
+            self.go_to(self.node.rank + 1, Pacing::Needed);
         }
     }
 
     /// Enters this node's queue now that the rate limit allows it, either for the first time or to follow the client's
     /// other waiters.
     fn handle_turn(&mut self, node: NodeId, now: Instant) {
-        let Some(rank) = self.ranks.as_slice().iter().position(|ranked| *ranked == node) else { return };
+        let Some(rank) = self.node.rank_of(node) else { return };
         match self.state {
-            State::Entering if rank == self.rank => self.send_poll(None, now),
-            State::Entering | State::Queued { .. } | State::Polling { renaming: None, .. }
-                if rank != self.rank =>
+            State::Entering if rank == self.node.rank => self.send_poll(Poll::Plain, now),
+            State::Entering | State::Queued { .. } | State::Polling { poll: Poll::Plain, .. }
+                if rank != self.node.rank =>
             {
-                self.go_to(rank);
-                self.passed_pacer = true;
+                self.go_to(rank, Pacing::Passed);
             }
             _ => {}
         }

@@ -1,9 +1,11 @@
 //! Step-by-step tests of one waiter.
 
 use super::claims::FIRST_RETRY;
+use super::replies::{FAILOVER_GRACE, UNFINISHED_POLL_PAUSE};
 use super::*;
 use crate::protocol::fixtures::{at, owner};
 use crate::protocol::message::Holder;
+use crate::protocol::message::HolderValue;
 use crate::protocol::quorum::Quorum;
 use crate::protocol::round::Round;
 use crate::protocol::wait_queue::rank::{NodeName, rank};
@@ -105,7 +107,7 @@ fn a_waiter_yields_to_a_holder_that_stays() {
 
     let place =
         Place { before: 0, ahead: None, score: 0, entered: true, time: 0, holder: None, unfinished: false };
-    waiter.had_entry = true;
+    waiter.node.had_entry = true;
     waiter.handle_reply(call, C1, Reply::Queued(place.clone()), at(103));
     assert_eq!(waiter.poll_event(), Some(Event::Queued { place, dropped: false }));
     assert_eq!(waiter.poll_timeout(), Some(at(403)));
@@ -140,7 +142,7 @@ fn a_waiter_retries_often_while_the_holder_is_foreign() {
     let (_, call) = claims_until_it_yields(&mut waiter, failure).expect("it yields");
     waiter.handle_reply(call, C1, Reply::Queued(place(0, None)), at(300));
     assert_eq!(waiter.poll_timeout(), Some(at(400)));
-    waiter.failed_claims = 20;
+    waiter.failed_claims.count = 20;
     assert_eq!(waiter.retry_pause(), FOREIGN_HOLDER_POLL_INTERVAL);
 }
 
@@ -357,8 +359,8 @@ fn nodes_that_connect_later_are_ranked() {
     known[best.index()] = None;
     let mut waiter = queued_waiter(false, place(0, None));
     waiter.poll_event();
-    waiter.ranks = rank(b"k", &known, quorum);
-    waiter.rank = 0;
+    waiter.node.ranks = rank(b"k", &known, quorum);
+    waiter.node.rank = 0;
     assert!(waiter.node() != best && !waiter.wants_back(at(60_000)), "as far as it knows, it is at the best");
 
     waiter.rank_anew(ranks);
@@ -377,8 +379,8 @@ fn a_waiter_uses_the_current_node_ranking_after_a_failed_claim() {
     let [best, second] = [ranks.as_slice()[0], ranks.as_slice()[1]];
     let mut waiter = queued_waiter(false, place(0, None));
     waiter.poll_event();
-    waiter.ranks = Ranks::default().and(second).and(best);
-    waiter.rank = 0;
+    waiter.node.ranks = Ranks::default().and(second).and(best);
+    waiter.node.rank = 0;
     waiter.handle_wake();
     assert!(matches!(waiter.poll_event(), Some(Event::Claim(vote)) if vote.node == second));
     let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
@@ -400,8 +402,8 @@ fn a_waiter_leaves_a_node_that_drops_out_of_the_top_ranks() {
     let worst = quorum.all().find(|node| !ranks.as_slice().contains(node)).unwrap();
     let mut waiter = queued_waiter(false, place(0, None));
     waiter.poll_event();
-    waiter.ranks = Ranks::default().and(worst);
-    waiter.rank = 0;
+    waiter.node.ranks = Ranks::default().and(worst);
+    waiter.node.rank = 0;
 
     waiter.rank_anew(ranks);
 
@@ -629,7 +631,7 @@ fn a_waiter_retries_a_higher_ranked_node_after_two_seconds() {
     assert!(best.better().is_empty() && !best.wants_back(at(60_000)));
 
     let second = at_the_second();
-    assert_eq!(second.node(), best.ranks.as_slice()[1]);
+    assert_eq!(second.node(), best.node.ranks.as_slice()[1]);
     assert_eq!(second.better().min(), Some(best.node()));
     assert!(!second.wants_back(at(2_499)) && second.wants_back(at(2_500)));
 }
@@ -638,7 +640,7 @@ fn a_waiter_retries_a_higher_ranked_node_after_two_seconds() {
 /// one that polls for its client reacts, with a poll.
 #[test]
 fn a_waiter_moves_to_a_recovered_node_only_if_it_ranks_higher() {
-    let ranks = asking().ranks;
+    let ranks = asking().node.ranks;
     let [best, own] = ranks.as_slice() else { panic!("two of three may keep a queue") };
 
     let mut waiter = at_the_second();
@@ -684,7 +686,7 @@ fn a_waiter_fails_over_only_after_two_unanswered_polls() {
     assert!(asks(&mut waiter));
     waiter.handle_timeout(at(900));
     assert!(waiter.wants_owner());
-    assert_eq!(waiter.node(), waiter.ranks.as_slice()[1]);
+    assert_eq!(waiter.node(), waiter.node.ranks.as_slice()[1]);
 }
 
 /// A temporary refusal by the queue node is treated like a timeout. A permanent refusal is reported to the caller.
@@ -703,7 +705,7 @@ fn a_temporary_refusal_causes_failover_and_a_permanent_one_is_reported() {
             let (call, _) = drain(&mut waiter, C1, at(now)).remove(0);
             waiter.handle_reply(call, C1, refusal.clone(), at(now));
         }
-        assert_eq!(waiter.node(), waiter.ranks.as_slice()[1], "{refusal:?}");
+        assert_eq!(waiter.node(), waiter.node.ranks.as_slice()[1], "{refusal:?}");
         drain(&mut waiter, C1, at(452));
         waiter.supply(owner(2), false, true, at(453));
         let sent = waiter.poll_send().expect("it enters").operation;
@@ -723,7 +725,7 @@ fn a_temporary_refusal_causes_failover_and_a_permanent_one_is_reported() {
 fn a_rate_limited_waiter_sends_nothing_until_it_is_signalled() {
     let entering = || {
         let mut waiter = at_the_second();
-        let best = waiter.ranks.as_slice()[0];
+        let best = waiter.node.ranks.as_slice()[0];
         waiter.handle_usable(best, at(900));
         drain(&mut waiter, C1, at(900));
         assert!(waiter.wants_owner() && waiter.wants_turn());
@@ -737,7 +739,7 @@ fn a_rate_limited_waiter_sends_nothing_until_it_is_signalled() {
         waiter.handle_signals(&signals, at(1_000));
     };
     let mut waiter = entering();
-    let [best, second] = *waiter.ranks.as_slice() else { panic!("two of three may keep a queue") };
+    let [best, second] = *waiter.node.ranks.as_slice() else { panic!("two of three may keep a queue") };
     enter(&mut waiter, best);
     assert!(asks(&mut waiter));
 
@@ -785,7 +787,7 @@ fn a_waiter_leaves_a_node_with_a_stopped_clock_unless_it_is_the_last() {
         waiter.handle_signals(&signals, at(600));
     };
     let mut waiter = queued_waiter(false, place(0, None));
-    let [best, second] = *waiter.ranks.as_slice() else { panic!("two of three may keep a queue") };
+    let [best, second] = *waiter.node.ranks.as_slice() else { panic!("two of three may keep a queue") };
     useless(&mut waiter, second);
     assert!(!waiter.wants_owner(), "another one");
     useless(&mut waiter, best);
@@ -804,7 +806,7 @@ fn a_timeout_is_reported_once() {
     waiter.handle_timeout(at(51));
     drain(&mut waiter, C1, at(51));
     waiter.handle_timeout(at(651));
-    assert_eq!(waiter.poll_missed(), Some((waiter.ranks.as_slice()[0], adapted)));
+    assert_eq!(waiter.poll_missed(), Some((waiter.node.ranks.as_slice()[0], adapted)));
     assert_eq!(waiter.poll_missed(), None);
 }
 
@@ -843,7 +845,7 @@ fn replies_for_a_waiters_previous_owners_are_ignored() {
 fn a_claim_failure_reports_refusals_holder_and_better_ranked_nodes() {
     let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
     let waiter = at_the_second();
-    let best = waiter.ranks.as_slice()[0];
+    let best = waiter.node.ranks.as_slice()[0];
     let free = ClaimFailure {
         best: true,
         refused: false,
@@ -978,7 +980,11 @@ fn a_waiter_moves_to_the_best_of_several_usable_nodes() {
     for number in 0..20 {
         let names: Vec<_> = (0..5).map(|node| Some(NodeName::of(&[number, node]))).collect();
         let ranks = rank(b"k", &names, Quorum::of(5).unwrap());
-        let mut waiter = Waiter { ranks, rank: 2, state: State::Queued { poll: at(1_000) }, ..asking() };
+        let mut waiter = Waiter {
+            node: QueueNode { ranks, rank: 2, ..asking().node },
+            state: State::Queued { poll: at(1_000) },
+            ..asking()
+        };
         let mut signals = Signals::default();
         ranks.set().for_each(|node| signals.add(Signal::Usable(node)));
 
