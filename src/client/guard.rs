@@ -195,6 +195,8 @@ impl LockGuard {
     /// - when an extension finds that the lock is lost, or the check that follows data loss on a node;
     /// - before the first byte of a release is sent.
     ///
+    /// After an early loss, the remaining keys stay until the guard is released or dropped.
+    ///
     /// It does not depend on a reply from any node. The future does not borrow the guard, so it can move to another
     /// task. Dropping it has no effect.
     ///
@@ -212,8 +214,8 @@ impl LockGuard {
 
     /// Extends the lock to `ttl` from now. The validity never becomes shorter.
     ///
-    /// A quorum of nodes must still have this holder's key. After they have confirmed, the client rewrites the key on
-    /// nodes that lost it. On an auto-renewed lock, the next renewal uses the original TTL again.
+    /// A quorum of nodes must have this holder's key, which the client restores on nodes that lack it.
+    /// On an auto-renewed lock, the next renewal uses the original TTL again.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -251,7 +253,13 @@ impl LockGuard {
         let mut retries = Retries::default();
         while event == Some(Event::NotExtended(NotExtended::Unconfirmed)) {
             let Shared { quorum, clock, .. } = &*self.shared;
-            match retries.after(&self.round(), *quorum, self.shared.timeouts(), &*self.shared, clock.now()) {
+            match retries.after_extension(
+                &self.round(),
+                *quorum,
+                self.shared.timeouts(),
+                &*self.shared,
+                clock.now(),
+            ) {
                 Retry::Now => event = self.extension_round(ttl).await,
                 Retry::CheckAt(time) => clock.sleep_until(time).await,
                 Retry::No => break,

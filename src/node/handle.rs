@@ -537,6 +537,9 @@ impl Call {
         {
             self.admission.contended_keys.released(key, self.admission.id, as_hint(request.call, &reply));
         }
+        if let Some(mut slow_nodes) = self.admission.contended_keys.slow_nodes.any() {
+            slow_nodes.handle_reply(request.operation.key(), &reply, at);
+        }
         let node = self.admission.id;
         let connection = self.connection;
         let eligibility = self.admission.node_table.eligibility(node, at);

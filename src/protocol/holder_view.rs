@@ -121,8 +121,8 @@ impl HolderView {
     }
 
     /// Whether the lease is still valid, for example through a late extension, although its holder was told that the
-    /// lock had expired or reached `max_hold`. The lease must then be released, or the lock would stay held while
-    /// nobody works under it.
+    /// lock had expired or reached `max_hold`. The lease must then be [forfeited](Lease::forfeit), or the lock
+    /// would be renewed while nobody works under it.
     pub fn is_outlived_by(self, lease: &Lease, now: Instant) -> bool {
         self.has_run_out() && lease.validity().is_some_and(|validity| validity.holds_at(now))
     }

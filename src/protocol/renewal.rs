@@ -10,6 +10,7 @@ use crate::protocol::lease::{Event, Lease, NotExtended};
 use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
+use crate::protocol::wait_queue::rank::MIN_RESERVATION;
 
 /// An extension is due after a third of the TTL. The other two thirds are for retries.
 pub const INTERVAL_DIVISOR: u32 = 3;
@@ -36,9 +37,13 @@ const BATCH_WINDOW_DIVISOR: u32 = 100;
 /// retries.
 pub const RETRY_DIVISOR: u32 = 30;
 
-/// While a lease [is displaced](Lease::is_displaced) on a node, it is extended this many times as often. Waiters leave
-/// the key free only part of the time, and the lock survives one failure fewer until an extension finds it so.
+/// While a lease [is displaced](Lease::is_displaced) on a node, it is extended this many times as often, because the lock
+/// survives one failure fewer until it has healed that node.
 const DISPLACED_SPEEDUP: u32 = 10;
+
+/// The longest interval of those extensions. The node may hand the key over as a reservation, which an extension must find
+/// before it expires.
+const MAX_DISPLACED_INTERVAL: Duration = Duration::from_millis(MIN_RESERVATION.as_millis() as u64 * 2 / 5);
 
 /// The resolution of timers.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
@@ -52,7 +57,7 @@ const MIN_FAILURE_DURATION: Duration = Duration::from_millis(50);
 ///
 /// # Contract
 ///
-/// Wait as [`Renewal::due`] says, and pass each event of the lease to [`Renewal::handle_event`]. Abandon a lease that
+/// Wait as [`Renewal::due`] says, and pass each event of the lease to [`Renewal::handle_event`]. [Forfeit](Lease::forfeit) a lease that
 /// [outlives a reported loss](crate::protocol::holder_view::HolderView::is_outlived_by) instead of extending it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Renewal {
@@ -113,15 +118,16 @@ impl Renewal {
         if lease.round().started() < from {
             return Some(from);
         }
-        (lease.round().verdict() != Verdict::Reached).then_some(self.schedule.due)
+        (lease.round().verdict() != Verdict::Reached).then(|| self.renewal_due(lease))
     }
 
     fn renewal_due(&self, lease: &Lease) -> Instant {
-        let started = lease.round().started();
-        match lease.is_displaced() {
-            true => started.after((self.schedule.due.since(started) / DISPLACED_SPEEDUP).max(MIN_PAUSE)),
-            false => self.schedule.due,
+        if !lease.is_displaced() {
+            return self.schedule.due;
         }
+        let pause =
+            (interval(self.schedule.ttl) / DISPLACED_SPEEDUP).clamp(MIN_PAUSE, MAX_DISPLACED_INTERVAL);
+        self.schedule.due.min(lease.round().started().after(pause))
     }
 
     /// Whether an extension can still move the lease's deadline.

@@ -294,6 +294,16 @@ impl Round {
         self.nodes_where(Reply::denies_ownership)
     }
 
+    /// The nodes that have this owner's key, whether their vote counts or not.
+    pub fn with_key(&self) -> NodeSet {
+        self.nodes_where(|reply| matches!(reply, Reply::Granted | Reply::Uncounted(_)))
+    }
+
+    /// The nodes that have a tombstone under the key.
+    pub fn revoked(&self) -> NodeSet {
+        self.nodes_where(|reply| matches!(reply, Reply::Held(holder) if holder.value.revoked().is_some()))
+    }
+
     /// Whether this release round may have hit a revoked key. That is so if a reply shows a tombstone. It is also
     /// possible after a failed native compare-and-delete, which does not report the key's value.
     pub fn may_have_met_tombstone(&self) -> bool {

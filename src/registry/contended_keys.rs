@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use super::slow_nodes::SlowNodes;
 use crate::protocol::message::{Key, Reply};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::wait_queue::contended_keys;
@@ -14,12 +15,18 @@ pub(crate) struct ContendedKeys {
     /// The attempts in flight, by the hash of their key.
     attempts: Box<[AtomicU32]>,
     keys: Mutex<contended_keys::ContendedKeys>,
+    pub(crate) slow_nodes: SlowNodes,
 }
 
 impl Default for ContendedKeys {
     fn default() -> Self {
         let attempts = (0..1_024).map(|_| AtomicU32::new(0)).collect();
-        Self { count: AtomicUsize::new(0), attempts, keys: Mutex::default() }
+        Self {
+            count: AtomicUsize::new(0),
+            attempts,
+            keys: Mutex::default(),
+            slow_nodes: SlowNodes::default(),
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! | Type | Content |
 //! | --- | --- |
 //! | [`NodeTable`] | Each node's server info and vote eligibility |
-//! | [`ContendedKeys`] | Recently contended keys |
+//! | [`ContendedKeys`] | Recently contended keys, and the nodes that are too slow for their queues |
 //! | [`Wakeups`] | The client's waiters, and the routing of wake-ups to them |
 //! | [`CleanupChannel`] | Unsettled releases on their way to the janitor |
 //! | [`ListsInUse`] | The node lists that other clients use |
@@ -16,6 +16,7 @@ mod contended_keys;
 mod lists_in_use;
 mod mailbox;
 mod node_table;
+mod slow_nodes;
 mod wakeups;
 
 pub(crate) use cleanups::{CleanupChannel, Notice};

@@ -21,6 +21,7 @@ use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
 use crate::protocol::lease::{End, Event, Lease, NotExtended};
+use crate::protocol::message::Operation;
 use crate::protocol::obstacle::Obstacle;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::round::{Round, Verdict};
@@ -37,7 +38,7 @@ pub(crate) struct Driver {
     open_calls: u32,
     watched: Arc<Watched>,
     hold: metrics::Hold,
-    /// Keeps a former waiter's owner registered for wake-ups until its releases have been handed to the nodes.
+    /// Keeps an owner that has queued registered for wake-ups until its releases have been handed to the nodes.
     listening: Option<Box<Listening>>,
     extras: Option<Box<extras::Extras>>,
     /// Whether the lease's guard renews it automatically; `None` until it has a guard.
@@ -294,7 +295,13 @@ impl Driver {
         while let Some(send) = self.lease.poll_send() {
             let mailbox = self.mailbox();
             let Some(node) = self.shared.nodes.get(send.node.index()) else { continue };
-            let operation = send.operation;
+            let mut operation = send.operation;
+            if let Operation::Queue { key, owner, polls, .. } = &mut operation {
+                *polls = node.needs_polling();
+                // The holder needs no wake-up. But after its release, a late one must pass the key on.
+                let listen = || Box::new(self.shared.wakeups.listen(*owner, key.clone(), Mailbox::new()));
+                self.listening.get_or_insert_with(listen);
+            }
             let cleanup = send.cleanup.map(Box::new);
             let admitted = node.send(Outgoing { operation, cleanup, mailbox, call: send.call });
             self.open_calls += u32::from(admitted.is_ok());

@@ -21,7 +21,7 @@ use crate::protocol::lease::{Event, Lease, Options};
 use crate::protocol::message::{Auxiliary, ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::quorum::NodeId;
+use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::request::{Host, NodeStates, Observation, Request, Spec};
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
@@ -83,6 +83,7 @@ struct Waiting {
 
 impl<'a> RequestHost<'a> {
     pub(super) fn new(shared: &'a Arc<Shared>, metrics_kind: metrics::Kind) -> Self {
+        shared.update_slow_nodes();
         let leases = SmallVec::new();
         Self { shared, metrics_kind, leases, counted: None, waiting: None, probe: None, stopped: None }
     }
@@ -195,6 +196,7 @@ impl<'a> RequestHost<'a> {
     fn report_place(&mut self, key: &Key, place: &Place) {
         let shared = self.shared;
         let now = self.now();
+        shared.update_slow_nodes();
         shared.check_holder_ttl(key, place.holder.as_ref());
         if place.entered {
             metrics::queue_position(place.before.saturating_add(1));
@@ -242,7 +244,12 @@ impl Host for RequestHost<'_> {
         match SysRng.try_fill_bytes(&mut bytes) {
             _ if self.shared.closing.is_cancelled() => self.stop(NotAcquired::Closed),
             Err(error) => self.stop(NotAcquired::NoRandomness(error.to_string())),
-            Ok(()) => return Some(kind.owner(bytes)),
+            Ok(()) => {
+                if let Some(slow_nodes) = self.shared.contended_keys.slow_nodes.any() {
+                    slow_nodes.tag(&mut bytes);
+                }
+                return Some(kind.owner(bytes));
+            }
         }
         None
     }
@@ -263,6 +270,10 @@ impl Host for RequestHost<'_> {
 
     fn slowest(&self) -> RoundTrip {
         self.shared.slowest()
+    }
+
+    fn slow_nodes(&self) -> NodeSet {
+        self.shared.contended_keys.slow_nodes.any().map_or(NodeSet::EMPTY, |slow_nodes| slow_nodes.nodes())
     }
 
     fn ranks(&self, key: &Key) -> Option<Ranks> {

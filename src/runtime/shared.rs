@@ -22,6 +22,7 @@ use crate::protocol::restart::RestartDelay;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
+use crate::protocol::wait_queue::slow_nodes;
 use crate::protocol::wait_strategy::Availability;
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::executor::{Executor, Leftovers};
@@ -106,8 +107,19 @@ impl Shared {
     pub(crate) fn ranks(&self, key: &Key) -> Option<Ranks> {
         self.config.in_queue.then(|| {
             let names: SmallVec<[_; 8]> = self.nodes.iter().map(Node::name).collect();
-            rank::rank(key.as_bytes(), &names, self.lists_in_use.for_queues())
+            let ranks = rank::rank(key.as_bytes(), &names, self.lists_in_use.for_queues());
+            match self.contended_keys.slow_nodes.any() {
+                Some(mut slow_nodes) => ranks.avoiding(slow_nodes.avoided(key, self.clock.now())),
+                None => ranks,
+            }
         })
+    }
+
+    /// Finds the nodes that are much slower than a quorum, for [`Shared::ranks`].
+    pub(crate) fn update_slow_nodes(&self) {
+        let round_trip = |node| self.is_usable(node).then(|| self.node_table.round_trip(node));
+        let find = |earlier| slow_nodes::find(self.quorum, earlier, round_trip);
+        self.contended_keys.slow_nodes.update(find, |node| self.nodes.get(node.index())?.name());
     }
 
     /// The queue nodes that a lease's release must notify.

@@ -12,6 +12,8 @@ mod cleanups;
 mod contended_keys;
 #[path = "../../src/registry/mailbox.rs"]
 mod mailbox;
+#[path = "../../src/registry/slow_nodes.rs"]
+mod slow_nodes;
 #[path = "../../src/registry/wakeups.rs"]
 mod wakeups;
 

@@ -238,6 +238,15 @@ fn unwell(faults: &[Fault], from: Nanos, to: Nanos) -> HashSet<usize> {
     hit.filter_map(node).collect()
 }
 
+/// Whether a renewed lock had to survive until `at`: for the last two TTLs the same majority was well, and no client was
+/// stopped, since the keys of a stopped rival keep nodes from being free.
+pub fn must_survive(faults: &[Fault], lists: Lists<'_>, at: Nanos) -> bool {
+    let from = at.saturating_sub(2 * super::TTL.as_nanos() as Nanos);
+    let stops_client = |fault: &Fault| node(fault).is_none() && fault.kind != Kind::SteppedClock;
+    let is_disturbed = faults.iter().any(|fault| stops_client(fault) && fault.from <= at && from <= fault.to);
+    !is_disturbed && is_quorum_without(lists, &unwell(faults, from, at))
+}
+
 /// The node that a fault hit.
 fn node(fault: &Fault) -> Option<usize> {
     match fault.target {
@@ -391,6 +400,14 @@ mod tests {
         assert_eq!(overtakings(&[], &[(11, "n1")]), 0, "a newcomer");
         assert_eq!(overtakings(&[(21, "n2")], &[(11, "n1")]), 0, "two queues");
         assert_eq!(overtakings(&[(21, "n1")], &[(11, "n1"), (45, "n2")]), 0, "a failover");
+    }
+
+    #[test]
+    fn a_renewed_lock_must_survive_a_minority_only() {
+        let frozen = |node| Fault { kind: Kind::Frozen, target: Target::Node(node), from: 0, to: 9_000 * MS };
+        let faults = [0, 1, 2].map(frozen);
+        assert!(must_survive(&faults[..2], ALL, 10_000 * MS) && must_survive(&faults, ALL, 20_000 * MS));
+        assert!(!must_survive(&faults, ALL, 10_000 * MS));
     }
 
     #[test]

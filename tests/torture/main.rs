@@ -105,19 +105,18 @@ fn torture(nodes: Nodes, length: Duration, name: &str) {
     let batches_sets = nodes.have_multi_set();
     let record = run::execute(nodes, length, seed, &first, changing, folder.path());
     let requests = history::read(folder.path());
-    let findings = check(
-        &requests,
-        &record.faults,
-        &record.lives,
-        if changing { &reconfiguration::LISTS } else { &[&[0, 1, 2, 3, 4]] },
-    );
+    let lists: &[&[usize]] = if changing { &reconfiguration::LISTS } else { &[&[0, 1, 2, 3, 4]] };
+    let findings = check(&requests, &record.faults, &record.lives, lists);
 
     let mut figures =
         figures(&record, &requests, &findings, &history::meetings(folder.path()), &planned, length, long);
     let processes: std::collections::BTreeSet<_> = requests.iter().map(|request| request.process).collect();
-    let remarks =
-        processes.into_iter().flat_map(|process| history::remarks(folder.path(), process, 0, u64::MAX));
-    let remarks: Vec<_> = remarks.map(|(_, what)| what).collect();
+    let remarks: Vec<_> = processes
+        .into_iter()
+        .flat_map(|process| history::remarks(folder.path(), process, 0, u64::MAX))
+        .collect();
+    figures.push(lost_locks(&remarks, &record, lists));
+    let remarks: Vec<_> = remarks.into_iter().map(|(_, what)| what).collect();
     figures.push(misread_replies(&remarks));
     figures.extend(batches_sets.then(|| batches(&remarks)));
     for figure in &figures {
@@ -331,6 +330,18 @@ fn figures(
         );
     }
     figures
+}
+
+/// A renewed lock survives while a majority works, unless the machine has stalled a client.
+fn lost_locks(remarks: &[(u64, String)], record: &RunRecord, lists: &[&[usize]]) -> Figure {
+    let times = |start| remarks.iter().filter(move |(_, what)| what.starts_with(start)).map(|(at, _)| *at);
+    let is_stalled =
+        |at: u64| times(worker::STARVED).any(|stall| at.abs_diff(stall) <= 2 * TTL.as_nanos() as u64);
+    let losses = times(worker::RENEWED_LOCK_LOST);
+    let losses: Vec<_> =
+        losses.filter(|at| checker::must_survive(&record.faults, lists, *at) && !is_stalled(*at)).collect();
+    let what = "renewed locks lost while a majority was well, at";
+    Figure { what, value: format!("{losses:?}"), bar: "none".to_owned(), met: losses.is_empty() }
 }
 
 /// No fault of a run changes the bytes of a reply, so a client must understand each one.

@@ -7,7 +7,7 @@ use std::future::IntoFuture;
 use std::path::Path;
 use std::time::Duration;
 
-use redquorum::{AcquireError, LockGuard, LockRequest, Redlock};
+use redquorum::{AcquireError, LockGuard, LockRequest, Lost, Redlock};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::history::{Pen, READER};
@@ -25,6 +25,12 @@ pub const REST: &str = "rest";
 /// If this file exists, tasks pause between requests and hold locks longer. Otherwise they take all processor time, and
 /// on a shared machine some server gets too little and hangs, which is a fault that the checker does not know of.
 pub const PACED: &str = "paced";
+
+/// The remark of a task that has just lost a renewed lock.
+pub const RENEWED_LOCK_LOST: &str = "a renewed lock was lost";
+
+/// The start of the remark of a process that did not run for a while.
+pub const STARVED: &str = "no processor";
 
 /// Runs until a file says that the run is over.
 pub async fn run(nodes: Vec<String>, folder: &Path) {
@@ -104,7 +110,7 @@ fn watch_processor(pen: Pen) {
             std::thread::sleep(ms(10));
             let late = began.elapsed().saturating_sub(ms(10));
             if late > ms(100) {
-                pen.remark(&format!("no processor for {late:.1?}"));
+                pen.remark(&format!("{STARVED} for {late:.1?}"));
             }
         }
     });
@@ -138,7 +144,9 @@ impl Client {
             // A lock that is kept alive beyond its TTL.
             3 => {
                 if let Some(guard) = self.take("kept", |lock| lock.keep_alive().wait(3 * TTL)).await {
-                    self.hold(guard, between(10, 5_000)).await;
+                    if self.hold(guard, between(10, 5_000)).await.is_some() {
+                        self.pen.remark(RENEWED_LOCK_LOST);
+                    }
                 }
             }
             // All kinds of requests for one lock.
@@ -223,20 +231,24 @@ impl Client {
         }
     }
 
-    /// Works under the lock, and stops once it is lost.
-    async fn hold(&self, mut guard: LockGuard, length: Duration) {
+    /// Works under the lock, and stops once it is lost. At times it then keeps the guard, so that the checker covers all
+    /// of the time that the guard had promised. Returns the loss.
+    async fn hold(&self, mut guard: LockGuard, length: Duration) -> Option<Lost> {
         // This keeps a queue in front of the lock, in spite of the pauses.
         let length = if self.is_paced { length + ms(15) } else { length };
         let (end, mut lost) = (Instant::now() + length, Box::pin(guard.lost()));
+        let (mut promised, mut loss) = (Instant::now() + guard.remaining(), None);
         while Instant::now() < end {
             let step = end.duration_since(Instant::now()).min(ms(50));
-            if timeout(step, &mut lost).await.is_ok() {
+            loss = timeout(step, &mut lost).await.ok();
+            if loss.is_some() || !guard.is_valid() {
                 break;
             }
-            if !guard.is_valid() {
-                break;
-            }
+            promised = Instant::now() + guard.remaining();
             self.holds(&guard);
+        }
+        if loss.is_some() && rand::random_bool(0.5) {
+            tokio::time::sleep_until(promised).await;
         }
         if rand::random_bool(0.05) && guard.extend(TTL).await.is_ok() {
             self.holds(&guard);
@@ -248,6 +260,7 @@ impl Client {
             1 => drop(timeout(ms(1), guard.release()).await),
             _ => drop(guard.release().await),
         }
+        loss
     }
 
     /// Asks for a lock, and drops the request a moment later: the client has to undo all grants.

@@ -1,24 +1,22 @@
-//! Extends a held lease, restores its key on nodes that lost it (*healing*), and detects the lock's loss: rule 7.
+//! Extends a held lease, and detects the lock's loss: rule 7.
 
 use std::time::Duration;
 
 use super::{End, Event, Lease, NotExtended, Phase, Purpose};
-use crate::protocol::message::Reply;
-use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::quorum::NodeSet;
 use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Ttl, Validity};
+
+/// What a check asks for. It is below the drift allowance, so no caller can ask for it.
+fn check_ttl() -> Ttl {
+    Ttl::unchecked(Duration::ZERO)
+}
 
 impl Lease {
     /// The longest TTL ever requested for the key.
     pub fn longest_ttl(&self) -> Ttl {
         self.longest_ttl
-    }
-
-    /// Whether the last extension was confirmed, but another owner's key kept it from healing a node. That is usually a
-    /// waiter's reservation or claim, which is soon gone.
-    pub fn is_displaced(&self) -> bool {
-        self.is_displaced && matches!(self.request, Purpose::Heal(_))
     }
 
     /// Starts an extension on all nodes; [`Event::Extended`] or [`Event::NotExtended`] follows. An undecided earlier
@@ -43,10 +41,10 @@ impl Lease {
     /// Starts a check: an extension that asks only for the remaining validity. Like any extension, it restores missing
     /// keys and detects a lost lock, but it does not move the deadline.
     pub fn check(&mut self, now: Instant) {
-        self.extend(Ttl::unchecked(Duration::ZERO), now);
+        self.extend(check_ttl(), now);
     }
 
-    pub(super) fn extended(&mut self, asked: Ttl, sent: Ttl, now: Instant) {
+    pub(super) fn extended(&mut self, asked: Ttl, now: Instant) {
         let Phase::Held(old) = self.phase else { return };
         // The Q-th reply must be read before the old deadline. After that deadline, another client may hold the lock on
         // the nodes that replied earlier.
@@ -57,34 +55,19 @@ impl Lease {
         let validity = old.max(new).until_at_most(self.limit);
         self.phase = Phase::Held(validity);
         self.event = Some(Event::Extended(validity));
-        self.heal(sent);
+        self.heal();
     }
 
-    /// Rewrites the key on the nodes that reported it missing. Call this only after a quorum has confirmed the
-    /// extension (rule 7).
-    pub(super) fn heal(&mut self, ttl: Ttl) {
-        let votes = self.round.votes().enumerate();
-        let mut missing = NodeSet::EMPTY;
-        for (index, _) in votes.filter(|(_, vote)| vote.reply == Some(&Reply::Absent)) {
-            missing.insert(NodeId::new(index));
-        }
-        self.request = Purpose::Heal(ttl);
-        self.unsent = missing;
-    }
-
-    /// Handles a reply that arrives after the round was decided. If the extension was confirmed and the node reports a
-    /// missing key, the key is restored there. If the extension was not confirmed, the reply may prove that the lock is
-    /// lost.
-    pub(super) fn straggler(&mut self, node: NodeId, absent: bool, now: Instant) {
-        if !self.validity().is_some_and(|validity| validity.holds_at(now)) {
+    /// Handles a reply that arrives after the round was decided. It may call for a heal, or prove that the lock is lost.
+    pub(super) fn straggler(&mut self, now: Instant) {
+        let is_valid = self.validity().is_some_and(|validity| validity.holds_at(now));
+        if !is_valid || !matches!(self.request, Purpose::Extend { .. } | Purpose::Resume { .. }) {
             return;
         }
-        match self.request {
-            Purpose::Heal(_) if absent => self.unsent.insert(node),
-            Purpose::Extend { .. } if self.round.verdict() == Verdict::OutOfReach && self.is_denied() => {
-                self.lose(NotExtended::Lost);
-            }
-            _ => {}
+        if self.round.verdict() == Verdict::OutOfReach && self.is_lost() {
+            self.lose(NotExtended::Lost);
+        } else {
+            self.heal();
         }
     }
 
@@ -92,23 +75,58 @@ impl Lease {
         let Phase::Held(old) = self.phase else { return };
         if !old.holds_at(now) {
             self.lose(NotExtended::Expired);
-        } else if self.is_denied() {
+        } else if self.is_lost() {
             self.lose(NotExtended::Lost);
         } else {
             self.event = Some(Event::NotExtended(NotExtended::Unconfirmed));
+            self.heal();
         }
     }
 
+    /// Whether the replies of this round show that a lock that was valid is lost.
+    ///
+    /// A majority that denies the owner does not always show that. The lock may be on a bare quorum, one node of which has
+    /// restarted. That node grants nothing to a rival during its restart delay, so the lock can be restored on the nodes
+    /// that never had it. It is lost if a rival could have won, or if too few nodes are left to confirm it. A check
+    /// extends nothing, and so only reports what the nodes have.
+    pub(super) fn is_lost(&self) -> bool {
+        if matches!(self.request, Purpose::Extend { asked, .. } if asked == check_ttl()) {
+            return self.is_denied();
+        }
+        let denied = self.round.denied();
+        let open_to_rivals = denied - self.ineligible;
+        let beyond_repair = (denied & self.ineligible) | self.round.revoked();
+        let quorum = self.params.quorum;
+        !quorum.is_reached_without(open_to_rivals) || !quorum.is_reached_without(beyond_repair)
+    }
+
+    /// Ends a lease that is still valid, although its holder has been told that it expired. Its keys stay until
+    /// [`Lease::release`] or [`Lease::abandon`], because the holder was told shortly before the deadline.
+    pub fn forfeit(&mut self) {
+        if self.validity().is_some() {
+            self.end_without_release(End::Expired);
+        }
+    }
+
+    /// Ends the lease. The keys of a lock that is lost before its deadline stay until it is released, because its holder
+    /// may go on working until any deadline that it has seen (rule 8).
     fn lose(&mut self, reason: NotExtended) {
-        let end = match (reason, self.phase) {
-            (NotExtended::Lost, _) if self.looks_taken_over() => End::TakenOver,
-            (NotExtended::Lost, _) => End::Lost,
-            (_, Phase::Held(validity)) if validity.until() >= self.limit => End::MaxHoldReached,
-            _ => End::Expired,
-        };
-        if self.end().is_none() {
-            self.start_undo(end);
+        match (reason, self.phase) {
+            (_, Phase::Over(_)) => {}
+            (NotExtended::Lost, _) if self.looks_taken_over() => self.end_without_release(End::TakenOver),
+            (NotExtended::Lost, _) => self.end_without_release(End::Lost),
+            (_, Phase::Held(validity)) if validity.until() >= self.limit => {
+                self.start_undo(End::MaxHoldReached)
+            }
+            _ => self.start_undo(End::Expired),
         }
         self.event = Some(Event::NotExtended(reason));
+    }
+
+    pub(super) fn end_without_release(&mut self, end: End) {
+        self.phase = Phase::Over(end);
+        self.unsent = NodeSet::EMPTY;
+        self.healing.due = NodeSet::EMPTY;
+        self.event = None;
     }
 }

@@ -13,6 +13,7 @@
 
 mod extending;
 mod fenced;
+mod healing;
 mod reader;
 mod releasing;
 mod retry_budget;
@@ -26,10 +27,9 @@ use std::time::Duration;
 use crate::protocol::answer::{Answer, DeferrableGrants};
 use crate::protocol::fencing::{Carry, Fence, Fencing};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
+use crate::protocol::lease::healing::Healing;
 use crate::protocol::lease::retry_budget::RetryBudget;
-use crate::protocol::message::{
-    CallId, ConnectionId, Holder, HolderValue, Key, NotSent, Operation, Owner, Reply,
-};
+use crate::protocol::message::{CallId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
 use crate::protocol::per_node::PerNode;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::restart::Eligibility;
@@ -37,7 +37,7 @@ use crate::protocol::round::{Round, Verdict, Vote};
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::validity::{Drift, Ttl, Validity};
-use crate::protocol::wait_queue::rank::QueueNodes;
+use crate::protocol::wait_queue::rank::{QUEUE_TTL, QueueNodes};
 use crate::protocol::wait_queue::waiter::Reservation;
 
 /// The validated parameters of a lease.
@@ -100,6 +100,9 @@ pub struct Options {
     /// failed acquire is not undone on that node, so that the waiter can keep the reservation. See
     /// [`Lease::surrender`].
     pub reservation: Option<Reservation>,
+    /// Slow nodes that the acquire does not wait for once it has met a rival. Two attempts that split the fast nodes
+    /// would otherwise block the key until the slow ones reply. Only for an attempt that another will follow.
+    pub skipped: NodeSet,
     /// Makes the lease fenced, with a new token ([`Fence::Advance`]) or a resumed one ([`Fence::Carry`]). If the
     /// granting nodes' counters disagree, the acquire takes a second round. The validity still counts from the start of
     /// the first round.
@@ -130,7 +133,7 @@ pub struct Resumed {
     pub has_uncounted_key: bool,
 }
 
-/// The call ID of an *undo*, the release that follows a failed acquire, or the expiry or loss of a lease. Its replies
+/// The call ID of an *undo*, the release that follows a failed acquire or the expiry of a lease. Its replies
 /// are not counted in a round, so that the report still shows the failed round's votes.
 pub const UNDO: CallId = CallId(u64::MAX);
 
@@ -242,7 +245,6 @@ enum Purpose {
         /// The TTL sent to the nodes: `asked`, or more if that is needed to cover the remaining validity.
         sent: Ttl,
     },
-    Heal(Ttl),
     Release,
     Undo,
 }
@@ -251,7 +253,7 @@ enum Purpose {
 enum Phase {
     Acquiring,
     Held(Validity),
-    /// A release or undo has been started; the owner is never set again (rule 2).
+    /// The owner is never set again (rule 2).
     Over(End),
 }
 
@@ -281,14 +283,17 @@ pub struct Lease {
     queues: Option<QueueNodes>,
     /// See [`Options::contended`].
     contended: bool,
-    /// See [`Lease::is_displaced`].
-    is_displaced: bool,
+    healing: Healing,
+    /// The nodes that may not vote in the current round, among those that have denied the owner.
+    ineligible: NodeSet,
+    /// See [`Options::skipped`].
+    skipped: NodeSet,
     /// The slowest round trip among the granting nodes. It determines the TTL of the next waiter's reservation.
     round_trip: Duration,
     /// The queue node that reserved the key for this lease, if the lease was started by a queued waiter.
     reserved_by: Option<NodeId>,
-    /// Whether the queue node has confirmed that the owner has no queue entry.
-    has_left_queue: bool,
+    /// See [`Lease::queue_entries`].
+    queue_entries: NodeSet,
     /// The connection and the number of the waiter's queue polls that were unanswered when this lease began. Their
     /// replies go to the waiter. A reply to the lease's claim on the same connection proves that the node has executed
     /// them.
@@ -345,10 +350,12 @@ impl Lease {
             // there, even if that node is no longer the key's preferred queue node.
             queues: options.queues.map(|queues| reserved_by.map_or(queues, |node| queues.and(node))),
             contended: options.contended || options.reservation.is_some(),
-            is_displaced: false,
+            healing: Healing::default(),
+            ineligible: NodeSet::EMPTY,
+            skipped: options.skipped,
             round_trip: Duration::ZERO,
             reserved_by,
-            has_left_queue: false,
+            queue_entries: reserved_by.into_iter().collect(),
             unanswered_polls,
             can_surrender: false,
             was_valid_at_release: false,
@@ -380,13 +387,32 @@ impl Lease {
     }
 
     /// The next call to make. Report each with [`Lease::handle_sent`] before the next.
+    ///
+    /// Before it sends an [`Operation::Queue`], the driver must listen for the owner's wake-ups, and set `polls` if its
+    /// client gets none from that node.
     pub fn poll_send(&mut self) -> Option<ToSend> {
-        let node = self.next_unsent()?;
+        let (node, mut operation) = match self.next_unsent() {
+            Some(node) => (node, self.operation(node)),
+            None => self.poll_heal()?,
+        };
+        if let Some(reader) = &self.reader {
+            operation = self.for_reader(reader, operation);
+        }
+        let (call, cleanup) = match self.request {
+            Purpose::Release => (self.call, self.cleanup(node)),
+            Purpose::Undo => (UNDO, self.cleanup(node)),
+            _ => (self.call, None),
+        };
+        Some(ToSend { node, call, operation, cleanup })
+    }
+
+    /// The current round's request to a node.
+    fn operation(&self, node: NodeId) -> Operation {
         let key = self.key.clone();
         let owner = self.owner;
         let ttl = self.params.ttl;
         let carry = self.carry();
-        let mut operation = match self.request {
+        match self.request {
             Purpose::Acquire(asking) => match &self.fencing {
                 None if asking == Asking::Set || self.is_expected_free(node) => {
                     Operation::Set { key, owner, ttl }
@@ -402,33 +428,21 @@ impl Lease {
             Purpose::Raise(carry) => Operation::Raise { key, owner, carry },
             Purpose::Resume { .. } => Operation::Extend { key, owner, ttl, carry },
             Purpose::Extend { sent: ttl, .. } => Operation::Extend { key, owner, ttl, carry },
-            Purpose::Heal(ttl) => Operation::Claim { key, owner, ttl, fence: carry.map(Fence::Carry) },
-            Purpose::Release | Purpose::Undo => {
-                match self.queues.filter(|queues| queues.nodes.contains(node)) {
-                    Some(QueueNodes { client, .. }) if self.hands_over_at_once() => {
-                        Operation::HandOver { key, owner, client, hand_over: self.hand_over() }
-                    }
-                    queues => {
-                        let asks = queues.is_some_and(|queues| self.asks(node, queues));
-                        Operation::Release { key, owner, asks }
-                    }
+            Purpose::Release | Purpose::Undo => match self.queues_on(node) {
+                Some(QueueNodes { client, .. }) if self.hands_over_at_once() => {
+                    Operation::HandOver { key, owner, client, hand_over: self.hand_over() }
                 }
-            }
-        };
-        if let Some(reader) = &self.reader {
-            operation = self.for_reader(reader, operation);
+                queues => {
+                    let asks = queues.is_some_and(|queues| self.asks(node, queues));
+                    Operation::Release { key, owner, asks }
+                }
+            },
         }
-        let (call, cleanup) = match self.request {
-            Purpose::Release => (self.call, self.cleanup(node)),
-            Purpose::Undo => (UNDO, self.cleanup(node)),
-            _ => (self.call, None),
-        };
-        Some(ToSend { node, call, operation, cleanup })
     }
 
     /// Whether [`Lease::poll_send`] has a call.
     pub fn has_unsent(&self) -> bool {
-        !self.unsent.is_empty()
+        !(self.unsent | self.healing.due).is_empty()
     }
 
     /// Whether the key is probably free on this node, so that a plain `SET NX` is tried instead of the more expensive
@@ -460,15 +474,22 @@ impl Lease {
             Ok(connection) => connection,
             Err(reason) => return self.record(node, call, Reply::NotSent(reason), now),
         };
+        let is_heal = self.healing.done.contains(node);
+        let hand_over = (is_heal && self.queues_to_enter(node).is_some()).then(|| self.hand_over());
+        let ttl = self.ttl_of_round();
         let Some(doubt) = self.doubts.get_mut(node.index()) else { return };
-        match self.request {
-            Purpose::Acquire(_) => doubt.wrote(connection, now, self.params.ttl),
-            Purpose::Heal(ttl) => doubt.wrote(connection, now, ttl),
-            Purpose::Resume { .. } => doubt.lengthened(now, self.params.ttl),
-            Purpose::Extend { sent, .. } => doubt.lengthened(now, sent),
-            Purpose::Release | Purpose::Undo => self.releasing.insert(node),
-            Purpose::Raise(_) => {}
+        match (self.request, hand_over) {
+            (Purpose::Release | Purpose::Undo, _) => self.releasing.insert(node),
+            (Purpose::Raise(_), _) => {}
+            (_, Some(hand_over)) => doubt.polled(connection, now, hand_over, QUEUE_TTL),
+            (Purpose::Resume { .. } | Purpose::Extend { .. }, None) if !is_heal => doubt.lengthened(now, ttl),
+            (_, None) => doubt.wrote(connection, now, ttl),
         }
+    }
+
+    /// The TTL that the current round and its heals send.
+    fn ttl_of_round(&self) -> Ttl {
+        if let Purpose::Extend { sent, .. } = self.request { sent } else { self.params.ttl }
     }
 
     /// For the model checker: erases the measured latencies. They decide only reports and the TTL of a reservation.
@@ -530,6 +551,9 @@ impl Lease {
             self.voters.insert(node);
         } else if reply.denies_ownership() {
             self.voters.remove(node);
+            if call == self.call && !creates && answer.eligibility.objection(self.round.started()).is_some() {
+                self.ineligible.insert(node);
+            }
         }
         if self.accepts_counter(&answer, &reply, now) {
             // Use the raw reply: a node whose grant does not count may still have the highest counter.
@@ -560,10 +584,20 @@ impl Lease {
         }
         if self.reply_deadline().is_some_and(|deadline| was_due || deadline <= now) {
             self.refuse_doubted(now);
-            if self.round.expire(now) {
-                self.decided(now);
-            }
+            self.expire_round(now);
         }
+    }
+
+    fn expire_round(&mut self, now: Instant) {
+        if self.is_undecided() {
+            self.round.expire(now);
+            self.decided(now);
+        }
+    }
+
+    /// Whether the current round's event is still to come.
+    fn is_undecided(&self) -> bool {
+        self.round.verdict() == Verdict::Pending || self.release_awaits_replies()
     }
 
     /// When the current round times out or retries a node; `None` once it is decided.
@@ -575,7 +609,7 @@ impl Lease {
 
     /// When the current round stops waiting for replies; `None` once it is decided.
     pub fn reply_deadline(&self) -> Option<Instant> {
-        if self.round.verdict() != Verdict::Pending {
+        if !self.is_undecided() {
             return None;
         }
         let started = self.round.started();
@@ -664,7 +698,8 @@ impl Lease {
         self.unsent = self.params.quorum.all();
         self.event = None;
         self.retry_budget = None;
-        self.is_displaced = false;
+        self.healing = Healing::default();
+        self.ineligible = NodeSet::EMPTY;
         self.round.restart(now);
     }
 
@@ -690,19 +725,33 @@ impl Lease {
     }
 
     fn count(&mut self, node: NodeId, reply: Reply, now: Instant) {
-        let absent = reply == Reply::Absent;
-        self.is_displaced |= matches!(self.request, Purpose::Extend { .. } | Purpose::Heal(_))
-            && matches!(reply, Reply::Held(Holder { value: HolderValue::Owner(_), .. }));
-        if self.round.record(node, reply, now) {
+        self.healing.is_displaced |= matches!(
+            (self.request, &reply),
+            (Purpose::Extend { .. } | Purpose::Resume { .. }, Reply::Held(_))
+        );
+        let was_undecided = self.is_undecided();
+        self.round.record(node, reply, now);
+        if !was_undecided {
+            self.straggler(now);
+        } else if !self.is_undecided() {
             self.decided(now);
-        } else {
-            self.straggler(node, absent, now);
+        } else if self.waits_only_for_skipped_nodes() {
+            self.expire_round(now);
         }
+    }
+
+    /// See [`Options::skipped`].
+    fn waits_only_for_skipped_nodes(&self) -> bool {
+        matches!(self.request, Purpose::Acquire(_))
+            && !self.skipped.is_empty()
+            && (self.round.pending() - self.skipped).is_empty()
+            && !self.round.held().is_empty()
+            && self.round.quorum_replied().is_some()
     }
 
     fn decided(&mut self, now: Instant) {
         match (self.request, self.round.verdict()) {
-            (_, Verdict::Pending) | (Purpose::Heal(_) | Purpose::Undo, _) => {}
+            (_, Verdict::Pending) | (Purpose::Undo, _) => {}
             (Purpose::Acquire(_), Verdict::Reached) if !self.is_agreed() => self.raise(now),
             (Purpose::Acquire(_) | Purpose::Raise(_), Verdict::Reached) => self.acquired(now),
             (Purpose::Acquire(_) | Purpose::Raise(_), Verdict::OutOfReach) => {
@@ -714,7 +763,7 @@ impl Lease {
                 self.event =
                     Some(Event::Failed(if lost { Failure::Contended } else { Failure::Unavailable }));
             }
-            (Purpose::Extend { asked, sent }, Verdict::Reached) => self.extended(asked, sent, now),
+            (Purpose::Extend { asked, .. }, Verdict::Reached) => self.extended(asked, now),
             (Purpose::Extend { .. }, Verdict::OutOfReach) => self.not_extended(now),
             (Purpose::Release, verdict) => self.event = Some(Event::Released(self.released(verdict))),
         }

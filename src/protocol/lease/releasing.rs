@@ -35,11 +35,17 @@ impl Lease {
     pub fn abandon(&mut self, now: Instant) {
         if self.release_postponed(now).is_some() {
             self.transfer();
-        } else if self.end().is_none() {
+        } else if self.end().is_none() || self.keeps_keys() {
             self.start_release(now);
         } else if let (true, Some(node)) = (std::mem::take(&mut self.can_surrender), self.reserved_by) {
             self.unsent.insert(node);
         }
+    }
+
+    /// Whether the lease is over because of a loss, and its keys wait for [`Lease::release`] or [`Lease::abandon`].
+    pub fn keeps_keys(&self) -> bool {
+        matches!(self.end(), Some(End::Lost | End::TakenOver | End::Expired))
+            && !matches!(self.request, Purpose::Release | Purpose::Undo)
     }
 
     /// The operation for repeating a release. It only deletes the key; any hand-over is left to the pending cleanups.
@@ -85,7 +91,7 @@ impl Lease {
     /// Releases the key on every node that was sent a write. No new round starts, so that the report keeps the failed
     /// round's votes.
     pub(super) fn start_undo(&mut self, end: End) {
-        self.phase = Phase::Over(end);
+        self.end_without_release(end);
         self.request = Purpose::Undo;
         self.unsent = self.written();
     }
@@ -109,7 +115,7 @@ impl Lease {
         for node in self.params.quorum.all().filter(|node| !self.unsent.contains(*node)) {
             self.round.record(node, Reply::NotSent(NotSent::NeverWritten), now);
         }
-        if self.round.verdict() != Verdict::Pending {
+        if !self.is_undecided() {
             self.decided(now);
         }
     }
@@ -127,11 +133,23 @@ impl Lease {
         let mut cleanup =
             Cleanup::new(node, self.key.clone(), self.owner, doubt, self.longest_ttl, self.params.drift);
         cleanup.is_reader = self.reader.is_some();
-        let queues = self.queues.filter(|queues| queues.nodes.contains(node));
-        Some(match queues {
+        Some(match self.queues_on(node) {
             Some(queues) => cleanup.in_queue(queues.client, self.hand_over()),
             None => cleanup,
         })
+    }
+
+    /// The key's queues, if the release on this node must serve them.
+    ///
+    /// An attempt that a rival refused does so on every node that may have granted it. That rival may be a holder that
+    /// waits there for its key, whatever the node's rank.
+    pub(super) fn queues_on(&self, node: NodeId) -> Option<QueueNodes> {
+        let may_displace_holder = || {
+            self.request == Purpose::Undo
+                && !self.doubts[node.index()].is_clear()
+                && !self.round.held().is_empty()
+        };
+        self.queues.filter(|queues| queues.nodes.contains(node) || may_displace_holder())
     }
 
     /// Whether queue nodes are sent a hand-over instead of a plain release.
@@ -156,15 +174,33 @@ impl Lease {
     }
 
     pub(super) fn released(&self, verdict: Verdict) -> Released {
-        if verdict == Verdict::Reached {
-            Released::Confirmed
-        } else if self.is_denied() {
-            if self.looks_taken_over() { Released::TakenOver } else { Released::Gone }
-        } else if self.was_valid_at_release && self.is_free_on_a_quorum() {
-            Released::Confirmed
-        } else {
-            Released::Unconfirmed
+        let is_gone = if self.was_valid_at_release { self.is_lost() } else { self.is_denied() };
+        let has_replied = self.params.quorum.is_reached_by(self.round.granted() | self.round.denied());
+        match self.end() {
+            _ if is_gone && self.looks_taken_over() => Released::TakenOver,
+            _ if is_gone => Released::Gone,
+            // A reported loss is final, even if heals have put the key back on a quorum.
+            Some(End::TakenOver) if verdict == Verdict::Reached => Released::TakenOver,
+            Some(End::Lost) if verdict == Verdict::Reached => Released::Gone,
+            _ if verdict == Verdict::Reached || (self.was_valid_at_release && has_replied) => {
+                Released::Confirmed
+            }
+            _ => Released::Unconfirmed,
         }
+    }
+
+    /// Whether the release of a valid lock can no longer be confirmed by Q deletions, but the missing replies may still
+    /// show that a quorum lacks the key, or that the lock was lost.
+    pub(super) fn release_awaits_replies(&self) -> bool {
+        if self.request != Purpose::Release || self.round.verdict() != Verdict::OutOfReach {
+            return false;
+        }
+        let pending = self.round.pending();
+        self.was_valid_at_release
+            && !pending.is_empty()
+            && self.params.quorum.is_reached_by(self.round.granted() | self.round.denied() | pending)
+            && !self.is_lost()
+            && !self.is_free_on_a_quorum()
     }
 
     /// Whether a quorum has replied to the release, each node having deleted the key or never had it.

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::protocol::fixtures::{at, ttl};
-use crate::protocol::message::{Holder, Uncounted, Unknown};
+use crate::protocol::message::{Holder, HolderValue, Uncounted, Unknown};
 use crate::protocol::restart::Eligibility;
 
 mod fenced;
@@ -302,7 +302,9 @@ fn the_lock_is_lost_if_a_majority_lacks_its_owner() {
     answer(&mut lease, &sends[1], held(), at(101));
 
     assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Lost)));
-    assert_eq!(drain(&mut lease, at(101)).len(), 3);
+    assert!(drain(&mut lease, at(101)).is_empty(), "its holder may still work");
+    lease.abandon(at(102));
+    assert_eq!(drain(&mut lease, at(102)).len(), 3);
 }
 
 /// A release distinguishes confirmed, expired, taken over and unconfirmed.
@@ -329,13 +331,14 @@ fn a_release_reports_confirmed_expired_taken_over_or_unconfirmed() {
     }
 }
 
-/// Two nodes delete the key, two do not have it, and one is slow. That is a failure only if the lock may have been lost.
+/// Two nodes delete the key, two do not have it, and one is slow. That is a failure only if the lock had expired: a
+/// node that was away during the extensions has lost its key.
 #[test]
 fn absent_replies_confirm_a_release_only_while_the_lock_is_valid() {
     for (last_two, released_at, expected) in [
         (held(), 100, Released::Confirmed),
         (held(), 10_000, Released::Unconfirmed),
-        (Reply::Granted, 100, Released::Unconfirmed),
+        (Reply::Granted, 100, Released::Confirmed),
     ] {
         let mut lease = lease(5);
         let sets = drain(&mut lease, at(0));
@@ -413,7 +416,7 @@ fn replies_after_a_failed_extension_can_still_prove_a_loss() {
     answer(&mut lease, &sends[3], held(), at(150));
 
     assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Lost)));
-    assert_eq!(drain(&mut lease, at(150)).len(), 5, "and it is released");
+    assert!(lease.keeps_keys() && lease.poll_send().is_none());
 }
 
 /// `max_hold` caps the validity whatever extensions confirm, and is reported as the reason for the end.

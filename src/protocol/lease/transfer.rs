@@ -3,7 +3,7 @@
 use super::{Asking, End, Event, Failure, Lease, Options, Params, Phase, Purpose, Resumed};
 use crate::protocol::in_doubt::Doubt;
 use crate::protocol::message::{Key, Owner};
-use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::quorum::NodeSet;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Validity;
 
@@ -16,25 +16,35 @@ impl Lease {
     /// Whether a write in flight may create the key again after it was deleted. That is so if the deleted key can have
     /// come from another write: a queue's reservation, or a claim that healed the node.
     pub fn may_be_rewritten(&self) -> bool {
-        self.reserved_by.is_some() || self.doubts.iter().any(Doubt::may_be_rewritten)
+        self.reserved_by.is_some()
+            || !self.queue_entries.is_empty()
+            || self.doubts.iter().any(Doubt::may_be_rewritten)
     }
 
-    /// The node on which the owner may still have a queue entry. A claim does not remove the entry, and a waiter may
-    /// claim before the node has reserved the key for it.
-    pub fn queue_entry(&self) -> Option<NodeId> {
-        self.reserved_by.filter(|_| !self.has_left_queue)
+    /// The nodes on which the owner may still have a queue entry: from its wait, since a claim does not remove the entry,
+    /// or from healing.
+    pub fn queue_entries(&self) -> NodeSet {
+        self.queue_entries
     }
 
-    /// The node has confirmed that it removed the [`Lease::queue_entry`].
-    pub fn handle_left_queue(&mut self) {
-        self.has_left_queue = true;
+    /// Stops the healing of the current round, so that no new write or queue entry keeps the lease from becoming
+    /// [portable](Lease::is_portable). Call it before removing the [`Lease::queue_entries`].
+    pub fn stop_healing(&mut self) {
+        self.unsent = NodeSet::EMPTY;
+        self.healing.due = NodeSet::EMPTY;
+        self.healing.done = self.params.quorum.all();
+    }
+
+    /// These nodes have confirmed that they removed their [`Lease::queue_entries`].
+    pub fn handle_left_queues(&mut self, nodes: NodeSet) {
+        self.queue_entries = self.queue_entries - nodes;
     }
 
     /// Whether the lease can be resumed without knowing its original deadline, for example on another machine. This
     /// requires that the key cannot be written again after it has expired: no write is in flight, and the owner has no
     /// queue entry that could get a hand-over.
     pub fn is_portable(&self) -> bool {
-        self.is_answered() && self.queue_entry().is_none()
+        self.is_answered() && self.queue_entries.is_empty()
     }
 
     /// Whether a node may have this owner's key without a grant that counted. A resume then counts no node in its restart
@@ -45,9 +55,7 @@ impl Lease {
 
     /// Ends the lease without releasing it, for a transfer to another process.
     pub fn transfer(&mut self) {
-        self.phase = Phase::Over(End::Transferred);
-        self.unsent = NodeSet::EMPTY;
-        self.event = None;
+        self.end_without_release(End::Transferred);
     }
 
     /// Starts resuming a lease from another process, with an extension on all nodes. The lease is held if Q nodes
@@ -87,6 +95,6 @@ impl Lease {
         }
         self.phase = Phase::Held(validity);
         self.event = Some(Event::Held(validity));
-        self.heal(ttl);
+        self.heal();
     }
 }

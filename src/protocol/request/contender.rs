@@ -283,7 +283,13 @@ impl Contender {
             return;
         };
         let params = spec.params(role, host);
-        let options = spec.options(role, host);
+        let mut options = spec.options(role, host);
+        // Only a first attempt, which leaves time for a full round from the queue.
+        if self.acquisition.is_first_attempt()
+            && self.acquisition.would_queue(host.now().after(params.timeouts.reply))
+        {
+            options.skipped = host.slow_nodes();
+        }
         // The clock is read last, so that the preparation does not shorten the validity.
         let mut lease = Lease::acquire(params, key, owner, asking, options, host.now());
         if let Role::Reader { gate, .. } = role {
@@ -345,15 +351,18 @@ impl Contender {
             self.activity = Activity::Stopped;
             return false;
         }
+        let has_time = host.now().after(spec.params.timeouts.reply) < self.acquisition.deadline();
         match (queued.poll_event(), role) {
             (None, _) => return false,
-            (Some(WaiterEvent::Claim(reservation)), _) => match queued.claim(reservation, spec, role, host) {
-                Some(lease) => {
-                    self.activity = Activity::Claiming;
-                    host.start_lease(self.index, lease, None);
+            (Some(WaiterEvent::Claim(reservation)), _) => {
+                match queued.claim(reservation, has_time, spec, role, host) {
+                    Some(lease) => {
+                        self.activity = Activity::Claiming;
+                        host.start_lease(self.index, lease, None);
+                    }
+                    None => self.activity = Activity::Stopped,
                 }
-                None => self.activity = Activity::Stopped,
-            },
+            }
             (Some(WaiterEvent::Queued { place, dropped }), _) => {
                 queued.join_cohort(&place, dropped, host);
                 self.acquisition.handle_queued(queued.waiter.node(), place.holder);

@@ -3,7 +3,7 @@
 use crate::protocol::lease::{Lease, Options};
 use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::quorum::NodeId;
+use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::RoundTrip;
@@ -48,6 +48,9 @@ pub trait Host: NodeStates {
 
     /// The round-trip estimate of the slowest usable node.
     fn slowest(&self) -> RoundTrip;
+
+    /// The nodes that are [much slower](crate::protocol::wait_queue::slow_nodes) than a quorum.
+    fn slow_nodes(&self) -> NodeSet;
 
     /// The nodes that may host the key's wait queue, in order of preference. `None` if the client does not use queues.
     fn ranks(&self, key: &Key) -> Option<Ranks>;

@@ -158,10 +158,12 @@ impl Queued {
         host.cohorts(|cohorts| cohorts.handle_poll(&mut self.waiter, result, now));
     }
 
-    /// Creates the lease with which the waiter acquires the key now that its turn has come.
+    /// Creates the lease with which the waiter acquires the key now that its turn has come. `has_time` means that
+    /// the wait leaves time for another claim.
     pub(super) fn claim(
         &mut self,
         reservation: Reservation,
+        has_time: bool,
         spec: &Spec,
         role: Role<'_>,
         host: &mut impl Host,
@@ -171,6 +173,10 @@ impl Queued {
         host.cohorts(|cohorts| cohorts.handle_claim(&self.waiter, now));
         let params = spec.params(role, host);
         let mut options = spec.options(role, host);
+        // A later claim waits for all nodes, in case it needs the slow ones.
+        if has_time && !self.waiter.has_failed_claim() {
+            options.skipped = host.slow_nodes();
+        }
         if !self.waiter.waits_for_turns() {
             options.reservation = Some(reservation);
             let key = self.waiter.key().clone();

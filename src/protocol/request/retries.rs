@@ -1,4 +1,5 @@
-//! Repeats a round immediately if it failed only because connections broke or stalled.
+//! Repeats a round immediately if it failed only because connections broke or stalled, or an extension because
+//! nodes lacked the key.
 
 use std::time::Duration;
 
@@ -53,10 +54,38 @@ impl Retries {
         let suspect: NodeSet = cut.filter(|node| nodes.is_suspect(*node)).collect();
         let deadline = round.started().after(timeouts.limit.unwrap_or_default());
         if now < deadline && quorum.is_reached_by(usable | suspect) {
-            let pause = (now.since(round.started()) / 8).clamp(MIN_RECHECK, MAX_RECHECK);
-            return Retry::CheckAt(now.after(pause).min(deadline));
+            return recheck(round, deadline, now);
         }
         self.0 += 1;
         Retry::No
     }
+
+    /// Like [`Retries::after`], for an unconfirmed extension. That is also repeated once the lease has
+    /// [healed](crate::protocol::lease) enough nodes, which it does when a quorum has replied.
+    pub fn after_extension(
+        &mut self,
+        round: &Round,
+        quorum: Quorum,
+        timeouts: Timeouts,
+        nodes: &impl NodeStates,
+        now: Instant,
+    ) -> Retry {
+        let replied = round.with_key() | round.denied();
+        if self.0 < MAX_RETRIES && !round.denied().is_empty() {
+            if quorum.is_reached_by(replied) {
+                self.0 += 1;
+                return Retry::Now;
+            }
+            let deadline = round.started().after(timeouts.longest());
+            if now < deadline && quorum.is_reached_by(replied | round.pending()) {
+                return recheck(round, deadline, now);
+            }
+        }
+        self.after(round, quorum, timeouts, nodes, now)
+    }
+}
+
+fn recheck(round: &Round, deadline: Instant, now: Instant) -> Retry {
+    let pause = (now.since(round.started()) / 8).clamp(MIN_RECHECK, MAX_RECHECK);
+    Retry::CheckAt(now.after(pause).min(deadline))
 }

@@ -9,4 +9,5 @@ pub mod contended_keys;
 pub mod pacer;
 pub mod rank;
 pub mod signal;
+pub mod slow_nodes;
 pub mod waiter;

@@ -21,6 +21,12 @@ pub const MAX_QUEUED_WAITERS: u64 = 100_000;
 /// continues.
 pub const MAX_SKIPPED_ENTRIES: u64 = 50;
 
+/// The shortest TTL of a reservation, unless the lock's own TTL is less than twice that.
+pub const MIN_RESERVATION: Duration = Duration::from_millis(500);
+
+/// The position of a holder that queues to get its key back on a node. It is ahead of every waiter's.
+pub const HOLDER_SCORE: u64 = 0;
+
 /// A hash of a node's marker. It identifies the node to all clients, however they spell its address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct NodeName(u64);
@@ -125,6 +131,14 @@ impl Ranks {
         self
     }
 
+    /// Returns the ranking with the `slow` nodes last. They stay in it, because other clients may queue there.
+    pub fn avoiding(mut self, slow: NodeSet) -> Self {
+        if !slow.is_empty() {
+            self.nodes[..usize::from(self.count)].sort_by_key(|node| slow.contains(*node));
+        }
+        self
+    }
+
     /// The nodes, the best first.
     pub fn as_slice(&self) -> &[NodeId] {
         &self.nodes[..usize::from(self.count)]
@@ -196,7 +210,7 @@ impl QueueNodes {
 /// gives a busy waiter time to claim, while a hung waiter does not block the others for long.
 pub fn hand_over(worst_round_trip: Duration, ttl: Ttl) -> Ttl {
     let wanted = worst_round_trip.saturating_mul(4).saturating_add(Duration::from_millis(200));
-    Ttl::unchecked(wanted.max(Duration::from_millis(500)).min(ttl.duration() / 2))
+    Ttl::unchecked(wanted.max(MIN_RESERVATION).min(ttl.duration() / 2))
 }
 
 #[cfg(test)]

@@ -4,11 +4,11 @@ use std::future::poll_fn;
 
 use super::Driver;
 use crate::protocol::message::{Auxiliary, Reply};
-use crate::protocol::quorum::NodeSet;
+use crate::protocol::primitives::nodes_where;
 use crate::runtime::broadcast::Broadcast;
 
 impl Driver {
-    /// Tries to make the lease [portable](crate::protocol::lease::Lease::is_portable): removes its queue entry, and
+    /// Tries to make the lease [portable](crate::protocol::lease::Lease::is_portable): removes its queue entries, and
     /// waits for the replies to its writes.
     ///
     /// # Cancellation safety
@@ -18,15 +18,15 @@ impl Driver {
         let shared = self.shared.clone();
         let timeout = shared.timeouts().reply;
         let deadline = shared.clock.now().after(timeout);
-        if let Some(node) = self.lease.queue_entry() {
+        self.lease.stop_healing();
+        let nodes = self.lease.queue_entries();
+        if !nodes.is_empty() {
             let request =
                 Auxiliary::LeaveQueue { owner: self.lease.owner(), client: shared.wakeups.client() };
-            let leaving = Broadcast::send(&shared, NodeSet::from_iter([node]), self.lease.key(), request);
+            let leaving = Broadcast::send(&shared, nodes, self.lease.key(), request);
             tokio::select! {
                 biased;
-                replies = leaving.all() => if replies.iter().any(Reply::is_granted) {
-                    self.lease.handle_left_queue();
-                },
+                replies = leaving.all() => self.lease.handle_left_queues(nodes_where(&replies, Reply::is_granted)),
                 // The script's first use on a server takes a second round trip.
                 () = shared.clock.sleep_until(deadline.after(timeout)) => {}
             }

@@ -106,11 +106,11 @@ impl Wake for ReplyWaker {
     }
 }
 
-/// Releases a lease that is still valid although its holder was told that it had expired. Returns whether it did so.
+/// Stops renewing a lease that is still valid although its holder was told that it had expired. Returns whether it did so.
 fn give_up(driver: &mut Driver, now: Instant) -> bool {
     let gives_up = driver.watched().view().is_outlived_by(driver.lease(), now);
     if gives_up {
-        driver.abandon();
+        driver.mutate(|lease, _| lease.forfeit());
     }
     gives_up
 }

@@ -5,13 +5,13 @@ use redquorum::{Lost, WithLockError};
 use super::*;
 use crate::runtime::support::cancelled_after;
 
-type Make<G> = fn(&Redlock) -> LockRequest<G>;
+pub(super) type Make<G> = fn(&Redlock) -> LockRequest<G>;
 
 /// Runs each check for each primitive.
 macro_rules! for_each_primitive {
     ($($check:ident)*) => { $(
         mod $check {
-            for_each_primitive!(@ $check,
+            super::for_each_primitive!(@ $check,
                 multi: |redlock| redlock.lock_all(["k", "a", "z"]),
                 semaphore: |redlock| redlock.semaphore("k", 2).acquire(),
                 read: |redlock| redlock.rw_lock("k").read(),
@@ -26,6 +26,7 @@ macro_rules! for_each_primitive {
         }
     )* };
 }
+pub(super) use for_each_primitive;
 
 for_each_primitive!(
     expires_unless_extended closure_is_renewed_until_a_loss wait_times_out cancellation_leaves_nothing

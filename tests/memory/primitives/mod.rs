@@ -5,6 +5,7 @@ mod common;
 mod election;
 mod holders;
 mod jobs;
+mod minority;
 mod multi;
 mod once;
 mod rw_lock;

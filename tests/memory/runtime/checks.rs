@@ -40,7 +40,10 @@ async fn the_loss_of_a_majority_is_reported_at_once() {
         restart(cluster.majority()).await;
 
         assert!(!guard.is_valid(), "{nodes} nodes, renewed: {is_renewed}");
-        assert_eq!((guard.lost().await, holders(&cluster)), (Lost::Forgotten, 0));
+        assert_eq!((guard.lost().await, holders(&cluster)), (Lost::Forgotten, nodes / 2));
+        drop(guard);
+        sleep(AT_ONCE).await;
+        assert_eq!(holders(&cluster), 0);
     }
 }
 
@@ -82,7 +85,7 @@ async fn restoring_keys_after_a_restart_does_not_extend_the_lock() {
 #[tokio::test(start_paused = true)]
 async fn restoring_a_lost_key_is_retried_until_a_quorum_replies() {
     let (cluster, _redlock, guard) = holding(3, false).await;
-    cluster.node(1).crash();
+    cluster.nodes()[1..].iter().for_each(MemoryNode::crash);
 
     restart(&cluster.nodes()[..1]).await;
     assert!(guard.is_valid() && cluster.node(0).holder(KEY).is_none());

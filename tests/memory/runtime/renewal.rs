@@ -138,8 +138,8 @@ async fn loss_is_reported_no_later_than_the_last_confirmed_expiry() {
     }
 }
 
-/// If a majority lacks the holder's value, the next renewal reports the loss and its reason. The client
-/// deletes its remaining keys, and does not touch another client's.
+/// If a majority lacks the holder's value, the next renewal reports the loss and its reason. The release
+/// deletes the remaining keys, and does not touch another client's.
 #[tokio::test(start_paused = true)]
 async fn a_key_missing_or_replaced_on_a_majority_is_a_loss_at_the_next_renewal() {
     for (rival, reason) in [(false, Lost::Forgotten), (true, Lost::TakenOver)] {
@@ -159,18 +159,18 @@ async fn a_key_missing_or_replaced_on_a_majority_is_a_loss_at_the_next_renewal()
         assert!(changed.elapsed() <= TTL / 3 + TICK, "{:?}", changed.elapsed());
         assert!(!guard.is_valid());
         sleep(TICK).await;
-        assert_eq!(cluster.node(2).holder(KEY), None);
-        assert_eq!(cluster.node(0).holder(KEY).is_some(), rival);
+        assert!(cluster.node(2).holder(KEY).is_some());
         nothing_is_sent(&cluster, "lost").await;
         // Which of the two errors is returned depends on which replies arrive first.
         let released = guard.release().await;
         assert!(matches!(released, Err(ReleaseError::TakenOver { .. } | ReleaseError::Expired { .. })));
+        assert_eq!(cluster.node(0).holder(KEY).is_some(), rival);
     }
 }
 
-/// Late replies can also prove a loss, before the next extension.
+/// An extension that cannot be confirmed waits for the reply that decides between healing and a loss.
 #[tokio::test(start_paused = true)]
-async fn replies_after_an_unconfirmed_extension_can_still_prove_a_loss() {
+async fn the_last_reply_to_an_extension_can_prove_a_loss() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let mut guard = redlock.acquire(KEY).await.unwrap();
     cluster.node(0).crash();
@@ -179,12 +179,8 @@ async fn replies_after_an_unconfirmed_extension_can_still_prove_a_loss() {
     cluster.node(1).forget(KEY);
     cluster.node(2).forget(KEY);
 
-    let first = guard.extend(TTL).await.unwrap_err();
-    assert!(matches!(first, ExtendError::Unconfirmed { .. }), "{first}");
-    sleep(Duration::from_millis(6)).await;
-
-    let second = guard.extend(TTL).await.unwrap_err();
-    assert!(matches!(second, ExtendError::Lost { .. }), "{second}");
+    let error = guard.extend(TTL).await.unwrap_err();
+    assert!(matches!(error, ExtendError::Lost { .. }), "{error}");
 }
 
 /// One renewal restores the key on nodes that lost it, or on which another client held it at first.

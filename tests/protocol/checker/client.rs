@@ -160,6 +160,8 @@ pub struct LeaseSummary {
     pub is_on_main_key: bool,
     /// Until when the holder relies on the lease.
     pub valid_until: Option<Instant>,
+    /// Whether it relies on that deadline although the lock was reported lost.
+    pub is_lost: bool,
     pub token: Option<FencingToken>,
 }
 
@@ -250,6 +252,7 @@ impl Client {
                 owner: lease.owner(),
                 is_on_main_key: *lease.key() == scope.key(),
                 valid_until: witness.acts_until,
+                is_lost: witness.works_after_loss,
                 token: lease.fencing_token(),
             })
         };
@@ -293,12 +296,17 @@ impl Client {
                 self.extensions -= 1;
                 effects.tell(|| format!("{} extends its lock", self.name()));
                 let ttl = scope.extension_ttl(self.extensions);
-                self.change(scope, 0, now, |lease, now| lease.extend(ttl, now));
+                if scope.clients[usize::from(self.number)].checks {
+                    self.change(scope, 0, now, Lease::check);
+                } else {
+                    self.change(scope, 0, now, |lease, now| lease.extend(ttl, now));
+                }
             }
             Stimulus::Drop => {
                 effects.tell(|| format!("{} lets go", self.name()));
                 // A writer releases its key before its gate.
                 for index in (0..LEASES).rev() {
+                    self.stop_work_after_loss(index);
                     self.change(scope, index, now, Lease::abandon);
                 }
                 self.abandon_request(scope, now, effects);
@@ -489,7 +497,9 @@ impl Client {
             effects.sights.add(Seen::RefusedAtGate);
         }
         if self.drivers[index].witness.round == Some(number) {
-            self.drivers[index].witness.answered.insert(node);
+            let witness = &mut self.drivers[index].witness;
+            witness.answered.insert(node);
+            witness.has_seen_key |= call.operation.extends() && reply.is_granted();
         }
         if weighed.is_granted() && call.operation.creates() {
             self.drivers[index].witness.granted.insert(node);
@@ -511,6 +521,10 @@ impl Client {
                 self.see_send(scope, index, owner, send.node, send.call, &send.operation, now, effects);
                 if releases && scope.swallows_release(self.drivers[index].witness.granted, send.node) {
                     continue;
+                }
+                if let Operation::Queue { key, .. } = &send.operation {
+                    effects.sights.add(Seen::HolderQueued);
+                    self.listen_as_holder(owner, key);
                 }
                 let purpose = if releases { Purpose::Release } else { Purpose::Lease(send.call) };
                 let hand_over = cleanup.as_ref().and_then(|cleanup| cleanup.hand_over_for(&send.operation));

@@ -55,6 +55,10 @@ counters! {
     Raised,
     /// A key was set again where it was missing.
     Healed,
+    /// An extension that was not confirmed set the key again.
+    HealedUnconfirmed,
+    /// A holder entered a queue to get its key back on a node.
+    HolderQueued,
     /// A lock was transferred to another process.
     Transferred,
     /// Another process resumed a lock.

@@ -13,7 +13,7 @@ use redquorum::protocol::message::{
     Auxiliary, ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply,
 };
 use redquorum::protocol::primitives::owner::OwnerKind;
-use redquorum::protocol::quorum::NodeId;
+use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::request::{Host, NodeStates, Observation, Request, Spec};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
@@ -163,6 +163,10 @@ impl Host for Actor<'_> {
         RoundTrip::default()
     }
 
+    fn slow_nodes(&self) -> NodeSet {
+        NodeSet::EMPTY
+    }
+
     fn ranks(&self, _: &Key) -> Option<Ranks> {
         self.scope.queue.then(|| self.scope.ranks())
     }
@@ -204,6 +208,7 @@ impl Host for Actor<'_> {
         if is_held && self.scope.has(Bug::WaitsHoldingLaterKey) {
             return;
         }
+        self.client.stop_work_after_loss(index);
         self.update_lease(index, {
             let now = self.now;
             move |lease| lease.abandon(now)
@@ -356,7 +361,8 @@ impl Client {
     /// Forgets a lease that is over. Its cleanups handle the replies to its release.
     pub(super) fn forget_ended_lease(&mut self, index: usize, now: Instant) {
         let driver = &mut self.drivers[index];
-        if let Some(lease) = driver.lease.take_if(|lease| lease.end().is_some()) {
+        let has_guard = driver.witness.works_after_loss;
+        if let Some(lease) = driver.lease.take_if(|lease| lease.end().is_some() && !has_guard) {
             self.requester.cohorts.get().forget_lease(&lease, now);
         }
         if driver.lease.is_none() {
@@ -366,6 +372,11 @@ impl Client {
             self.resumed = None;
             self.withheld.clear();
         }
+    }
+
+    /// Listens for the wake-ups of a holder that enters a queue.
+    pub(super) fn listen_as_holder(&mut self, owner: Owner, key: &Key) {
+        self.requester.cohorts.get().listen(owner, key.clone());
     }
 
     /// Records a node's reply to the probe of the slots, and passes the replies on once all have arrived.

@@ -122,7 +122,7 @@ impl Client {
                 lease.handle_answer(granted, now);
             }
             Some(Bug::AbsentCounts) if absent => lease.handle_answer(granted, now),
-            Some(Bug::HealsExpired | Bug::HealsUnconfirmed) if absent => {
+            Some(Bug::HealsExpired | Bug::HealsAtOnce) if absent => {
                 lease.handle_answer(answer, now);
                 self.heal_regardless(scope, index, node, now, effects);
             }

@@ -41,6 +41,14 @@ pub struct Holding {
 }
 
 impl Node {
+    /// Subscribes the clients that have not left to their wake-ups, as they do when they connect.
+    pub fn subscribe_clients(&mut self, scope: &Scope) {
+        let clients = (0..scope.clients.len()).map(|client| Scope::client_id(client as u8));
+        for client in clients.filter(|client| scope.queue && !self.gone.contains(client)) {
+            self.store.subscribe(client);
+        }
+    }
+
     /// Executes an operation. `late` means that it was in flight for more than a step. Returns the reply, and the
     /// invariant that was violated, if any: for example, a command must not change another owner's key, or shorten the
     /// TTL of its own.
@@ -111,7 +119,9 @@ impl Node {
         match (fault, self.holdings(scope, step).first()) {
             (Fault::Restart, _) => self.present = self.present.restarted(step, true),
             (Fault::Wipe, _) => {
-                *self = Self { present: self.present.restarted(step, false), ..Self::default() }
+                let gone = std::mem::take(&mut self.gone);
+                *self = Self { present: self.present.restarted(step, false), gone, ..Self::default() };
+                self.subscribe_clients(scope);
             }
             (Fault::Revocation, Some(Holding { owner, .. })) => {
                 let request = Auxiliary::Revoke(owner.to_hex().into());

@@ -34,6 +34,8 @@ pub struct Program {
     /// How many attempts it may make, each with a new owner.
     pub tries: u8,
     pub extensions: u8,
+    /// Whether its extensions are the checks of a lock that is not renewed.
+    pub checks: bool,
     /// Whether it may transfer its lock to another process, and whether that has the same clock.
     pub transfers: Option<Clocks>,
     /// Whether it resumes a transferred lock instead of acquiring one.
@@ -51,6 +53,7 @@ impl Program {
         Self {
             tries,
             extensions: 0,
+            checks: false,
             transfers: None,
             resumes: false,
             waits: false,

@@ -61,10 +61,22 @@ const TWO_KEYS: Scope = Scope {
 };
 
 const EXTENDS: Program = Program { extensions: 1, ..ONCE };
+const CHECKS: Program = Program { checks: true, ..EXTENDS };
 const EXTENDS_TWICE: Program = Program { extensions: 2, ..ONCE };
 const EXTENDS_AND_HANDS_ON: Program = Program { extensions: 1, ..TRANSFERS };
 const TRANSFERS: Program = Program { transfers: Some(Clocks::Same), ..ONCE };
 const SENDS_AWAY: Program = Program { transfers: Some(Clocks::Different), ..ONCE };
+
+/// A lock may be on two nodes of three when one of them restarts.
+const BARE_QUORUM: Scope = Scope {
+    name: "lost before its deadline",
+    clients: &[CHECKS, TWICE],
+    steps: 0,
+    life: 2,
+    wipes: 1,
+    is_coarse: true,
+    ..CALM
+};
 
 /// All scopes, each with the events that must occur in it.
 pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
@@ -202,7 +214,22 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
             },
             vec![Transferred, Resumed, Exhausted],
         ),
+        (BARE_QUORUM, vec![Held, ExtensionLost]),
+        (
+            Scope { name: "healed without a confirmation", clients: &[EXTENDS_TWICE, ONCE], ..BARE_QUORUM },
+            vec![HealedUnconfirmed, Extended],
+        ),
         (Scope { name: "in the queue", ..queue }, vec![HandedOver, VoteFound, DeadPassedOver]),
+        (
+            Scope {
+                name: "the holder queues",
+                clients: &[EXTENDS, WAITS],
+                steps: 1,
+                queue: true,
+                ..BARE_QUORUM
+            },
+            vec![HolderQueued, Extended, HandedOver],
+        ),
         (
             Scope { name: "hand-over in place of the release", hands_over_at_once: true, ..queue },
             vec![HandedOver, VoteFound, DeadPassedOver],
@@ -291,7 +318,8 @@ pub fn bugs() -> Vec<(Bug, Scope)> {
         (ExtensionShortens, extended),
         (LivesAreSet, extended),
         (AsksForLess, extended),
-        (HealsUnconfirmed, extended),
+        (HealsAtOnce, extended),
+        (LossReleasesKeys, BARE_QUORUM),
         (ExtendsAfterRelease, CALM),
         (ExtensionFromReplies, alone),
         (AsksTwice, CALM),

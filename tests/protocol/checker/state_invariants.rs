@@ -83,7 +83,11 @@ impl World {
                 } else if scope.reads(holder) && scope.reads(other) {
                     sights.add(Seen::TwoReaders);
                 } else {
-                    self.demand(Invariant::MutualExclusion, || {
+                    let invariant = match lease.is_lost || other_lease.is_lost {
+                        true => Invariant::ShownDeadlineHolds,
+                        false => Invariant::MutualExclusion,
+                    };
+                    self.demand(invariant, || {
                         Err(format!("{} and {} both hold the lock", name(holder), name(other)))
                     })?;
                 }

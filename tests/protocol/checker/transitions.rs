@@ -160,10 +160,7 @@ impl Transitions {
     /// A node in its initial state.
     pub fn new_node(&mut self) -> u32 {
         let mut node = Node::default();
-        if self.scope.queue {
-            (0..self.scope.clients.len())
-                .for_each(|client| node.store.subscribe(Scope::client_id(client as u8)));
-        }
+        node.subscribe_clients(&self.scope);
         self.keep_node(node, NodeOrigin::Empty, 0)
     }
 

@@ -1,6 +1,6 @@
 //! An independent record of what happened to a client's lease, and the simulation's invariants checked against it.
 
-use redquorum::protocol::lease::{Event, Failure, Lease, NotExtended};
+use redquorum::protocol::lease::{End, Event, Failure, Lease, NotExtended};
 use redquorum::protocol::message::{CallId, Operation, Owner};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::request::Request;
@@ -13,6 +13,7 @@ use super::coverage::Seen;
 use super::scope::{Scope, name, number_of};
 use super::trace;
 use crate::simulation::checks::invariants::{self, Invariant, require};
+use crate::simulation::injection::bugs::Bug;
 use crate::simulation::workload::primitives::exclusive_form;
 
 /// What happened to a client's lease, recorded apart from the lease's own state.
@@ -20,6 +21,8 @@ use crate::simulation::workload::primitives::exclusive_form;
 pub struct Witness {
     /// Until when its holder relies on the lock.
     pub acts_until: Option<Instant>,
+    /// Whether the lock was reported lost, and its holder still has the guard. It may work until `acts_until`.
+    pub works_after_loss: bool,
     /// The nodes whose grant of a set or claim counted.
     pub granted: NodeSet,
     /// The current round. The next three fields are the nodes that it was sent to, that have replied or were
@@ -28,6 +31,8 @@ pub struct Witness {
     pub asked: NodeSet,
     pub answered: NodeSet,
     pub confirmed: NodeSet,
+    /// Whether a node still had the owner in the current round, even if it may not vote.
+    pub has_seen_key: bool,
 }
 
 impl Client {
@@ -50,7 +55,7 @@ impl Client {
         let same_round = witness.round == Some(call) && !heals;
         if witness.round != Some(call) && !operation.releases() {
             witness.round = Some(call);
-            (witness.asked, witness.answered, witness.confirmed) = Default::default();
+            (witness.asked, witness.answered, witness.confirmed, witness.has_seen_key) = Default::default();
         }
         if operation.releases() {
             self.released |= 1 << number_of(owner);
@@ -77,11 +82,14 @@ impl Client {
                 Invariant::HealsOnlyWhileValid,
                 invariants::heals_only_while_valid(now, witness.acts_until),
             );
-            let confirmed = witness.confirmed.len();
-            let enough = confirmed >= scope.quorum().fewest();
+            if !scope.quorum().is_reached_by(witness.confirmed) {
+                effects.sights.add(Seen::HealedUnconfirmed);
+            }
+            let answered = witness.answered;
+            let enough = witness.has_seen_key && scope.quorum().is_reached_by(answered);
             effects.demand(
                 Invariant::HealsAfterQuorum,
-                require(enough, || format!("{who} heals when {confirmed} nodes have confirmed")),
+                require(enough, || format!("{who} heals after the replies of {answered:?}")),
             );
             return;
         }
@@ -133,8 +141,26 @@ impl Client {
         );
     }
 
-    /// Records the validity that the lease reports, and checks each change.
+    /// The holder of a lost lock drops its guard.
+    pub(super) fn stop_work_after_loss(&mut self, index: usize) {
+        let witness = &mut self.drivers[index].witness;
+        if std::mem::take(&mut witness.works_after_loss) {
+            witness.acts_until = None;
+        }
+    }
+
+    /// Records the validity that the lease reports, and checks each change. A loss does not take back a deadline.
     pub(super) fn see_validity(&mut self, scope: &Scope, index: usize, now: Instant, effects: &mut Effects) {
+        let driver = &mut self.drivers[index];
+        if let (Some(lease), Some(_)) = (&mut driver.lease, driver.witness.acts_until)
+            && matches!(lease.end(), Some(End::Lost | End::TakenOver))
+        {
+            driver.witness.works_after_loss = true;
+            if scope.has(Bug::LossReleasesKeys) {
+                lease.abandon(now);
+            }
+            return;
+        }
         let told =
             self.drivers[index].lease.as_ref().and_then(Lease::validity).map(|validity| validity.until());
         let (old, new) =

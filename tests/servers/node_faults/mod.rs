@@ -3,6 +3,7 @@
 mod data_loss;
 mod different_ttls;
 mod full_nodes;
+mod minority;
 mod replicas;
 mod restart_delay;
 mod servers;

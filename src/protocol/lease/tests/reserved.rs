@@ -292,7 +292,10 @@ fn a_release_that_finds_a_waiter_is_confirmed() {
 fn a_waiters_lease_is_portable_only_after_it_has_left_the_queue() {
     let mut lease = claim(false);
     round_trip(&mut lease, at(0), &Reply::Granted, at(1));
-    assert_eq!((lease.queue_entry(), lease.is_portable()), (Some(NodeId::new(VOTER)), false));
-    lease.handle_left_queue();
-    assert_eq!((lease.queue_entry(), lease.is_portable()), (None, true));
+    assert_eq!(
+        (lease.queue_entries(), lease.is_portable()),
+        (NodeSet::from_iter([NodeId::new(VOTER)]), false)
+    );
+    lease.handle_left_queues(lease.queue_entries());
+    assert_eq!((lease.queue_entries(), lease.is_portable()), (NodeSet::EMPTY, true));
 }

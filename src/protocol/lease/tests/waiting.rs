@@ -152,10 +152,10 @@ fn a_lease_is_renewed_sooner_while_another_owner_has_one_of_its_nodes() {
     let held_by = |value| Reply::Held(Holder { value, remaining: None });
     let waiter = held_by(HolderValue::Owner(Owner::from_bytes([7; 16])));
     for (replies, next) in [
-        (vec![waiter.clone()], 1_300),
-        (vec![Reply::Absent, waiter.clone()], 1_300),
+        (vec![waiter.clone()], 1_200),
+        (vec![Reply::Absent, waiter.clone()], 1_200),
         (vec![Reply::Absent, Reply::Granted], 4_000),
-        (vec![held_by(HolderValue::read(b"foreign"))], 4_000),
+        (vec![held_by(HolderValue::read(b"foreign"))], 1_200),
     ] {
         let (mut lease, mut sends) = extending(3, at(1_000));
         answer_all(&mut lease, &sends[..2], &Reply::Granted, at(1_001));
@@ -169,8 +169,4 @@ fn a_lease_is_renewed_sooner_while_another_owner_has_one_of_its_nodes() {
         round_trip(&mut lease, at(next), &Reply::Granted, at(next + 1));
         assert!(!lease.is_displaced());
     }
-
-    let (mut lease, sends) = extending(3, at(1_000));
-    answer(&mut lease, &sends[0], waiter, at(1_001));
-    assert!(!lease.is_displaced(), "an unconfirmed extension has its own retries");
 }

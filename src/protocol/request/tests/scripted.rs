@@ -134,6 +134,10 @@ impl Host for Client {
         (!self.disconnected.contains(node)).then_some(self.eligibility)
     }
 
+    fn slow_nodes(&self) -> crate::protocol::quorum::NodeSet {
+        Default::default()
+    }
+
     fn slowest(&self) -> RoundTrip {
         self.slowest
     }

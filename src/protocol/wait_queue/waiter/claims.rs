@@ -10,6 +10,7 @@ use crate::protocol::quorum::NodeId;
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
+use crate::protocol::wait_queue::rank::HOLDER_SCORE;
 
 /// The TTL of the first waiter's reservation while the lock is blocked by a key without a TTL. The waiter then claims
 /// only every [`NO_TTL_CLAIM_INTERVAL`], and the reservation must outlast that.
@@ -68,9 +69,9 @@ impl Waiter {
     /// `surrender`.
     ///
     /// - On the best reachable node, the waiter keeps its reservation and retries.
-    /// - If a holder outlasts the retry, the waiter *yields*: it stays first in the queue, but leaves the key free
-    ///   between its claims. A reservation would keep the holder from restoring its key on this node for as long as
-    ///   anyone waits, and the lock would survive one failure fewer.
+    /// - If a holder outlasts the retry, the waiter *yields*: it stays first in the queue, but gives up the key
+    ///   between its claims. The key goes to the holder if that has queued for it, and otherwise stays free for a holder
+    ///   that cannot queue. A reservation would keep the holder off this node for as long as anyone waits.
     /// - On any other node, it gives the reservation up without a hand-over, backs off, and re-enters on the best node.
     /// - After many claims that show no holder, it gives the reservation up with probability ½, even on the best node.
     ///   Two clients that disagree on the best node would otherwise block each other with their reservations forever.
@@ -102,7 +103,7 @@ impl Waiter {
             if self.should_yield(claim_failure) {
                 self.state = State::Wanting(Want::Yield);
                 // Without a score, the waiter got its reservation on arrival, so all others came later.
-                self.score.get_or_insert(0);
+                self.score.get_or_insert(HOLDER_SCORE + 1);
             }
             return;
         }
@@ -120,13 +121,18 @@ impl Waiter {
         }
     }
 
+    pub fn has_failed_claim(&self) -> bool {
+        self.failed_claims.count > 0 || self.failed_claims.without_holder > 0 || self.has_withheld_slots()
+    }
+
     /// Whether so many claims have failed that a release in flight is no longer the likely cause.
     pub(super) fn is_outlasted(&self) -> bool {
         self.failed_claims.count >= CLAIMS_BEFORE_YIELDING
     }
 
-    fn should_yield(&self, ClaimFailure { holder, endless, remaining, .. }: ClaimFailure) -> bool {
-        let stays = holder && remaining.is_none_or(|left| left > self.settings.hand_over.duration());
+    fn should_yield(&self, ClaimFailure { refused, endless, remaining, .. }: ClaimFailure) -> bool {
+        // One refusal is enough: the holder's other nodes may be down, which is when it needs this one most.
+        let stays = refused && remaining.is_none_or(|left| left > self.settings.hand_over.duration());
         stays && !endless && self.is_outlasted() && self.semaphore().is_none()
     }
 

@@ -88,7 +88,7 @@ fn claims_until_it_yields(waiter: &mut Waiter, failure: ClaimFailure) -> Option<
         waiter.supply(owner(claims + 1), false, true, at(3));
         let (call, operation) = drain(waiter, C1, at(3)).pop()?;
         if let Operation::Queue { yields: true, rename_from, score, .. } = operation {
-            assert_eq!((rename_from, score), (Some(owner(claims)), Some(0)), "it stays first");
+            assert_eq!((rename_from, score), (Some(owner(claims)), Some(1)), "only the holder is before it");
             return Some((claims, call));
         }
         waiter.handle_reply(call, C1, Reply::Reserved, at(4));

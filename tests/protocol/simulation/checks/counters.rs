@@ -60,6 +60,14 @@ counters! {
     ReleaseAbandoned,
     /// An extension set the key again on a node that had lost it.
     HealedByExtension,
+    /// An extension that was not confirmed set the key again.
+    HealedUnconfirmed,
+    /// A holder entered a node's queue to get its key back there.
+    HolderQueued,
+    /// A renewed lock was won against a rival, and only a minority failed.
+    RaceWon,
+    /// A holder went on working after its lock was reported lost.
+    WorkedAfterLoss,
     /// An extension's quorum came after the old deadline.
     ExtensionTooLate,
     /// An extension was not confirmed, and the old validity remained.

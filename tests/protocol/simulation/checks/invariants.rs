@@ -25,6 +25,8 @@ pub type Finding = Result<(), String>;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Invariant {
     MutualExclusion,
+    ShownDeadlineHolds,
+    RenewedLockSurvives,
     ValidityIsCovered,
     MinimumValidity,
     OnlyGrantsCount,
@@ -112,6 +114,25 @@ pub fn mutual_exclusion(world: &World, driver: usize) -> Finding {
         world.holders.iter().copied().find(|other| *other != driver && same_key(*other) && holds(*other));
     let owner = |driver: usize| world.drivers[driver].owner;
     rival.map_or(Ok(()), |rival| Err(format!("o{} and o{} are both valid", owner(driver), owner(rival))))
+}
+
+/// Rule 8: until a guard is released, dropped or transferred, nobody else acquires before any deadline that it has shown,
+/// even if it has reported a loss since.
+pub fn shown_deadline_holds(world: &World, driver: usize) -> Finding {
+    let own = &world.owners[world.drivers[driver].owner];
+    for lost in world.lost_early.iter().map(|lost| &world.drivers[*lost]) {
+        let other = &world.owners[lost.owner];
+        let excludes = other.key == own.key && !(other.is_reader && own.is_reader);
+        let works = lost.shown_until.is_some_and(|until| world.client_now(lost.client) < until);
+        let is_excused = world.is_excused(lost.client) || world.is_excused(own.client);
+        require(!(excludes && works) || is_excused, || {
+            format!(
+                "o{} is valid before the deadline that o{} has shown",
+                world.drivers[driver].owner, lost.owner
+            )
+        })?;
+    }
+    Ok(())
 }
 
 /// Rule 1: the validity never ends after the keys of a quorum. Q nodes really keep the key for this owner until the
@@ -329,11 +350,14 @@ pub fn heals_only_while_valid(now: Instant, valid_until: Option<Instant>) -> Fin
     require(valid_until.is_some_and(|until| now < until), || "healed while nobody may act".into())
 }
 
-/// Rule 7: a missing key is set again only after Q nodes have said, in this same extension, that they still have the
-/// owner.
+/// Rule 7: a missing key is set again only after Q nodes have replied to this same extension, and one of them still has
+/// the owner.
 pub fn heals_after_quorum(round: &RoundWitness, quorum: Quorum) -> Finding {
-    let confirmed = round.kind == RoundKind::Extend && quorum.is_reached_by(round.granted);
-    require(confirmed, || format!("healed where only {:?} were known to carry it", round.granted))
+    let may_heal =
+        round.kind == RoundKind::Extend && quorum.is_reached_by(round.replied) && !round.with_key.is_empty();
+    require(may_heal, || {
+        format!("healed after replies of {:?}, of which {:?} carry it", round.replied, round.with_key)
+    })
 }
 
 /// Rule 2: nothing that would extend a key is sent for an owner whose release has begun.

@@ -226,7 +226,7 @@ impl World {
         // A waiter that claimed before its turn may have won on the other nodes. While it holds the lock, the
         // reservation delays nobody.
         let is_holder = self.holders.iter().any(|driver| self.drivers[*driver].owner == voted);
-        if self.plan.calm && !is_holder {
+        if self.plan.calm && !is_holder && !self.owners[voted].has_queued_as_holder {
             self.demand(Invariant::VotesAreUsed, queue_invariants::votes_are_used(Some(voted), node));
         }
     }

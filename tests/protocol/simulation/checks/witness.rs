@@ -31,6 +31,8 @@ pub struct OwnerWitness {
     pub is_reader: bool,
     /// The waiter whose owner it is or was.
     pub waiter: Option<usize>,
+    /// Whether it has entered a queue as the holder, to get its key back on that node.
+    pub has_queued_as_holder: bool,
     /// Whether one of its wake-ups was lost.
     pub wake_lost: bool,
     /// Whether it was ever turned into parts.
@@ -105,6 +107,9 @@ pub struct RoundWitness {
     pub granted: NodeSet,
     /// The nodes that still had this owner, whether their grants count or not.
     pub still: NodeSet,
+    /// The nodes that said whether they have this owner, even after a timeout, and those among them that have it.
+    pub replied: NodeSet,
+    pub with_key: NodeSet,
     /// The grants of the claims before a raise.
     pub claimed: NodeSet,
     /// The nodes on which another owner held the key, those whose fencing counter was exhausted, and those whose grants
@@ -155,6 +160,7 @@ impl OwnerWitness {
             client,
             is_reader: false,
             waiter: None,
+            has_queued_as_holder: false,
             wake_lost: false,
             is_transferred: false,
             revoked: None,
@@ -188,6 +194,8 @@ impl RoundWitness {
             refused: NodeSet::EMPTY,
             granted: NodeSet::EMPTY,
             still: NodeSet::EMPTY,
+            replied: NodeSet::EMPTY,
+            with_key: NodeSet::EMPTY,
             claimed: NodeSet::EMPTY,
             held: NodeSet::EMPTY,
             spent: NodeSet::EMPTY,
@@ -318,6 +326,9 @@ impl World {
             self.demand(Invariant::HealsOnlyWhileValid, finding);
             let Driver { ref round, client, .. } = self.drivers[driver];
             let finding = invariants::heals_after_quorum(round, self.plan.quorums[client]);
+            if !self.plan.quorums[client].is_reached_by(round.granted) {
+                self.counters.add(Seen::HealedUnconfirmed);
+            }
             self.demand(Invariant::HealsAfterQuorum, finding);
         }
     }
@@ -397,6 +408,12 @@ impl World {
             } else if round.decided || !of_round {
                 self.counters.add(Seen::StragglingGrant);
             }
+        }
+        if of_round && (granted || reply.denies_ownership()) {
+            round.replied.insert(NodeId::new(node));
+        }
+        if of_round && granted {
+            round.with_key.insert(NodeId::new(node));
         }
         if of_round && *patient && !round.decided && matches!(reply, Reply::Held(_)) {
             // This reply is not final: the node may be asked again.

@@ -193,7 +193,8 @@ impl World {
     }
 
     pub fn request_timer(&mut self, task: usize) {
-        self.tasks[task].acquiring.timer = None;
+        // A timer that was replaced still fires, and must not set the later one a second time.
+        self.tasks[task].acquiring.timer.take_if(|at| *at <= self.now);
         let waiter = self.tasks[task].acquiring.waiter.filter(|waiter| self.waiters[*waiter].claim.is_none());
         let has_vote = waiter.is_some_and(|waiter| self.has_vote(waiter));
         self.drive(task, |request, host| request.handle_timeout(host));

@@ -30,7 +30,7 @@ impl World {
         let (quorum, timeouts, now) =
             (self.plan.quorums[client], self.plan.timeouts(), self.client_now(client));
         let round = self.drivers[driver].lease.round().clone();
-        let retry = extension.retries.after(&round, quorum, timeouts, &self.actor(task), now);
+        let retry = extension.retries.after_extension(&round, quorum, timeouts, &self.actor(task), now);
         let pause = match retry {
             Retry::CheckAt(at) => self.client_when(client, at).saturating_sub(self.now).max(1),
             Retry::Now | Retry::No => self.hold_time(task, driver),

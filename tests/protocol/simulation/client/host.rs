@@ -5,7 +5,7 @@ use redquorum::protocol::message::{
     ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Place,
 };
 use redquorum::protocol::primitives::owner::OwnerKind;
-use redquorum::protocol::quorum::NodeId;
+use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::request::{Host, NodeStates, Observation};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
@@ -26,6 +26,9 @@ use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::nodes::network::Purpose;
 use crate::simulation::workload::unpolled::Unpolled;
+
+/// A link with more than this per mille of the mean latency counts as slow.
+const SLOW_LINK: u64 = 1_120;
 
 /// The host of one task's request.
 pub struct Actor<'a> {
@@ -84,7 +87,13 @@ impl World {
     pub fn ranks(&self, client: usize, key: &Key) -> Ranks {
         let name = |node: usize| self.links[self.link_of(client, node)].name;
         let names: Vec<Option<NodeName>> = (0..self.plan.nodes).map(name).collect();
-        rank::rank(key, &names, self.plan.quorums[client])
+        rank::rank(key, &names, self.plan.quorums[client]).avoiding(self.slow_nodes(client))
+    }
+
+    /// The nodes that a client takes for slow. Clients disagree, except in histories that check the order of the queue.
+    fn slow_nodes(&self, client: usize) -> NodeSet {
+        let is_slow = |node: &NodeId| self.links[self.link_of(client, node.index())].speed > SLOW_LINK;
+        self.plan.quorums[client].all().filter(is_slow).filter(|_| !self.plan.calm).collect()
     }
 
     /// A client learns the name of a node.
@@ -228,6 +237,10 @@ impl Host for Actor<'_> {
 
     fn slowest(&self) -> RoundTrip {
         RoundTrip::default()
+    }
+
+    fn slow_nodes(&self) -> NodeSet {
+        self.world.slow_nodes(self.client)
     }
 
     fn ranks(&self, key: &Key) -> Option<Ranks> {

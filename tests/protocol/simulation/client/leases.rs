@@ -7,7 +7,7 @@ use redquorum::protocol::answer::Answer;
 use redquorum::protocol::holder_view::HolderView;
 use redquorum::protocol::in_doubt::{Cleanup, CleanupQueue};
 use redquorum::protocol::lease::{End, Event as LeaseEvent, Lease, ToSend};
-use redquorum::protocol::message::{ClientId, Key, NotSent, Reply};
+use redquorum::protocol::message::{ClientId, Key, NotSent, Operation, Reply};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
 use redquorum::protocol::restart::ClientClock;
 use redquorum::protocol::time::Instant;
@@ -124,6 +124,8 @@ pub struct Driver {
     pub round: RoundWitness,
     /// The time until which the holder acts. `None` if it does not act.
     pub valid_until: Option<Instant>,
+    /// The latest deadline that its guard has shown, until that is released, dropped or transferred.
+    pub shown_until: Option<Instant>,
     /// It gets no more input: its driver was dropped.
     pub dropped: bool,
     /// Whether its client was paused in the middle of its sends.
@@ -162,6 +164,7 @@ impl Driver {
             raises: false,
             round: RoundWitness::unstarted(),
             valid_until: None,
+            shown_until: None,
             dropped: false,
             interrupted: false,
             resuming: false,
@@ -204,7 +207,11 @@ impl World {
     fn interrupt(&mut self, driver: usize) -> bool {
         let holder = &self.drivers[driver];
         let client = holder.client;
-        if self.owners[holder.owner].retired || self.healed || self.plan.calm {
+        if self.owners[holder.owner].retired
+            || self.healed
+            || self.plan.calm
+            || self.plan.only_a_minority_fails
+        {
             return false;
         }
         if self.draw.chance(500) {
@@ -226,6 +233,7 @@ impl World {
         note!(self, "o{} is abandoned", self.drivers[driver].owner);
         self.note_queues(driver);
         let now = self.lease_now(driver);
+        self.drivers[driver].shown_until = None;
         self.drivers[driver].lease.abandon(now);
         self.see_validity(driver);
         match self.drivers[driver].task.take() {
@@ -262,8 +270,9 @@ impl World {
 
     /// The client listens for an owner that waited in the queue until its releases have been handed to the nodes.
     fn stop_listening(&mut self, driver: usize) {
-        let Driver { waiter, client, ref lease, .. } = self.drivers[driver];
-        if waiter.is_some() && lease.end().is_some() {
+        let Driver { waiter, client, owner, ref lease, .. } = self.drivers[driver];
+        let listens = waiter.is_some() || self.owners[owner].has_queued_as_holder;
+        if listens && lease.end().is_some() && !lease.keeps_keys() {
             let now = self.client_now(client);
             match self.broken {
                 Some(Bug::TransferredOwnerIsRetired) => {
@@ -341,6 +350,13 @@ impl World {
         if self.skips_raise(&operation) {
             return self.grant_falsely(driver, node);
         }
+        if self.swallows_heal(driver, &operation) {
+            return;
+        }
+        if let Operation::Queue { polls, .. } = &mut operation {
+            *polls = self.clients[client].deaf || self.servers[node.index()].forbids_wake_ups;
+            self.listen_as_holder(driver);
+        }
         let releases = operation.releases();
         if releases {
             self.witness_release(driver, node, cleanup.as_ref());
@@ -381,6 +397,17 @@ impl World {
             self.falsify_release(driver, node, call);
         } else if !went && call == self.drivers[driver].round.call {
             self.drivers[driver].round.answered.insert(node);
+        }
+    }
+
+    /// A holder enters a queue. It is no waiter there, even if it was one before.
+    fn listen_as_holder(&mut self, driver: usize) {
+        let Driver { client, owner, ref lease, .. } = self.drivers[driver];
+        self.counters.add(Seen::HolderQueued);
+        self.clients[client].cohorts.listen(lease.owner(), lease.key().clone());
+        self.owners[owner].has_queued_as_holder = true;
+        if let Some(waiter) = self.owners[owner].waiter.take() {
+            self.queue_records.iter_mut().for_each(|queue| queue.waiting.retain(|other| *other != waiter));
         }
     }
 
@@ -466,6 +493,8 @@ impl World {
             self.drivers[driver].task.filter(|task| self.tasks[*task].state == State::Acquiring)
         {
             self.tell_request(task, driver, None);
+        } else if let Some(task) = self.drivers[driver].task.filter(|_| self.plan.only_a_minority_fails) {
+            self.schedule_renewal(task, driver);
         }
     }
 
@@ -483,6 +512,7 @@ impl World {
             holder.view = HolderView::default();
         }
         holder.view.follow(&holder.lease);
+        holder.shown_until = holder.shown_until.max(holder.view.validity().map(|validity| validity.until()));
         let finding =
             request_invariants::loss_is_final(holder.loss_reported, holder.view.validity().is_some());
         self.demand(Invariant::LossIsFinal, finding);
@@ -513,6 +543,7 @@ impl World {
         let finding = invariants::validity_is_covered(self, driver, until);
         self.demand(Invariant::ValidityIsCovered, finding);
         self.demand(Invariant::MutualExclusion, invariants::mutual_exclusion(self, driver));
+        self.demand(Invariant::ShownDeadlineHolds, invariants::shown_deadline_holds(self, driver));
     }
 
     /// Compares the verdict of a round with the nodes' real replies.

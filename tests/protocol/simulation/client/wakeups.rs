@@ -140,7 +140,7 @@ impl World {
         let cleanup = cohorts.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
         let cleanup = cleanup.filter(|_| self.broken != Some(Bug::StaleWakeUpIgnored));
         self.deliver_signals(client, false);
-        if self.owners[owner].is_transferred {
+        if self.owners[owner].is_transferred && !self.owners[owner].retired {
             self.counters.add(Seen::WokenAfterTransfer);
             let finding = require(cleanup.is_none(), || {
                 format!("c{client} releases o{owner}, which it has transferred")

@@ -49,6 +49,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// Whether there are no faults and all waiters use the queue. Only then is the order of the queue checked.
     pub calm: bool,
+    /// Whether it is a history of `workload/minority.rs`.
+    pub only_a_minority_fails: bool,
     /// Per mille of clients that use the queue, and of their acquires that wait at all.
     pub in_queue: u64,
     pub waits: u64,
@@ -142,6 +144,7 @@ impl Plan {
             most_faults: draw.between(3, 40),
             operations: draw.between(150, 350),
             calm: false,
+            only_a_minority_fails: false,
             in_queue: draw.pick(&[0, 0, 500, 900, 1_000]),
             waits: draw.pick(&[1_000, 900, 600]),
             wait: draw.spread(20 * MILLI, 8_000 * MILLI),
@@ -157,6 +160,9 @@ impl Plan {
         };
         if broken.is_some_and(|bug| bug.is_about_moving() || bug == Bug::HeadsNeverGiveWay) {
             plan.in_queue = 1_000;
+        }
+        if broken.map_or(draw.chance(30), Bug::is_about_a_minority) {
+            return plan.with_failing_minority(draw);
         }
         if draw.chance(120)
             || matches!(
@@ -192,6 +198,32 @@ impl Plan {
         let longest = draw.spread(16 * self.latency / MILLI + 200, 2_000);
         self.ttls = [longest / 2, longest * 3 / 4, longest].map(ttl);
         self
+    }
+
+    /// The same with independent nodes of which only a minority fails, and a TTL that is long against the timeouts.
+    fn with_failing_minority(self, draw: &mut Draw) -> Self {
+        let nodes = draw.pick(&[3, 5]);
+        let latency = self.latency.min(4 * MILLI);
+        Self {
+            only_a_minority_fails: true,
+            nodes,
+            groups: NodeSet::EMPTY,
+            quorums: vec![Quorum::of(nodes).expect("at least one node"); self.clients],
+            ttls: [ttl(draw.between(3_000, 4_000)); 3],
+            latency,
+            reply_timeout: Duration::from_nanos(draw.between(8 * latency, 40 * latency).max(2 * MILLI)),
+            slow: 0,
+            backlog: 100,
+            think: draw.spread(50 * MILLI, 500 * MILLI),
+            faults: Vec::new(),
+            evictions: false,
+            ambush: 0,
+            operations: 3_000,
+            other_markers: 0,
+            transfers: 0,
+            jobs: 0,
+            ..self
+        }
     }
 
     /// Whether the nodes are being changed, so that some client has two lists, or not all nodes.

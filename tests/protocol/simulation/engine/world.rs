@@ -184,6 +184,8 @@ pub struct World {
     pub idle_polls: BTreeMap<(usize, usize, usize), Instant>,
     /// Leases whose holder may act, or believes that it may.
     pub holders: Vec<usize>,
+    /// Leases that were lost before their deadline.
+    pub lost_early: Vec<usize>,
     pub owners: Vec<OwnerWitness>,
     pub broadcasts: Vec<Broadcast>,
     /// By key: the owner that acquired it last, the periods of its job, and the features that have acted on it.
@@ -272,6 +274,7 @@ impl World {
             queue_records: vec![QueueWitness::default(); plan.keys.len() * plan.nodes],
             idle_polls: BTreeMap::new(),
             holders: Vec::new(),
+            lost_early: Vec::new(),
             owners: Vec::with_capacity(128),
             broadcasts: Vec::new(),
             last_holders: vec![None; plan.keys.len()],
@@ -311,6 +314,9 @@ impl World {
         for task in 0..self.tasks.len() {
             self.think(task);
         }
+        if self.plan.only_a_minority_fails {
+            self.occupy_minority();
+        }
         self.begin_probes();
         self.schedule_group_fault();
         let first = self.draw.below(2 * self.plan.fault_pause);
@@ -329,6 +335,7 @@ impl World {
             && matches!(
                 invariant,
                 Invariant::MutualExclusion
+                    | Invariant::ShownDeadlineHolds
                     | Invariant::TransferIsContinuous
                     | Invariant::ValidityIsCovered
                     | Invariant::TokensRise

@@ -94,8 +94,12 @@ bugs! {
     LivesAreSet => LivesOnlyGrow,
     /// An extension requests less than the remaining validity, from nodes that overwrite the TTL.
     AsksForLess => MutualExclusion,
-    /// An extension heals before a quorum has confirmed it.
-    HealsUnconfirmed => HealsAfterQuorum,
+    /// An extension heals before a quorum has replied to it.
+    HealsAtOnce => HealsAfterQuorum,
+    /// Only a confirmed extension heals.
+    HealsOnlyIfConfirmed => RenewedLockSurvives,
+    /// A lock that is lost before its deadline is released at once.
+    LossReleasesKeys => ShownDeadlineHolds,
     /// A released lease is extended once more.
     ExtendsAfterRelease => NothingFollowsRelease,
     /// An extension's validity counts from after its replies.
@@ -292,6 +296,10 @@ impl Bug {
                 | Self::EligibilityNeverExpires
                 | Self::StandstillUnnoticed
         )
+    }
+
+    pub fn is_about_a_minority(self) -> bool {
+        matches!(self, Self::HealsOnlyIfConfirmed | Self::LossReleasesKeys)
     }
 
     pub fn is_about_transfers(self) -> bool {

@@ -139,7 +139,7 @@ impl World {
             Some(Bug::HealedVotes) if matches!(self.calls[call].operation, Operation::Extend { .. }) => {
                 Some(Answer { eligibility: Eligibility::COUNTS, ..answer })
             }
-            Some(Bug::HealsAfterRelease | Bug::HealsExpired | Bug::HealsUnconfirmed) if absent => {
+            Some(Bug::HealsAfterRelease | Bug::HealsExpired | Bug::HealsAtOnce) if absent => {
                 self.heal_regardless(driver, answer.node.index(), call);
                 Some(answer)
             }
@@ -192,6 +192,15 @@ impl World {
         self.broken == Some(Bug::UndoOnlyGrants) && !said_yes
     }
 
+    /// Whether a heal is not sent at all.
+    pub fn swallows_heal(&self, driver: usize, operation: &Operation) -> bool {
+        let Driver { round, client, .. } = self.drivers[driver];
+        let is_heal = operation.creates() && round.kind == RoundKind::Extend;
+        self.broken == Some(Bug::HealsOnlyIfConfirmed)
+            && is_heal
+            && !self.plan.quorums[client].is_reached_by(round.granted)
+    }
+
     /// Called before a timeout. The injected bug counts nodes that have not replied as grants.
     pub fn falsify_timeout(&mut self, driver: usize) {
         if self.broken == Some(Bug::UnknownCounts) {
@@ -237,7 +246,7 @@ impl World {
         let (owner, client) = (self.drivers[driver].owner, self.drivers[driver].client);
         let over = match self.broken {
             Some(Bug::HealsAfterRelease) => self.owners[owner].retired,
-            Some(Bug::HealsUnconfirmed) => !self.drivers[driver].round.decided,
+            Some(Bug::HealsAtOnce) => !self.drivers[driver].round.decided,
             _ => self.drivers[driver].valid_until.is_some_and(|until| until <= self.client_now(client)),
         };
         if over {

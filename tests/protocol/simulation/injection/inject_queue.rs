@@ -18,8 +18,9 @@ use crate::simulation::workload::primitives::carries;
 impl World {
     /// Alters a waiter's poll.
     pub fn falsify_poll(&self, client: usize, operation: &mut Operation) {
-        let Operation::Queue { score, .. } = operation else { return };
+        let Operation::Queue { score, yields, .. } = operation else { return };
         match self.broken {
+            Some(Bug::HeadsNeverGiveWay) => *yields = false,
             Some(Bug::ClientsClockOrders) if score.is_none() => {
                 *score = Some(self.client_now(client).as_nanos() / 1_000);
             }

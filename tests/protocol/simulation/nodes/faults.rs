@@ -93,6 +93,9 @@ impl World {
         if self.healed || self.faults >= self.plan.most_faults {
             return;
         }
+        if self.plan.only_a_minority_fails {
+            return self.strike_minority();
+        }
         let fault = match self.broken {
             // Data loss would excuse a second start.
             Some(bug) if bug.is_about_groups() => self.draw.pick(&[Fault::Reset, Fault::Pause]),
@@ -197,7 +200,7 @@ impl World {
         self.befall_connection(fault, connection, duration);
     }
 
-    fn freeze(&mut self, server: usize, duration: u64) {
+    pub fn freeze(&mut self, server: usize, duration: u64) {
         if self.servers[server].presence == Presence::Up {
             self.servers[server].presence = Presence::Frozen;
             self.schedule(self.now + duration, Event::Thaw(server));
@@ -304,7 +307,7 @@ impl World {
             task.state = State::Done;
         }
         for driver in self.drivers.iter_mut().filter(|driver| driver.client == client) {
-            (driver.valid_until, driver.dropped, driver.task) = (None, true, None);
+            (driver.valid_until, driver.shown_until, driver.dropped, driver.task) = (None, None, true, None);
         }
         let drivers = &self.drivers;
         self.holders.retain(|driver| drivers[*driver].client != client);
@@ -318,7 +321,7 @@ impl World {
         self.clients[client].pending_cleanups.clear();
     }
 
-    fn put_foreign(&mut self, server: usize, key: usize, duration: u64) {
+    pub fn put_foreign(&mut self, server: usize, key: usize, duration: u64) {
         let place = &mut self.servers[server];
         let local = place.clock.at(self.now);
         if place.presence == Presence::Up && place.store.holder(&self.keys[key], local).is_none() {

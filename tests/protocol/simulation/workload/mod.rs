@@ -1,6 +1,7 @@
 //! What users and operators do with their clients.
 
 pub mod jobs;
+mod minority;
 pub mod primitives;
 pub mod revocations;
 pub mod task;

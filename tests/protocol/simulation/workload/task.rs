@@ -59,7 +59,9 @@ pub struct Task {
     /// The number of pieces of work that it has ended. Replies for an earlier one are ignored.
     pub cycle: u32,
     /// Set if its lock is renewed automatically.
-    renewal: Option<Renewal>,
+    pub renewal: Option<Renewal>,
+    /// When it releases a lock that it renews on schedule.
+    pub holds_until: TrueTime,
     /// Since when it is polled again.
     pub polled_from: TrueTime,
     /// The generation of its timer. A timer event with an older one is ignored.
@@ -151,9 +153,13 @@ impl World {
             (_, LeaseEvent::NotExtended(why)) => {
                 let lost = why == NotExtended::Lost;
                 self.counters.add(if lost { Seen::ExtensionLost } else { Seen::ExtensionTooLate });
-                self.forget_lease(task);
+                self.see_survival(driver, event);
+                if lost { self.work_after_loss(task, driver) } else { self.forget_lease(task) }
             }
             (state, LeaseEvent::Released(how)) => {
+                if how != Released::Confirmed {
+                    self.see_survival(driver, event);
+                }
                 self.follow_up_release(
                     driver,
                     how,
@@ -163,6 +169,23 @@ impl World {
             }
             (_, LeaseEvent::Held(_) | LeaseEvent::Failed(_)) => {}
         }
+    }
+
+    /// The holder was told of a loss before its deadline. It may keep its guard and work until then.
+    fn work_after_loss(&mut self, task: usize, driver: usize) {
+        self.counters.add(Seen::WorkedAfterLoss);
+        self.lost_early.push(driver);
+        if self.broken == Some(Bug::LossReleasesKeys) {
+            let now = self.lease_now(driver);
+            self.drivers[driver].lease.abandon(now);
+        }
+        let actor = &mut self.tasks[task];
+        (actor.extensions_left, actor.extension, actor.renewal) = (0, None, None);
+        let until =
+            self.client_when(self.tasks[task].client, self.drivers[driver].shown_until.unwrap_or_default());
+        let work = until.saturating_sub(self.now) / self.draw.pick(&[1, 1, 10]);
+        self.tasks[task].holds_until = self.now + work;
+        self.wake_after(task, work);
     }
 
     /// The request has succeeded with these leases.
@@ -188,6 +211,9 @@ impl World {
         actor.extension = None;
         actor.renewal = renews.then(|| Renewal::new(lease, lease.longest_ttl(), random));
         (actor.state, actor.others, actor.extensions_left) = (State::Holding(driver), leases, extensions);
+        if self.plan.only_a_minority_fails && !self.healed {
+            return self.hold_renewed(task, driver);
+        }
         let hold = self.hold_time(task, driver);
         self.wake_after(task, hold);
     }
@@ -200,7 +226,10 @@ impl World {
         renewal.handle_event(event, lease, random, now);
         if view.is_outlived_by(lease, now) {
             self.counters.add(Seen::ExtendedAfterLoss);
-            self.abandon(driver);
+            self.drivers[driver].lease.forfeit();
+            self.work_after_loss(task, driver);
+        } else if self.plan.only_a_minority_fails {
+            self.schedule_renewal(task, driver);
         } else if self.tasks[task].extensions_left > 0 {
             let pause = self.hold_time(task, driver);
             self.wake_after(task, pause);
@@ -244,6 +273,9 @@ impl World {
     }
 
     fn act_as_holder(&mut self, task: usize, driver: usize) {
+        if self.plan.only_a_minority_fails {
+            return self.renew(task, driver);
+        }
         let holder = &self.drivers[driver];
         let now = self.client_now(holder.client);
         let valid = holder.valid_until.is_some_and(|until| now < until);
@@ -277,6 +309,7 @@ impl World {
         self.tasks[task].state = State::Releasing { driver, was_valid };
         self.note_queues(driver);
         let now = self.lease_now(driver);
+        self.drivers[driver].shown_until = None;
         self.drivers[driver].lease.release(now);
         self.grow_impatient(task, 4 * self.plan.latency);
         self.drain(driver);

@@ -3,6 +3,7 @@
 use redquorum::protocol::fencing::FencingToken;
 use redquorum::protocol::lease::{Event as LeaseEvent, Failure, Lease, Options, Resumed};
 use redquorum::protocol::message::{Auxiliary, Operation, Reply};
+use redquorum::protocol::primitives::nodes_where;
 use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::Ttl;
@@ -29,8 +30,8 @@ pub struct Parts {
     token: Option<FencingToken>,
     /// The end of its validity. Only a receiver on the same machine can read it.
     until: TrueTime,
-    /// The node on which the giver could not remove its queue entry.
-    queue_entry: Option<NodeId>,
+    /// The nodes on which the giver could not remove its queue entries.
+    queue_entries: NodeSet,
 }
 
 impl World {
@@ -38,11 +39,15 @@ impl World {
     pub fn prepare_transfer(&mut self, task: usize, driver: usize) {
         let timeout = self.plan.reply_timeout.as_nanos() as u64;
         self.tasks[task].state = State::Transferring { driver, deadline: self.now + timeout };
-        let Driver { client, ref lease, .. } = self.drivers[driver];
-        let Some(node) = lease.queue_entry() else { return self.wake_after(task, 0) };
+        let Driver { client, ref mut lease, .. } = self.drivers[driver];
+        lease.stop_healing();
+        let nodes = lease.queue_entries();
+        if nodes.is_empty() {
+            return self.wake_after(task, 0);
+        }
         let request = Auxiliary::LeaveQueue { owner: lease.owner(), client: self.clients[client].id };
         let operation = Operation::Auxiliary { key: lease.key().clone(), request };
-        self.broadcast(client, vec![(NodeSet::from_iter([node]), operation)], Topic::QueueEntry(driver));
+        self.broadcast(client, vec![(nodes, operation)], Topic::QueueEntry(driver));
         self.wake_after(task, 2 * timeout);
     }
 
@@ -53,8 +58,8 @@ impl World {
         }
         if replies.iter().any(Reply::is_granted) {
             self.counters.add(Seen::LeftQueueForTransfer);
-            self.drivers[driver].lease.handle_left_queue();
         }
+        self.drivers[driver].lease.handle_left_queues(nodes_where(replies, Reply::is_granted));
         self.wake_after(task, 0);
     }
 
@@ -76,7 +81,7 @@ impl World {
             has_uncounted_key: lease.has_uncounted_key(),
             token: lease.fencing_token(),
             until: self.client_when(client, validity.until()),
-            queue_entry: lease.queue_entry(),
+            queue_entries: lease.queue_entries(),
         };
         note!(self, "task {task} transfers {parts:?}");
         self.owners[owner].is_transferred = true;
@@ -89,7 +94,7 @@ impl World {
     fn leave_to_ttl(&mut self, driver: usize) {
         let holder = &mut self.drivers[driver];
         holder.lease.transfer();
-        (holder.task, holder.dropped) = (None, true);
+        (holder.task, holder.shown_until, holder.dropped) = (None, None, true);
         self.owners[holder.owner].nodes.iter_mut().for_each(|node| node.left_to_ttl = true);
     }
 
@@ -155,7 +160,7 @@ impl World {
         record.longest_ttl = record.longest_ttl.max(ttl.max(parts.longest_ttl).as_millis());
         for (index, node) in record.nodes.iter_mut().enumerate() {
             // A queue entry may get a reservation at any time. That expires by itself.
-            let has_entry = parts.queue_entry == Some(NodeId::new(index));
+            let has_entry = parts.queue_entries.contains(NodeId::new(index));
             node.written = self.plan.quorums[client].all().contains(NodeId::new(index));
             node.left_to_ttl = has_entry || !node.written;
             node.effective_late |= has_entry;

@@ -1,0 +1,87 @@
+//! Restores a held lease's key on the nodes that lack it (*healing*): rule 7.
+//!
+//! A lock that won a race is often on a bare quorum, and a node that was away has lost its key. If one more node fails,
+//! no extension is confirmed until the key is back on the others. So healing does not wait for a confirmation. That is
+//! safe because a heal writes only a free key and counts for nothing: only a later extension moves the deadline.
+
+use super::Lease;
+use crate::protocol::fencing::Fence;
+use crate::protocol::message::{Holder, HolderValue, Operation, Reply};
+use crate::protocol::primitives::slots::Semaphore;
+use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::round::Verdict;
+use crate::protocol::wait_queue::rank::{HOLDER_SCORE, QueueNodes};
+
+/// The healing that follows one round.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct Healing {
+    /// The nodes whose heal has yet to be sent.
+    pub(super) due: NodeSet,
+    /// The nodes that get no further heal in this round.
+    pub(super) done: NodeSet,
+    /// Whether a node has another value under the key.
+    pub(super) is_displaced: bool,
+}
+
+impl Lease {
+    /// Whether another value kept the last extension or its healing off a node. That is usually a waiter's reservation or
+    /// a failing attempt, which is soon gone.
+    pub fn is_displaced(&self) -> bool {
+        self.healing.is_displaced
+    }
+
+    /// Schedules a heal for each node that has denied the owner in this round. Call it only while the lease is valid and
+    /// not lost.
+    ///
+    /// A quorum must have replied, and one node must still have the key. Otherwise the replies that are missing may yet
+    /// show that an operator has deleted the lock.
+    pub(super) fn heal(&mut self) {
+        let with_key = self.round.with_key();
+        let denied = self.round.denied();
+        let is_decided = self.round.verdict() != Verdict::Pending;
+        if is_decided && !with_key.is_empty() && self.params.quorum.is_reached_by(with_key | denied) {
+            self.healing.due = denied - self.healing.done;
+        }
+    }
+
+    /// The next heal to send.
+    pub(super) fn poll_heal(&mut self) -> Option<(NodeId, Operation)> {
+        let node = self.healing.due.pop()?;
+        self.healing.done.insert(node);
+        let key = self.key.clone();
+        let owner = self.owner;
+        let Some(queues) = self.queues_to_enter(node) else {
+            let ttl = self.ttl_of_round();
+            return Some((node, Operation::Claim { key, owner, ttl, fence: self.carry().map(Fence::Carry) }));
+        };
+        // The release must remove the entry, with a hand-over.
+        self.queues = Some(queues.and(node));
+        self.contended = true;
+        self.queue_entries.insert(node);
+        let operation = Operation::Queue {
+            key,
+            owner,
+            client: queues.client,
+            polls: false,
+            rename_from: None,
+            yields: false,
+            score: Some(HOLDER_SCORE),
+            hand_over: self.hand_over(),
+        };
+        Some((node, operation))
+    }
+
+    /// The key's queues, if the holder must enter at the front of this node's queue to get its key back.
+    ///
+    /// Rivals can pass the key from one to the next on a node, so that a claim never finds it free. With the holder first
+    /// in the queue, the next of them hands it over. A reader's key cannot be handed over, and an entry for a
+    /// semaphore's slot would drive the waiters out of their shared queue.
+    pub(super) fn queues_to_enter(&self, node: NodeId) -> Option<QueueNodes> {
+        let reply = self.round.vote(node)?.reply?;
+        let has_rival = matches!(reply, Reply::Held(Holder { value: HolderValue::Owner(_), .. }));
+        if !has_rival || self.reader.is_some() || Semaphore::of_slot(&self.key).is_some() {
+            return None;
+        }
+        self.queues
+    }
+}

@@ -1,0 +1,200 @@
+//! The nodes that a client finds too slow to keep a queue, and the keys on which other clients disagree.
+//!
+//! Every hand-over passes through the key's queue node, so one slow node would slow down all of its queues. Such a node
+//! therefore ranks last. But slowness is each client's own view, and if clients wait in two queues, those of one queue can
+//! starve the others. So a client that avoids nodes puts a tag for them into its owners. For a key on which it sees an
+//! owner with another tag or none, it falls back to the plain ranking, on which all clients and releases agree.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use super::rank::NodeName;
+use crate::protocol::message::{Holder, HolderValue, Key, Owner, Reply};
+use crate::protocol::primitives::slots::Semaphore;
+use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
+use crate::protocol::time::Instant;
+use crate::protocol::timeout::RoundTrip;
+
+/// A node becomes slow above one and a half times a quorum's round trip plus this margin. It stays so until its excess has
+/// halved, so that queues do not move back and forth.
+const MARGIN: Duration = Duration::from_millis(15);
+
+/// How long a key keeps the plain ranking after another client's tag was seen on it. Waiters poll once a second.
+const DISPUTE: Duration = Duration::from_secs(2);
+
+/// The most disputed keys. While there are this many, every key keeps the plain ranking.
+const MAX_DISPUTED_KEYS: usize = 4_096;
+
+/// Where an owner has its tag. The primitives use the leading bytes and the last one.
+const TAG: std::ops::Range<usize> = 13..15;
+
+/// The slow nodes among those with a `round_trip`, given the nodes that were slow so far.
+pub fn find(quorum: Quorum, earlier: NodeSet, round_trip: impl Fn(NodeId) -> Option<RoundTrip>) -> NodeSet {
+    let is_distant = |node: &NodeId| round_trip(*node).is_some_and(|trip| trip.steady() > MARGIN / 2);
+    let distant: NodeSet = quorum.all().filter(is_distant).collect();
+    if distant.is_empty() {
+        return distant;
+    }
+    let trips = quorum.all().filter_map(|node| Some((round_trip(node)?.smoothed()?, node)));
+    let Some(usual) = quorum.reached_at(NodeSet::EMPTY, trips) else { return NodeSet::EMPTY };
+    let is_slow = |node: &NodeId| {
+        let excess = (usual / 2 + MARGIN) / if earlier.contains(*node) { 2 } else { 1 };
+        round_trip(*node).is_some_and(|trip| trip.steady() > usual + excess)
+    };
+    distant.filter(is_slow).collect()
+}
+
+/// One client's slow nodes.
+#[derive(Debug, Default)]
+pub struct SlowNodes {
+    nodes: NodeSet,
+    /// A hash of their names.
+    tag: [u8; 2],
+    /// The disputed keys, each with the end of its dispute.
+    disputed: HashMap<Key, Instant>,
+    /// When ended disputes are next removed.
+    sweep: Instant,
+}
+
+impl SlowNodes {
+    pub fn nodes(&self) -> NodeSet {
+        self.nodes
+    }
+
+    /// Takes the result of [`find`].
+    pub fn set(&mut self, nodes: NodeSet, name: impl Fn(NodeId) -> Option<NodeName>) {
+        let hash = nodes.filter_map(name).fold(0, |hash, name| hash ^ name.to_bits());
+        self.nodes = nodes;
+        self.tag = (hash as u16).to_be_bytes();
+    }
+
+    /// Puts the tag into the random bytes of a new owner, if any node is slow.
+    pub fn tag(&self, random: &mut [u8; 16]) {
+        if !self.nodes.is_empty() {
+            random[TAG].copy_from_slice(&self.tag);
+        }
+    }
+
+    /// Looks for other clients' owners in a node's reply about `key`.
+    pub fn handle_reply(&mut self, key: &Key, reply: &Reply, now: Instant) {
+        let owners = match reply {
+            Reply::Held(holder) => [owner(holder), None],
+            Reply::Queued(place) => [place.holder.as_ref().and_then(owner), place.ahead],
+            _ => return,
+        };
+        if self.nodes.is_empty() || owners.iter().flatten().all(|owner| owner.to_bytes()[TAG] == self.tag) {
+            return;
+        }
+        self.remove_ended(now);
+        let key = queue_of(key);
+        if self.disputed.len() < MAX_DISPUTED_KEYS || self.disputed.contains_key(&key) {
+            self.disputed.insert(key, now.after(DISPUTE));
+        }
+    }
+
+    /// The nodes that rank last for this key's queue.
+    pub fn avoided(&mut self, key: &Key, now: Instant) -> NodeSet {
+        self.remove_ended(now);
+        let is_disputed = self.disputed.get(&queue_of(key)).is_some_and(|until| now < *until);
+        if is_disputed || self.disputed.len() >= MAX_DISPUTED_KEYS { NodeSet::EMPTY } else { self.nodes }
+    }
+
+    fn remove_ended(&mut self, now: Instant) {
+        if now >= self.sweep {
+            self.sweep = now.after(DISPUTE);
+            self.disputed.retain(|_, until| now < *until);
+        }
+    }
+}
+
+fn owner(holder: &Holder) -> Option<Owner> {
+    if let HolderValue::Owner(owner) = holder.value { Some(owner) } else { None }
+}
+
+/// All slots of a semaphore share one queue.
+fn queue_of(key: &Key) -> Key {
+    Semaphore::of_slot(key).map_or_else(|| key.clone(), |(queue, _)| queue)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::fixtures::{at, ms};
+
+    fn steady(millis: u64) -> RoundTrip {
+        (0..50).fold(RoundTrip::default(), |trip, _| trip.with_sample(ms(millis)))
+    }
+
+    fn slow_among(trips: &[RoundTrip], earlier: NodeSet) -> Vec<usize> {
+        let quorum = Quorum::of(trips.len()).unwrap();
+        find(quorum, earlier, |node| Some(trips[node.index()])).map(NodeId::index).collect()
+    }
+
+    #[test]
+    fn a_node_is_slow_if_a_quorum_is_much_faster() {
+        let cases: [(&[u64], &[usize]); 5] = [
+            (&[1, 100, 1, 1, 1], &[1]),
+            (&[1, 100, 1, 40, 1], &[1, 3]),
+            (&[1, 15, 1], &[]),
+            (&[1, 80, 120], &[]),
+            (&[100], &[]),
+        ];
+        for (millis, slow) in cases {
+            let trips: Vec<_> = millis.iter().map(|millis| steady(*millis)).collect();
+            assert_eq!(slow_among(&trips, NodeSet::EMPTY), slow, "{millis:?}");
+        }
+    }
+
+    #[test]
+    fn neither_one_stall_nor_a_small_change_moves_the_queues() {
+        let stalled = steady(1).with_sample(ms(1_000));
+        assert_eq!(slow_among(&[stalled, steady(1), steady(1)], NodeSet::EMPTY), [0; 0]);
+
+        for (millis, slow) in [(12, &[0][..]), (8, &[])] {
+            assert_eq!(slow_among(&[steady(millis), steady(1), steady(1)], NodeSet::first(1)), slow);
+        }
+    }
+
+    fn avoiding(nodes: NodeSet) -> SlowNodes {
+        let mut slow = SlowNodes::default();
+        slow.set(nodes, |node| Some(NodeName::of(&[node.index() as u8])));
+        slow
+    }
+
+    fn held_by_a_client_that_avoids(nodes: NodeSet) -> Reply {
+        let mut bytes = [7; 16];
+        avoiding(nodes).tag(&mut bytes);
+        Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes(bytes)), remaining: None })
+    }
+
+    #[test]
+    fn a_key_keeps_the_plain_ranking_while_a_client_with_another_view_uses_it() {
+        let (key, other_key) = (Key::new(*b"k"), Key::new(*b"other"));
+        let own = NodeSet::first(1);
+        for (theirs, avoided) in
+            [(own, own), (NodeSet::EMPTY, NodeSet::EMPTY), (NodeSet::first(2), NodeSet::EMPTY)]
+        {
+            let mut slow = avoiding(own);
+            slow.handle_reply(&key, &held_by_a_client_that_avoids(theirs), at(0));
+            assert_eq!(slow.avoided(&key, at(1_999)), avoided);
+            assert_eq!(slow.avoided(&other_key, at(1_999)), own);
+            assert_eq!(slow.avoided(&key, at(2_000)), own);
+        }
+    }
+
+    /// Rule 10.
+    #[test]
+    fn the_number_of_disputed_keys_is_bounded() {
+        let mut slow = avoiding(NodeSet::first(1));
+        for number in 0..2 * MAX_DISPUTED_KEYS {
+            slow.handle_reply(
+                &Key::new(number.to_le_bytes()),
+                &held_by_a_client_that_avoids(NodeSet::EMPTY),
+                at(0),
+            );
+        }
+        assert_eq!(slow.disputed.len(), MAX_DISPUTED_KEYS);
+        assert_eq!(slow.avoided(&Key::new(*b"k"), at(1)), NodeSet::EMPTY);
+        assert_eq!(slow.avoided(&Key::new(*b"k"), at(2_000)), NodeSet::first(1));
+    }
+}

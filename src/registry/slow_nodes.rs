@@ -1,0 +1,40 @@
+//! A client's [slow nodes](slow_nodes), behind a mutex that is skipped while no node is slow.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::wait_queue::rank::NodeName;
+use crate::protocol::wait_queue::slow_nodes;
+
+#[derive(Debug, Default)]
+pub(crate) struct SlowNodes {
+    is_any_slow: AtomicBool,
+    state: Mutex<slow_nodes::SlowNodes>,
+}
+
+impl SlowNodes {
+    /// The state, unless no node is slow.
+    pub(crate) fn any(&self) -> Option<MutexGuard<'_, slow_nodes::SlowNodes>> {
+        self.is_any_slow.load(Ordering::Relaxed).then(|| self.lock())
+    }
+
+    /// Replaces the slow nodes with those that `find` makes of the present ones.
+    pub(crate) fn update(
+        &self,
+        find: impl FnOnce(NodeSet) -> NodeSet,
+        name: impl Fn(NodeId) -> Option<NodeName>,
+    ) {
+        let earlier = self.any().map_or(NodeSet::EMPTY, |state| state.nodes());
+        let nodes = find(earlier);
+        if !(earlier | nodes).is_empty() {
+            let mut state = self.lock();
+            state.set(nodes, name);
+            self.is_any_slow.store(!nodes.is_empty(), Ordering::Relaxed);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, slow_nodes::SlowNodes> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,168 @@
+//! A minority of the nodes fails under each primitive, with the restart delay on.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use redquorum::Lost;
+use redquorum::testing::MemoryNode;
+use tokio::task::JoinSet;
+
+use super::common::{Make, for_each_primitive};
+use super::*;
+use crate::runtime::support::build_clients;
+
+for_each_primitive!(
+    a_loss_leaves_the_keys_until_the_guard_is_dropped
+    a_renewed_lock_on_a_bare_quorum_survives_one_of_its_nodes
+    a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nodes
+    a_renewed_lock_survives_reboots_in_quick_succession
+    a_renewed_lock_survives_a_rolling_restart_beside_rivals
+);
+
+/// Every key that a primitive here may lock.
+const KEYS: [&str; 6] = ["k", "a", "z", "k:slot:0", "k:slot:1", "{k}:redquorum:gate"];
+
+async fn start_delayed<const N: usize>(nodes: usize) -> (MemoryCluster, [Redlock; N]) {
+    let cluster = MemoryCluster::new(nodes);
+    cluster.nodes().iter().for_each(|node| node.set_age(10 * TTL));
+    let clients = build_clients(|| cluster.builder().restart_delay(TTL)).await;
+    (cluster, clients)
+}
+
+/// Acquires on the first three of five nodes only, like the winner of a race.
+async fn on_a_bare_quorum<G: Guard>(cluster: &MemoryCluster, request: LockRequest<G>) -> G {
+    let others = &cluster.nodes()[3..];
+    others.iter().for_each(|node| KEYS.iter().for_each(|key| node.put(key, b"rival", None)));
+    let guard = request.await.unwrap();
+    sleep(ms(1)).await;
+    others.iter().for_each(|node| KEYS.iter().for_each(|key| _ = node.forget(key)));
+    guard
+}
+
+async fn a_loss_leaves_the_keys_until_the_guard_is_dropped<G: Guard>(make: Make<G>) {
+    let (cluster, [redlock, rival]) = start_delayed(5).await;
+    let guard = on_a_bare_quorum(&cluster, make(&redlock).without_keep_alive()).await;
+    let key = guard.locks()[0].key().clone();
+    sleep(ms(1_000)).await;
+    let promised = guard.remaining();
+
+    cluster.node(0).wipe();
+    assert_eq!(guard.lost().await, Lost::Forgotten);
+    let refused = rival.lock(&key).wait(promised - ms(1_000)).await;
+    assert!(refused.is_err(), "a rival started {:?} before the promised end", ms(1_000));
+
+    drop(guard);
+    let (next, took) = timed(rival.lock(&key)).await;
+    assert!(next.is_ok() && took < ms(100), "{next:?} after {took:?}");
+}
+
+async fn a_renewed_lock_on_a_bare_quorum_survives_one_of_its_nodes<G: Guard>(make: Make<G>) {
+    for fail in [MemoryNode::crash, MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::wipe] {
+        let (cluster, [redlock]) = start_delayed(5).await;
+        let guard = on_a_bare_quorum(&cluster, make(&redlock).keep_alive()).await;
+
+        fail(cluster.node(0));
+        sleep(3 * TTL).await;
+        assert!(guard.is_valid(), "{}", guard.lost().await);
+        guard.release().await.unwrap();
+    }
+}
+
+async fn a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nodes<G: Guard>(make: Make<G>) {
+    for extends in [false, true] {
+        let (cluster, [redlock]) = start_delayed(5).await;
+        let mut guard = on_a_bare_quorum(&cluster, make(&redlock).without_keep_alive()).await;
+        // The nodes without the key reply first.
+        cluster.nodes()[1..3].iter().for_each(|node| node.delay(RTT));
+        cluster.node(0).crash();
+        sleep(ms(1_000)).await;
+
+        if extends {
+            guard.extend(TTL).await.unwrap();
+            assert!(guard.remaining() > ms(9_500));
+        }
+        guard.release().await.unwrap();
+    }
+}
+
+async fn a_renewed_lock_survives_reboots_in_quick_succession<G: Guard>(make: Make<G>) {
+    for offset in 0..8 {
+        let (cluster, [redlock]) = start_delayed(3).await;
+        let guard = make(&redlock).keep_alive().await.unwrap();
+        sleep(offset * ms(400)).await;
+
+        for node in cluster.nodes() {
+            node.crash();
+            sleep(ms(12_000)).await;
+            node.heal();
+            sleep(ms(1_000)).await;
+        }
+        assert!(guard.is_valid(), "{}", guard.lost().await);
+    }
+}
+
+async fn a_renewed_lock_survives_a_rolling_restart_beside_rivals<G: Guard>(make: Make<G>) {
+    for wait in [Duration::ZERO, ms(1_000), 100 * TTL] {
+        let (cluster, [redlock, rival]) = start_delayed(3).await;
+        let guard = make(&redlock).keep_alive().await.unwrap();
+        cluster.nodes().iter().for_each(|node| node.delay(4 * RTT));
+        let key = guard.locks()[0].key().clone();
+        let is_shared = cluster.node(0).holder(&key).is_some_and(|value| value.contains("readers"));
+        let other_permit = rival.semaphore("k", 2).acquire().keep_alive().await.unwrap();
+        let mut rivals = JoinSet::new();
+        for _ in 0..8 {
+            let (rival, key) = (rival.clone(), key.clone());
+            rivals.spawn(async move {
+                loop {
+                    let is_refused = match &key[..] {
+                        _ if is_shared => rival.rw_lock("k").write().wait(wait).await.is_err(),
+                        [.., b'0' | b'1'] => rival.semaphore("k", 2).acquire().wait(wait).await.is_err(),
+                        key => rival.lock(key).wait(wait).await.is_err(),
+                    };
+                    assert!(is_refused, "a rival got the lock, with a wait of {wait:?}");
+                }
+            });
+            sleep(ms(5)).await;
+        }
+
+        for node in cluster.nodes() {
+            node.wipe();
+            sleep(TTL + ms(1_000)).await;
+        }
+        assert!(guard.is_valid() && other_permit.is_valid(), "lost beside waits of {wait:?}");
+        assert!(rivals.try_join_next().is_none());
+    }
+}
+
+/// The locks per second that eight clients complete on one key, with 8 ms of work and one node 100 ms away.
+async fn contended_rate(slow: usize) -> u32 {
+    let (cluster, clients) = start_delayed::<8>(5).await;
+    cluster.nodes().iter().for_each(|node| node.delay(ms(1)));
+    cluster.node(slow).delay(ms(100));
+    let completed = Arc::new(AtomicU32::new(0));
+    let mut workers = JoinSet::new();
+    for redlock in clients {
+        let completed = completed.clone();
+        workers.spawn(async move {
+            loop {
+                redlock.with_lock("k", async |_| sleep(ms(8)).await).await.unwrap();
+                completed.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+    }
+    sleep(ms(5_000)).await;
+    completed.store(0, Ordering::Relaxed);
+    sleep(ms(5_000)).await;
+    completed.load(Ordering::Relaxed) / 5
+}
+
+/// One of the five nodes ranks first for the key's queue.
+#[tokio::test(start_paused = true)]
+async fn a_slow_node_does_not_slow_the_queue_that_it_would_keep() {
+    let mut rates = Vec::new();
+    for slow in 0..5 {
+        rates.push(contended_rate(slow).await);
+    }
+    let best = *rates.iter().max().unwrap();
+    assert!(best > 80 && rates.iter().all(|rate| rate * 10 >= best * 8), "{rates:?}");
+}
