@@ -46,6 +46,7 @@ mod on {
         describe_counter!("redquorum_node_answers_total", Unit::Count, "Replies of a node, by outcome");
         describe_counter!("redquorum_node_too_young_total", Unit::Count, "Suspected data losses of a node");
         describe_gauge!("redquorum_locks_held", Unit::Count, "Locks currently held");
+        describe_gauge!("redquorum_backlog", Unit::Count, "Acquires waiting for the client to admit them");
         describe_gauge!("redquorum_waiters", Unit::Count, "Acquires waiting in a queue");
         describe_gauge!("redquorum_pending_cleanups", Unit::Count, "Deletions still being retried");
         describe_gauge!("redquorum_node_up", Unit::Count, "1 while a node is connected and in use");
@@ -59,11 +60,12 @@ mod on {
         describe_histogram!("redquorum_queue_place", Unit::Count, "Position on entering a queue, from 1");
         describe_gauge!("redquorum_node_listed", Unit::Count, "Clients whose current lists have a node");
         register_failures(None);
+        backlog(0, 0);
     }
 
     /// Exports the counters that alerts watch at zero. A counter that first appears at 1 shows no increase.
     fn register_failures(kind: Kind) {
-        for outcome in ["no_quorum", "too_young", "too_late"] {
+        for outcome in ["no_quorum", "too_young", "too_late", "overloaded"] {
             Series::of_kind("redquorum_acquires_total", kind).label("outcome", outcome).count(0);
         }
         for reason in ["expired", "taken_over", "forgotten", "max_hold_reached"] {
@@ -184,6 +186,11 @@ mod on {
         if dropped > 0 {
             counter!("redquorum_cleanups_dropped_total").increment(dropped);
         }
+    }
+
+    /// Records a change in the length of a client's backlog.
+    pub(crate) fn backlog(before: usize, now: usize) {
+        Series::of_kind("redquorum_backlog", None).add(now as f64 - before as f64);
     }
 
     /// Counts wake-ups that were for an unknown waiter or over the rate limit.
@@ -336,6 +343,9 @@ mod off {
 
     #[inline(always)]
     pub(crate) fn wake_ups_dropped(_: u64) {}
+
+    #[inline(always)]
+    pub(crate) fn backlog(_: usize, _: usize) {}
 
     #[inline(always)]
     pub(crate) fn too_young(_: &Arc<str>) {}

@@ -27,6 +27,18 @@ tests:
         eval_time: 19m
         exp_samples:
           - {labels: '{alertname="RedquorumNodeDown"}', value: 1}
+  - name: lasting overload alerts, a burst does not
+    interval: 1m
+    input_series:
+      - {series: 'redquorum_backlog{instance="burst"}', values: 0x2 900 0x9}
+      - {series: 'redquorum_backlog{instance="cancels"}', values: 0x2 900x9}
+      - {series: 'redquorum_acquires_total{instance="fails", outcome="overloaded"}', values: 0+50x12}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RedquorumOverloaded", alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{instance="cancels"}', value: 1}
+          - {labels: '{instance="fails"}', value: 1}
   - name: replaced nodes stop alerting
     interval: 1m
     input_series:

@@ -32,6 +32,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Acquires fail with {{ $labels.outcome }}. Run redquorum doctor.
+      # A backlog alone counts too, because callers may cancel before an acquire can fail.
+      - alert: RedquorumOverloaded
+        expr: |
+          sum by (job, instance) (rate(redquorum_acquires_total{outcome="overloaded"}[2m])) > 0
+          or sum by (job, instance) (redquorum_backlog) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: Client {{ $labels.instance }} is asked for more locks than it or its nodes can serve.
       - alert: RedquorumLockLost
         expr: |
           sum by (job, kind, reason) (

@@ -491,6 +491,11 @@ mod tests {
             "| `restart_delay`, `without_restart_delay` | the longest TTL of a request".to_owned(),
             format!("its marker | | every {}", seconds(crate::protocol::restart::PROBE_INTERVAL)),
             format!("from 1 byte to {MAX_KEY_LENGTH} bytes |"),
+            format!(
+                "from {} to {}, by",
+                crate::protocol::admission::MIN_ATTEMPTS,
+                crate::protocol::admission::MAX_ATTEMPTS
+            ),
             format!("{BACKLOG} sets at most, {} with releases", 2 * BACKLOG),
             format!(
                 "{} at most, then the one that ends first",

@@ -21,6 +21,7 @@ use crate::node::redis::LINGER;
 use crate::protocol::restart::PROBE_INTERVAL;
 use crate::protocol::time::Instant;
 use crate::registry::NodeTable;
+use crate::runtime::places::SharedPlaces;
 use crate::runtime::renewal::Renewal;
 use crate::runtime::shared::Shared;
 use crate::runtime::start::{ClientSettings, start};
@@ -48,6 +49,8 @@ pub(crate) struct Epoch {
     pub(crate) shared: Arc<Shared>,
     /// The renewal task. It is not part of `Shared`, because the drivers that it owns refer to `Shared`.
     pub(crate) renewal: Arc<Renewal>,
+    /// Not part of `Shared` either, for the same reason.
+    pub(crate) places: SharedPlaces,
     lists: Lists,
 }
 
@@ -78,7 +81,7 @@ impl Epoch {
         };
         let name = name(&settings.client_name, &lists, &settings.config.prefix);
         let (shared, renewal) = start(lists.addresses.clone(), node_table, settings, &name, held);
-        Self { shared, renewal, lists }
+        Self { shared, renewal, places: SharedPlaces::default(), lists }
     }
 
     /// Waits until the epoch has no locks or cleanups left, or until the deadline, and then closes its connections.

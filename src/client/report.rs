@@ -35,6 +35,8 @@ pub struct Report {
     is_own: bool,
     /// Whether the key is the last slot that a request for a permit tried.
     pub(super) is_slot: bool,
+    /// Whether the client was too busy to ask a quorum.
+    pub(super) is_overload: bool,
     /// The likely cause of a failure and its fix.
     hint: Option<Arc<str>>,
 }
@@ -294,6 +296,7 @@ impl Report {
             done: GRANTED,
             is_own: false,
             is_slot: false,
+            is_overload: false,
             hint: None,
         }
     }
@@ -544,7 +547,15 @@ mod tests {
 
     fn of_nodes(nodes: Vec<NodeReport>) -> Report {
         let quorum = Quorum::of(nodes.len()).unwrap();
-        Report { quorum, nodes: nodes.into(), done: "granted", is_own: false, is_slot: false, hint: None }
+        Report {
+            quorum,
+            nodes: nodes.into(),
+            done: "granted",
+            is_own: false,
+            is_slot: false,
+            is_overload: false,
+            hint: None,
+        }
     }
 
     /// A report uses the verb of its operation.

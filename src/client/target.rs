@@ -75,7 +75,14 @@ impl Target {
                 let span = tracing::debug_span!("acquire", key = %spec.target.key(0));
                 let first = spec.target.first_guarded();
                 let acquiring = span.in_scope(|| {
-                    acquire(shared, spec, self.metadata.as_deref(), self.options.metrics_kind, started)
+                    acquire(
+                        shared,
+                        &epoch.places,
+                        spec,
+                        self.metadata.as_deref(),
+                        self.options.metrics_kind,
+                        started,
+                    )
                 });
                 (Box::pin(acquiring.instrument(span)), params, first, keeping)
             };

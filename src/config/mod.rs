@@ -61,7 +61,7 @@ pub(crate) const DEFAULT_FENCING_RETENTION: Duration = Duration::from_secs(7 * 8
 pub(crate) const MAX_KEY_LENGTH: usize = 64 * 1024;
 
 /// The most calls in flight per node: twice what 500 tasks with a set and a release each need.
-pub(crate) const BACKLOG: usize = 2_048;
+pub(crate) const BACKLOG: usize = 4 * crate::protocol::admission::MAX_ATTEMPTS as usize;
 
 /// The settings of a client.
 #[derive(Clone, Debug)]

@@ -65,6 +65,8 @@ pub(crate) struct Faults {
     pub(crate) crashed: bool,
     /// The time between a call and its execution.
     pub(crate) delay: Duration,
+    /// The shortest time between two executions on one connection.
+    pub(crate) spacing: Duration,
 }
 
 impl Faults {
@@ -270,6 +272,8 @@ struct Session<'a> {
 struct Waiting {
     call: Call,
     since: Instant,
+    /// The earliest time that [`Faults::spacing`] allows for its execution.
+    not_before: Instant,
     executed: bool,
 }
 
@@ -342,7 +346,10 @@ impl Session<'_> {
     }
 
     fn admit(&mut self, call: Call) {
-        self.waiting.push_back(Waiting { call, since: self.clock.now(), executed: false });
+        let since = self.clock.now();
+        let previous = self.waiting.back().map_or(since, |previous| previous.not_before);
+        let not_before = previous.after(self.server.faults().spacing);
+        self.waiting.push_back(Waiting { call, since, not_before, executed: false });
     }
 
     /// Executes and answers the calls that are due, in order.
@@ -357,7 +364,7 @@ impl Session<'_> {
         self.inbox.set_eligibility(self.server.eligibility(self.delay));
         self.inbox.report_vote(now);
         for waiting in self.waiting.iter_mut().filter(|waiting| !waiting.executed) {
-            if now < waiting.since.after(faults.delay) {
+            if now < waiting.since.after(faults.delay).max(waiting.not_before) {
                 break;
             }
             waiting.executed = true;
@@ -380,8 +387,11 @@ impl Session<'_> {
     fn next_deadline(&self, now: Instant) -> Instant {
         let Some(first) = self.waiting.front() else { return Instant::FAR_FUTURE };
         let delay = self.server.faults().delay;
-        let execution =
-            self.waiting.iter().find(|waiting| !waiting.executed).map(|next| next.since.after(delay));
+        let execution = self
+            .waiting
+            .iter()
+            .find(|waiting| !waiting.executed)
+            .map(|next| next.since.after(delay).max(next.not_before));
         let limits = [
             first.since.after(self.timeouts().suspect_after()),
             first.since.after(self.timeouts().close_after()),

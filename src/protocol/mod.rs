@@ -6,6 +6,7 @@
 //!
 //! The module is public only because the simulation is another crate. It is not part of the stable interface.
 
+pub mod admission;
 pub mod answer;
 pub mod backoff;
 pub mod fencing;

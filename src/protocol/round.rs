@@ -333,6 +333,11 @@ impl Round {
         !spent.is_empty() && self.quorum.is_reached_by(self.granted() | spent | self.pending())
     }
 
+    /// Whether so many nodes were not asked because of the client's backlog that no quorum is left.
+    pub fn is_overload(&self) -> bool {
+        !self.quorum.is_reached_without(self.nodes_where(|reply| *reply == Reply::NotSent(NotSent::Backlog)))
+    }
+
     /// Whether so many nodes permanently forbid the command that a retry cannot reach a quorum.
     pub fn is_forbidden(&self) -> bool {
         !self.quorum.is_reached_without(self.nodes_where(|reply| matches!(reply, Reply::Forbidden(_))))

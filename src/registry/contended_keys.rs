@@ -1,7 +1,7 @@
 //! A client's contended keys, behind a mutex. Lookups skip the mutex while no key is contended.
 
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::slow_nodes::SlowNodes;
 use crate::protocol::message::{Key, Reply};
@@ -31,28 +31,31 @@ impl Default for ContendedKeys {
 }
 
 /// A guard that counts one attempt as in flight until the guard is dropped.
-pub(crate) struct Attempt<'a>(&'a AtomicU32);
+pub(crate) struct Attempt {
+    keys: Arc<ContendedKeys>,
+    bucket: usize,
+}
 
-impl Drop for Attempt<'_> {
+impl Drop for Attempt {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.keys.attempts[self.bucket].fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl ContendedKeys {
-    pub(crate) fn attempt(&self, key: &Key) -> Attempt<'_> {
-        let attempts = self.attempts(key);
-        attempts.fetch_add(1, Ordering::Relaxed);
-        Attempt(attempts)
+    pub(crate) fn attempt(self: &Arc<Self>, key: &Key) -> Attempt {
+        let bucket = self.bucket(key);
+        self.attempts[bucket].fetch_add(1, Ordering::Relaxed);
+        Attempt { keys: self.clone(), bucket }
     }
 
     /// The number of undecided attempts for the key. Keys with the same hash count together.
     pub(crate) fn attempts_in_flight(&self, key: &Key) -> u32 {
-        self.attempts(key).load(Ordering::Relaxed)
+        self.attempts[self.bucket(key)].load(Ordering::Relaxed)
     }
 
-    fn attempts(&self, key: &Key) -> &AtomicU32 {
-        &self.attempts[key.quick_hash() as usize % self.attempts.len()]
+    fn bucket(&self, key: &Key) -> usize {
+        key.quick_hash() as usize % self.attempts.len()
     }
 
     /// See [`contended_keys::ContendedKeys::note`].

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use tokio::task::coop::consume_budget;
 
-use super::host::{Leases, NotAcquired, RequestHost};
+use super::host::{Leases, NotAcquired};
+use super::places::SharedPlaces;
+use super::running::Running;
 use super::shared::Shared;
 use crate::metrics;
-use crate::protocol::request::{Outcome, Request, Spec};
+use crate::protocol::request::{Outcome, Spec};
 use crate::protocol::time::Instant;
 
 /// Acquires the leases of a request whose wait began at `started`.
@@ -18,19 +20,19 @@ use crate::protocol::time::Instant;
 /// Dropping the future at any point undoes its attempts and leaves the queue.
 pub(crate) fn acquire(
     shared: &Arc<Shared>,
+    places: &SharedPlaces,
     spec: Spec,
     metadata: Option<&str>,
     metrics_kind: metrics::Kind,
     started: Instant,
 ) -> impl Future<Output = Result<Leases, NotAcquired>> {
-    let mut host = RequestHost::new(shared, metrics_kind);
-    let mut running = Running { request: Request::start(spec, started, &mut host), host };
+    let mut running = Running::start(shared, spec, metrics_kind, started);
     async move {
         // Without a connected node a request fails immediately. Yield, so that a retry loop cannot starve the tasks
         // that reconnect.
         consume_budget().await;
         loop {
-            let Running { request, host } = &mut running;
+            let Running { request, host } = &mut *running;
             host.check()?;
             match request.poll_outcome() {
                 Some(Outcome::Acquired) => return Ok(host.take_leases()),
@@ -39,10 +41,14 @@ pub(crate) fn acquire(
                 }
                 None => {}
             }
-            if request.holds_early_keys() {
-                host.describe_early_keys(metadata.unwrap_or_default());
+            let shares = request.has_place() && request.waiter().is_some();
+            if shares && shared.clock.now() < request.wait_end() && !shared.stop_waiting.is_cancelled() {
+                // Boxed, because most requests never queue.
+                running = Box::pin(places.wait(running, shared, metadata)).await;
+                continue;
             }
-            let timer = host.timer(request);
+            let timer = running.prepare_to_wait(metadata);
+            let Running { request, host } = &mut *running;
             tokio::select! {
                 biased;
                 () = shared.stop_waiting.cancelled(), if request.is_waiting() => host.interrupt(),
@@ -50,17 +56,5 @@ pub(crate) fn acquire(
                 () = timer.wait(&shared.clock) => host.handle_timeouts(request),
             }
         }
-    }
-}
-
-/// A request that is abandoned when it is dropped.
-struct Running<'a> {
-    request: Request,
-    host: RequestHost<'a>,
-}
-
-impl Drop for Running<'_> {
-    fn drop(&mut self) {
-        self.request.abandon(&mut self.host);
     }
 }

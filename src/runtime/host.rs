@@ -16,6 +16,7 @@ use super::shared::{Counted, Shared};
 use super::timer::Timer;
 use crate::metrics;
 use crate::node::{Node, Outgoing, State};
+use crate::protocol::admission::{Admission, Ticket};
 use crate::protocol::fencing::Fence;
 use crate::protocol::lease::{Event, Lease, Options};
 use crate::protocol::message::{Auxiliary, ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
@@ -52,21 +53,23 @@ pub(crate) enum NotAcquired {
     Failed(Key, End),
 }
 
-pub(super) struct RequestHost<'a> {
-    shared: &'a Arc<Shared>,
+pub(super) struct RequestHost {
+    shared: Arc<Shared>,
     metrics_kind: metrics::Kind,
-    leases: SmallVec<[Option<Running<'a>>; 1]>,
+    leases: SmallVec<[Option<RunningLease>; 1]>,
     /// Makes `close` wait for the newest owner. It is created with that owner, and then moves to the owner's lease or
     /// waiter.
     counted: Option<Counted>,
+    /// The ticket for which a waker may be registered.
+    ticket: Option<Ticket>,
     waiting: Option<Box<Waiting>>,
-    probe: Option<BoxFuture<'a, Vec<Reply>>>,
+    probe: Option<BoxFuture<'static, Vec<Reply>>>,
     stopped: Option<Box<NotAcquired>>,
 }
 
-struct Running<'a> {
+struct RunningLease {
     driver: Driver,
-    in_flight: Option<Attempt<'a>>,
+    in_flight: Option<Attempt>,
 }
 
 /// The resources of a request while it is in a queue.
@@ -81,11 +84,29 @@ struct Waiting {
     _gauge: metrics::Waiting,
 }
 
-impl<'a> RequestHost<'a> {
-    pub(super) fn new(shared: &'a Arc<Shared>, metrics_kind: metrics::Kind) -> Self {
+impl RequestHost {
+    pub(super) fn new(shared: &Arc<Shared>, metrics_kind: metrics::Kind) -> Self {
         shared.update_slow_nodes();
         let leases = SmallVec::new();
-        Self { shared, metrics_kind, leases, counted: None, waiting: None, probe: None, stopped: None }
+        Self {
+            shared: shared.clone(),
+            metrics_kind,
+            leases,
+            ticket: None,
+            counted: None,
+            waiting: None,
+            probe: None,
+            stopped: None,
+        }
+    }
+
+    pub(super) fn metrics_kind(&self) -> metrics::Kind {
+        self.metrics_kind
+    }
+
+    /// Whether [`RequestHost::check`] will fail.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.stopped.is_some()
     }
 
     /// Fails if the client cannot go on with the request.
@@ -132,7 +153,7 @@ impl<'a> RequestHost<'a> {
         let of_leases = leases().filter_map(Lease::poll_timeout).min();
         let due = request.poll_timeout(self).into_iter().chain(of_leases).min();
         let mut timer = Timer::new(due, leases().any(|lease| lease.reply_deadline() == due));
-        timer.is_coarse = self.waiting.is_some() && leases().next().is_none();
+        timer.is_coarse = (self.waiting.is_some() || request.ticket().is_some()) && leases().next().is_none();
         timer
     }
 
@@ -149,6 +170,14 @@ impl<'a> RequestHost<'a> {
     /// Feeds the request everything that has arrived; pending if there was nothing.
     pub(super) fn poll_input(&mut self, request: &mut Request, cx: &mut Context<'_>) -> Poll<()> {
         let mut progress = Poll::Pending;
+        if let Some(ticket) = request.ticket() {
+            self.ticket = Some(ticket);
+            if self.shared.turns.poll_turn(ticket, cx).is_ready() {
+                self.ticket = None;
+                request.handle_turn(self);
+                progress = Poll::Ready(());
+            }
+        }
         for index in 0..self.leases.len() {
             let Some(Some(running)) = self.leases.get_mut(index) else { continue };
             let Poll::Ready(event) = running.driver.poll(cx) else { continue };
@@ -194,7 +223,7 @@ impl<'a> RequestHost<'a> {
     }
 
     fn report_place(&mut self, key: &Key, place: &Place) {
-        let shared = self.shared;
+        let shared = &self.shared;
         let now = self.now();
         shared.update_slow_nodes();
         shared.check_holder_ttl(key, place.holder.as_ref());
@@ -216,7 +245,7 @@ impl<'a> RequestHost<'a> {
     }
 }
 
-impl NodeStates for RequestHost<'_> {
+impl NodeStates for RequestHost {
     fn is_usable(&self, node: NodeId) -> bool {
         self.shared.is_usable(node)
     }
@@ -226,7 +255,7 @@ impl NodeStates for RequestHost<'_> {
     }
 }
 
-impl Host for RequestHost<'_> {
+impl Host for RequestHost {
     fn now(&self) -> Instant {
         self.shared.clock.now()
     }
@@ -297,7 +326,7 @@ impl Host for RequestHost<'_> {
     }
 
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>) {
-        let shared = self.shared;
+        let shared = &self.shared;
         let owner = lease.owner();
         let counted = self.counted.take().unwrap_or_else(|| Counted::new(shared.clone()));
         let mut driver = Driver::start(lease, shared.clone(), counted, self.metrics_kind);
@@ -308,7 +337,7 @@ impl Host for RequestHost<'_> {
             self.leases.resize_with(index + 1, || None);
         }
         let in_flight = queue.map(|queue| shared.contended_keys.attempt(queue));
-        self.leases[index] = Some(Running { driver, in_flight });
+        self.leases[index] = Some(RunningLease { driver, in_flight });
     }
 
     fn lease(&self, index: usize) -> Option<&Lease> {
@@ -362,12 +391,22 @@ impl Host for RequestHost<'_> {
         self.shared.wakeups.change(change)
     }
 
+    fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T {
+        // A request that waits for a turn changes the admission only to stop waiting.
+        if let Some(ticket) = self.ticket.take() {
+            self.shared.turns.forget(ticket);
+        }
+        self.shared.turns.change(change)
+    }
+
     fn probe(&mut self, keys: Vec<Key>) {
         let (Some(first), quorum) = (keys.first().cloned(), self.shared.quorum) else { return };
-        let probe = Broadcast::send(self.shared, quorum.all(), &first, Auxiliary::Probe(keys.into()));
+        let shared = self.shared.clone();
         let replied =
             move |replies: &[Reply]| quorum.is_reached_by(nodes_where(replies, Reply::is_an_answer));
-        self.probe = Some(Box::pin(probe.until(replied)));
+        self.probe = Some(Box::pin(async move {
+            Broadcast::send(&shared, quorum.all(), &first, Auxiliary::Probe(keys.into())).until(replied).await
+        }));
     }
 
     fn observe(&mut self, observation: Observation<'_>) {

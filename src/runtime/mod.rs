@@ -1,6 +1,7 @@
 //! The runtime: tasks and futures that carry messages and timers between the protocol and the nodes.
 
 pub(crate) mod acquire;
+mod backlog;
 pub(crate) mod broadcast;
 pub(crate) mod cause;
 mod data_loss;
@@ -13,9 +14,11 @@ pub(crate) mod janitor;
 pub(crate) mod job;
 pub(crate) mod loss;
 mod overdue;
+pub(crate) mod places;
 pub(crate) mod release;
 pub(crate) mod renewal;
 pub(crate) mod resume;
+mod running;
 pub(crate) mod shared;
 pub(crate) mod start;
 mod timer;

@@ -24,7 +24,7 @@ use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
 use crate::protocol::wait_queue::slow_nodes;
 use crate::protocol::wait_strategy::Availability;
-use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
+use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Turns, Wakeups};
 use crate::runtime::executor::{Executor, Leftovers};
 use crate::runtime::loss::{Lost, Watched};
 
@@ -69,6 +69,7 @@ pub(crate) struct Shared {
     pub(crate) transferred_until: AtomicU64,
     pub(crate) cleanups: Arc<CleanupChannel>,
     pub(crate) balance: watch::Receiver<CleanupCounts>,
+    pub(crate) turns: Arc<Turns>,
     pub(crate) wakeups: Arc<Wakeups>,
     pub(crate) contended_keys: Arc<ContendedKeys>,
     pub(crate) node_table: Arc<NodeTable>,

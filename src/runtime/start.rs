@@ -20,7 +20,8 @@ use crate::protocol::in_doubt::CleanupCounts;
 use crate::protocol::message::ClientId;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::RestartDelay;
-use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
+use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Turns, Wakeups};
+use crate::runtime::backlog;
 use crate::runtime::data_loss;
 use crate::runtime::executor::{Executor, Leftovers};
 use crate::runtime::janitor;
@@ -66,7 +67,7 @@ pub(crate) struct ClientSettings {
     pub(crate) client_name: String,
 }
 
-/// Starts one task per node, the janitor, the renewal task, the watch for data loss and the waiters' timer task.
+/// Starts one task per node, the janitor, the renewal task, the watch for data loss and the timers of waiters and backlog.
 pub(crate) fn start(
     nodes: Vec<Address>,
     node_table: Arc<NodeTable>,
@@ -149,6 +150,8 @@ pub(crate) fn start(
     // If the runtime ends, it drops the task and this guard, which cancels `stop_waiting`.
     let alive = stop_waiting.clone().drop_guard();
     tasks.add(overdue::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
+    let turns = Arc::new(Turns::default());
+    tasks.add(backlog::run(turns.clone(), clock.clone(), shutdown.clone()));
     let (renewal, orders) = Renewal::channel(clock.clone());
     tasks.add(renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
     let watching =
@@ -172,6 +175,7 @@ pub(crate) fn start(
         transferred_until: AtomicU64::new(0),
         cleanups,
         balance: balance_seen,
+        turns,
         wakeups,
         contended_keys,
         node_table,

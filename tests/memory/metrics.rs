@@ -195,3 +195,23 @@ async fn metrics_used_by_alerts_exist_from_the_start() {
         assert!(text.lines().any(|line| line == expected), "{expected} is not in {text}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_is_measured_and_its_failures_are_named() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _counting = metrics::set_default_local_recorder(&recorder);
+    let cluster = MemoryCluster::new(3);
+    let redlock = cluster.builder().build().await.expect("nodes");
+    cluster.nodes().iter().for_each(|node| node.delay(Duration::from_millis(40)));
+
+    let request = |key| redlock.lock(format!("k{key}")).wait(Duration::from_millis(20)).into_future();
+    let calls: Vec<_> = (0..600).map(|key| tokio::spawn(request(key))).collect();
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    assert!(recorder.handle().render().contains("redquorum_backlog 88"));
+
+    futures::future::join_all(calls).await;
+    let text = recorder.handle().render();
+    for expected in ["redquorum_backlog 0", r#"redquorum_acquires_total{outcome="overloaded"} 88"#] {
+        assert!(text.contains(expected), "{expected} is not in\n{text}");
+    }
+}

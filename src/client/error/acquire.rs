@@ -44,7 +44,8 @@ pub enum AcquireError {
         /// Each node's reply.
         report: Report,
     },
-    /// Too few nodes replied. This is an outage, not contention: check the nodes.
+    /// Too few nodes replied. This is an outage, not contention: check the nodes. If the client was too busy to ask them,
+    /// [`is_overload`](Self::is_overload) says so.
     NoQuorum {
         /// The key on the servers.
         key: Key,
@@ -142,6 +143,11 @@ impl fmt::Display for AcquireError {
                 write!(f, "lock \"{key}\" is held by readers")?;
             }
             Self::Held { key, .. } => write!(f, "lock \"{key}\" is held by another")?,
+            Self::NoQuorum { key, report } if report.is_overload => write!(
+                f,
+                "lock \"{key}\" was not requested in time, because this client is overloaded: it is asked for more locks \
+                 than this process or its nodes can serve"
+            )?,
             Self::NoQuorum { key, report } if report.unconnected().is_some() => {
                 let nodes = report.nodes().len();
                 let needed = report.needed();
@@ -254,6 +260,24 @@ impl AcquireError {
         }
     }
 
+    /// Whether the request ran out of time inside this client, behind its other requests. The error is then a
+    /// [`NoQuorum`](Self::NoQuorum), or a [`TimedOut`](Self::TimedOut) with one, although the nodes may be healthy. Shed
+    /// load instead of retrying at once.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// match redlock.try_acquire("report").await {
+    ///     Ok(guard) => guard.release().await?,
+    ///     Err(error) if error.is_overload() => println!("503 Service Unavailable"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn is_overload(&self) -> bool {
+        self.report().is_some_and(|report| report.is_overload)
+    }
+
     /// Whether another guard of this client holds the lock. Locks are not reentrant, so a task that already has the
     /// guard waits for itself. May be wrongly `false` on Redis 6.2 and Kvrocks, which do not name the holder when they
     /// refuse an attempt.
@@ -328,7 +352,8 @@ impl AcquireError {
     }
 
     fn of_failure(failed: &Failed, key: Key, params: &Params, shared: &Shared) -> Self {
-        let report = Report::new(&failed.round, &shared.nodes);
+        let mut report = Report::new(&failed.round, &shared.nodes);
+        report.is_overload = failed.is_overload();
         let report = report.with_hint(super::hint::of(failed, params, shared));
         match failed.failure {
             Failure::Contended => {
@@ -351,6 +376,7 @@ impl AcquireError {
     pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::Held { .. } => "contended",
+            Self::NoQuorum { report, .. } if report.is_overload => "overloaded",
             Self::NoQuorum { .. } | Self::PeriodUnknown { .. } | Self::StartUnrecorded { .. } => "no_quorum",
             Self::NodesTooYoung { .. } => "too_young",
             Self::TooSlow { .. } => "too_late",

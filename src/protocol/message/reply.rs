@@ -255,7 +255,7 @@ pub enum NotSent {
     Down(ServerMessage),
     /// The node has stopped replying, and gets no new calls until it replies again.
     Suspect,
-    /// The node's admission limit is reached.
+    /// The client has too many attempts in flight, or too many calls to this node.
     Backlog,
     Closed,
     /// The release was skipped, because this lease never sent a set to the node.

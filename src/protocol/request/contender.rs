@@ -96,6 +96,29 @@ impl Contender {
         matches!(self.activity, Activity::Claiming)
     }
 
+    /// Whether an attempt or a search for a free slot is in flight.
+    pub(super) fn is_using_turn(&self) -> bool {
+        matches!(self.activity, Activity::Attempting | Activity::Probing(_))
+    }
+
+    /// Whether a pause between two attempts is over.
+    pub(super) fn ends_backoff(&self, now: Instant) -> bool {
+        matches!((&self.activity, self.acquisition.step()), (Activity::Idle, Step::Sleep(until)) if until <= now)
+    }
+
+    pub(super) fn follows_outage(&self) -> bool {
+        self.acquisition.follows_outage()
+    }
+
+    pub(super) fn is_dormant(&self) -> bool {
+        self.activity == Activity::Idle
+            && self.queued.as_ref().is_some_and(|queued| queued.poll_timeout().is_none())
+    }
+
+    pub(super) fn change_wait(&mut self, wait: Wait, started: Instant) {
+        self.acquisition.change_wait(wait, started);
+    }
+
     pub(super) fn has_failed(&self) -> bool {
         self.acquisition.step() == Step::Fail
     }

@@ -1,5 +1,6 @@
 //! What a request needs from the client that runs it.
 
+use crate::protocol::admission::Admission;
 use crate::protocol::lease::{Lease, Options};
 use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
@@ -92,6 +93,10 @@ pub trait Host: NodeStates {
 
     /// Changes the client's cohorts (its waiters, grouped by key and queue node), and delivers the resulting signals.
     fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T;
+
+    /// Changes the client's admission control, and wakes the requests that it admits.
+    /// [`Request::handle_turn`](super::Request::handle_turn) follows for each.
+    fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T;
 
     /// Asks all nodes which of these keys exist. [`Request::handle_probe`](super::Request::handle_probe) follows.
     fn probe(&mut self, keys: Vec<Key>);

@@ -8,6 +8,7 @@
 //! | this one | The order of the keys, renewal of the held ones, and the end of the request |
 //! | `contender` | One key: attempts, immediate retries and the search for a free slot |
 //! | `queued` | Waiting in a queue |
+//! | `turn` | Waiting for the client's permission to attempt |
 //! | `spec` | What each primitive asks for |
 //! | `host` | What the client around the request provides |
 
@@ -18,11 +19,13 @@ mod retries;
 mod spec;
 #[cfg(test)]
 mod tests;
+mod turn;
 
 use self::contender::Contender;
 pub use self::host::{Host, NodeStates, Observation};
 pub use self::retries::{Retries, Retry};
 pub use self::spec::{MAX_KEYS, Spec, Target};
+use self::turn::TurnState;
 use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Event, Failure, Lease};
 use crate::protocol::message::Reply;
@@ -47,7 +50,7 @@ const ATTEMPTS_PER_KEY: usize = 2;
 /// # Contract
 ///
 /// After [`Request::start`] and each `handle_*` call, take [`Request::poll_outcome`]. If there is none, wait for a
-/// reply, a signal or [`Request::poll_timeout`]. To give up, call [`Request::abandon`].
+/// reply, a signal, a [turn](Request::ticket) or [`Request::poll_timeout`]. To give up, call [`Request::abandon`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Request {
     spec: Spec,
@@ -59,6 +62,7 @@ pub struct Request {
     /// The remaining budget of parallel attempts. See [`ATTEMPTS_PER_KEY`].
     budget: usize,
     phase: Phase,
+    turn: TurnState,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -107,8 +111,11 @@ impl Request {
         let keys = spec.target.leases();
         let parts = Vec::with_capacity(keys);
         let budget = ATTEMPTS_PER_KEY * keys;
-        let mut request = Self { spec, started, parts, held: 0, budget, phase: Phase::Acquiring };
-        request.advance(host);
+        let mut request =
+            Self { spec, started, parts, held: 0, budget, phase: Phase::Acquiring, turn: TurnState::None };
+        if request.ask_for_turn(host) {
+            request.advance(host);
+        }
         request
     }
 
@@ -130,6 +137,9 @@ impl Request {
 
     /// When to call [`Request::handle_timeout`]. The leases have timeouts of their own.
     pub fn poll_timeout(&self, host: &impl Host) -> Option<Instant> {
+        if let TurnState::Waiting { until, .. } = self.turn {
+            return Some(until);
+        }
         match self.phase {
             Phase::Acquiring => (0..self.parts.len()).filter_map(|index| self.due(index, host)).min(),
             Phase::Undoing { until, .. } => Some(until),
@@ -140,7 +150,38 @@ impl Request {
     /// Whether the request waits for something other than the replies to its own attempt, for example in a queue or a
     /// backoff. A closing client has to interrupt such a wait.
     pub fn is_waiting(&self) -> bool {
-        matches!(self.phase, Phase::Acquiring) && self.head().is_some_and(|head| !head.is_attempting())
+        let is_pausing = self.head().is_some_and(|head| !head.is_attempting());
+        matches!(self.phase, Phase::Acquiring) && (is_pausing || self.ticket().is_some())
+    }
+
+    /// Whether the request has a position that another caller could take over: it is in a queue, claims from there, or
+    /// holds its first keys. See [`places`](crate::protocol::wait_queue::places).
+    pub fn has_place(&self) -> bool {
+        matches!(self.phase, Phase::Acquiring) && (self.waiter().is_some() || self.held > 0)
+    }
+
+    /// Whether the request waits in a queue with no timeout but the end of its wait.
+    pub fn is_dormant(&self) -> bool {
+        self.held == 0 && self.head().is_some_and(Contender::is_dormant)
+    }
+
+    /// The caller's wait, and when it began.
+    pub fn wait(&self) -> (Wait, Instant) {
+        (self.spec.wait, self.started)
+    }
+
+    /// When the caller's wait ends. A restart delay may have postponed that.
+    pub fn wait_end(&self) -> Instant {
+        self.head().map_or_else(|| self.deadline(), Contender::deadline)
+    }
+
+    /// Goes on for another caller, with that caller's [`Request::wait`].
+    pub fn change_caller(&mut self, (wait, started): (Wait, Instant)) {
+        self.spec.wait = wait;
+        self.started = started;
+        if let Some(Part::Waiting(head)) = self.parts.get_mut(self.held) {
+            head.change_wait(wait, started);
+        }
     }
 
     /// Whether the request already holds some of its keys while it waits for another. The gate that a writer holds
@@ -157,6 +198,7 @@ impl Request {
     /// Call this after lease `index` has processed replies or a timeout, with the event that resulted, if any.
     pub fn handle_lease(&mut self, index: usize, event: Option<Event>, host: &mut impl Host) {
         if let (Some(event), Phase::Acquiring | Phase::Refreshing) = (event, &self.phase) {
+            self.note_use(index, event, host);
             self.handle_event(index, event, host);
         }
         self.advance(host);
@@ -186,6 +228,23 @@ impl Request {
     /// Call this once [`Request::poll_timeout`] has passed.
     pub fn handle_timeout(&mut self, host: &mut impl Host) {
         let now = host.now();
+        let ends_backoff = matches!(self.phase, Phase::Acquiring)
+            && self.held == 0
+            && self.head().is_some_and(|head| head.ends_backoff(now));
+        let goes_on = match self.turn {
+            TurnState::Waiting { ticket, until } => until <= now && self.stop_waiting_for_turn(ticket, host),
+            TurnState::None if ends_backoff => self.ask_for_turn(host),
+            TurnState::None | TurnState::Held { .. } => true,
+        };
+        if goes_on {
+            self.handle_due_parts(host);
+        } else {
+            self.advance(host);
+        }
+    }
+
+    fn handle_due_parts(&mut self, host: &mut impl Host) {
+        let now = host.now();
         for index in 0..self.parts.len() {
             if matches!(self.phase, Phase::Acquiring) && self.due(index, host).is_some_and(|due| due <= now) {
                 match &mut self.parts[index] {
@@ -202,6 +261,7 @@ impl Request {
     /// Drops all leases that the host still has, and leaves the queue.
     pub fn abandon(&mut self, host: &mut impl Host) {
         self.truncate(0, host);
+        self.give_up_turn(host);
         self.phase = Phase::Over(None);
     }
 
@@ -288,7 +348,7 @@ impl Request {
     fn advance(&mut self, host: &mut impl Host) {
         loop {
             let progressed = match &self.phase {
-                Phase::Acquiring => self.acquire(host),
+                Phase::Acquiring => self.ticket().is_none() && self.acquire(host),
                 Phase::Refreshing => self.finish(host),
                 Phase::Undoing { until, outcome } => {
                     let is_undone = |index| host.lease(index).is_none_or(Lease::is_undone);
@@ -302,7 +362,7 @@ impl Request {
                 Phase::Over(_) | Phase::Acquired => false,
             };
             if !progressed {
-                return;
+                return self.return_unneeded_turn(host);
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{QueueNodes, Ranks, SILENT_AFTER};
 use crate::protocol::wait_strategy::Wait;
 
-/// The most keys of one request. The commands for that many keys fill an eighth of a node's backlog limit.
+/// The most keys of one request: an eighth of the most attempts that a client has in flight.
 pub const MAX_KEYS: usize = 256;
 
 /// The gate that a waiting writer holds has a short TTL. That TTL is at least this many round-trip timeouts, so that

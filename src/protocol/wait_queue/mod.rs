@@ -7,6 +7,7 @@
 pub mod cohort;
 pub mod contended_keys;
 pub mod pacer;
+pub mod places;
 pub mod rank;
 pub mod signal;
 pub mod slow_nodes;

@@ -150,6 +150,8 @@ pub struct Acquisition {
     wait: Wait,
     started: Instant,
     deadline: Instant,
+    /// The latest known end of a restart delay that has kept the acquisition waiting.
+    delay_end: Instant,
     backoff: Backoff,
     asking: Asking,
     /// The time from which the acquisition may use the queue; `None` if never.
@@ -163,6 +165,11 @@ impl Failed {
     /// Whether retrying is pointless, because too many nodes have exhausted fencing counters or forbid the commands.
     pub fn is_final(&self) -> bool {
         self.tokens_exhausted() || self.failure == Failure::Unavailable && self.round.is_forbidden()
+    }
+
+    /// Whether the client itself kept the attempt from a quorum, because it had too many in flight.
+    pub fn is_overload(&self) -> bool {
+        self.failure == Failure::Unavailable && self.round.is_overload()
     }
 
     /// Whether exhausted fencing counters prevented the quorum.
@@ -194,6 +201,7 @@ impl Acquisition {
             wait,
             started: now,
             deadline,
+            delay_end: Instant::default(),
             backoff,
             asking: Asking::Set,
             queues_from: queues.then_some(now),
@@ -237,6 +245,18 @@ impl Acquisition {
                 at: self.started,
             };
         }
+    }
+
+    /// Replaces the wait with one that began at `started`.
+    pub fn change_wait(&mut self, wait: Wait, started: Instant) {
+        self.wait = wait;
+        self.started = started;
+        self.deadline = wait.deadline_after(started, self.delay_end);
+    }
+
+    /// Whether the last attempt failed for another reason than contention.
+    pub fn follows_outage(&self) -> bool {
+        self.last.as_ref().is_some_and(|last| last.failure != Failure::Contended)
     }
 
     /// Whether no failure has been reported yet.
@@ -386,8 +406,11 @@ impl Acquisition {
     }
 
     fn allow_for_delay(&mut self, failure: Failure) {
-        if let Failure::TooYoung { until } = failure {
-            self.deadline = self.deadline.max(self.wait.deadline_after(self.started, until));
+        if let Failure::TooYoung { until } = failure
+            && until != Instant::FAR_FUTURE
+        {
+            self.delay_end = self.delay_end.max(until);
+            self.change_wait(self.wait, self.started);
         }
     }
 

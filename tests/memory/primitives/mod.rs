@@ -8,6 +8,7 @@ mod jobs;
 mod minority;
 mod multi;
 mod once;
+mod overload;
 mod rw_lock;
 mod semaphore;
 mod throughput;

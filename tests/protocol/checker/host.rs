@@ -5,6 +5,7 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use redquorum::protocol::admission::Admission;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::backoff::Backoff;
 use redquorum::protocol::fencing::{Fence, Retention};
@@ -130,6 +131,11 @@ impl NodeStates for Actor<'_> {
 impl Host for Actor<'_> {
     fn now(&self) -> Instant {
         self.now
+    }
+
+    /// A client has one request, which is always admitted.
+    fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T {
+        change(&mut Admission::default())
     }
 
     /// Symmetric clients need the same numbers. All then try the same slot of a semaphore first.

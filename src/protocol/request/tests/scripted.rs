@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::protocol::admission::Admission;
 use crate::protocol::message::{CallId, ClientId, ConnectionId};
 use crate::protocol::wait_queue::cohort::Cohorts;
 use crate::protocol::wait_queue::rank::Ranks;
@@ -136,6 +137,10 @@ impl Host for Client {
 
     fn slow_nodes(&self) -> crate::protocol::quorum::NodeSet {
         Default::default()
+    }
+
+    fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T {
+        change(&mut Admission::default())
     }
 
     fn slowest(&self) -> RoundTrip {

@@ -66,6 +66,16 @@ counters! {
     HolderQueued,
     /// A renewed lock was won against a rival, and only a minority failed.
     RaceWon,
+    /// A request got its turn after a wait in the backlog.
+    AdmittedFromBacklog,
+    /// The same, while the oldest request had waited so long that the newest went first.
+    AdmittedUnderOverload,
+    /// A request failed because of its own client's load.
+    FailedByOverload,
+    /// All callers of a client gave up at once.
+    MassCancellation,
+    /// A waiter gave up, and a later one of its client took its place.
+    PlaceInherited,
     /// A holder went on working after its lock was reported lost.
     WorkedAfterLoss,
     /// An extension's quorum came after the old deadline.

@@ -27,6 +27,8 @@ pub enum Invariant {
     MutualExclusion,
     ShownDeadlineHolds,
     RenewedLockSurvives,
+    AttemptsAreBounded,
+    TurnsAreUsed,
     ValidityIsCovered,
     MinimumValidity,
     OnlyGrantsCount,

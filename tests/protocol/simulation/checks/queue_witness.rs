@@ -13,6 +13,7 @@ use crate::simulation::client::host::Queued;
 use crate::simulation::engine::clock::{MICRO, TrueTime};
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::World;
+use crate::simulation::nodes::server::Mood;
 use crate::simulation::workload::primitives::Primitive;
 
 /// The queue for one key at one node.
@@ -451,7 +452,9 @@ impl World {
             let link = self.link_of(client, better.index());
             let since = self.links[link].usable_since.max(self.waiters[waiter].since).max(resumed);
             let since = since.max(self.clients[client].ranked);
-            if self.is_usable(client, better.index()) {
+            if self.is_usable(client, better.index())
+                && self.servers[self.links[link].server].mood != Mood::Refusing
+            {
                 let finding = queue_invariants::stands_at_the_best_node(waiter, now.since(since), better);
                 self.demand(Invariant::StandsAtTheBestNode, finding);
             }

@@ -30,7 +30,7 @@ use crate::simulation::workload::task::{State, Task};
 #[derive(Debug, Default)]
 pub struct Acquiring {
     /// `None` while one of its methods runs.
-    request: Option<Request>,
+    pub request: Option<Request>,
     pub target: Option<Target>,
     /// The lease of each driver.
     pub leases: Vec<Option<usize>>,
@@ -58,6 +58,8 @@ pub struct Acquiring {
     /// The number of rounds of any kind that began after the deadline.
     pub overtime: u32,
     pub has_queued: bool,
+    /// When its first attempt began, if that needed a turn.
+    pub admitted_at: Option<TrueTime>,
     /// Whether a queue has refused it.
     pub refused: bool,
     /// Whether a quorum reported exhausted fencing counters.
@@ -301,6 +303,7 @@ impl World {
 
     /// The caller drops the future.
     pub fn drop_request(&mut self, task: usize) {
+        let task = self.pass_places_on(task);
         note!(self, "task {task} drops its request");
         let waiter = self.tasks[task].acquiring.waiter;
         let seen = match waiter {
@@ -340,6 +343,9 @@ impl World {
         note!(self, "task {task} gives up after {waited:?}: {:?}", last.failure);
         self.demand(Invariant::FailureAwaitsUndo, request_invariants::failure_awaits_undo(self, task));
         request.abandon(&mut self.actor(task));
+        if last.is_overload() {
+            self.counters.add(Seen::FailedByOverload);
+        }
         let is_final = waited.is_none() && last.is_final();
         self.counters.add(match waited {
             Some(_) => Seen::TimedOut,
@@ -456,6 +462,8 @@ impl World {
         // extension of early keys follows. Each may wait for suspect nodes.
         let rounds = (1 + acquiring.overtime) * if acquiring.raises { 2 } else { 1 } + 1;
         let rounds = rounds + u32::from(acquiring.target.as_ref().is_some_and(|target| target.leases() > 1));
+        // A single attempt may first wait for its turn.
+        let rounds = rounds + u32::from(self.plan.attempt_limit.is_some() && !acquiring.waits);
         // Timers fire late. After the last fault, the latency is a quarter of what it was when they were set.
         let timers = u64::from(if self.healed { 16 } else { 4 } * rounds);
         let slack =

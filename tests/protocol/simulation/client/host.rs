@@ -1,5 +1,6 @@
 //! A simulated client as the `Host` of a task's `Request`. It decides nothing, and records what the invariants need.
 
+use redquorum::protocol::admission::Admission;
 use redquorum::protocol::lease::{Lease, Options};
 use redquorum::protocol::message::{
     ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Place,
@@ -272,6 +273,7 @@ impl Host for Actor<'_> {
             (world.owner_number(lease.owner()).expect("an owner"), world.key_number(lease.key()));
         note!(world, "c{} task {task} asks for {} as o{owner}, from {waiter:?}", self.client, lease.key());
         world.see_attempt(task, index, queue);
+        world.see_admitted_attempt(task, index, queue.is_some());
         (world.owners[owner].key, world.owners[owner].is_reader) = (key, world.tasks[task].reads);
         let (driver, ttl) = (world.drivers.len(), lease.longest_ttl().as_millis());
         let mut holder = Driver::new(lease, self.client, task, owner, ttl, world.now);
@@ -387,6 +389,21 @@ impl Host for Actor<'_> {
         let urged =
             waiter.is_some_and(|waiter| waiter.urged || waiter.place.is_some_and(|(.., before)| before <= 1));
         self.world.deliver_signals(self.client, urged);
+        result
+    }
+
+    fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T {
+        let is_cancelled = self.world.tasks[self.task].acquiring.walks_away;
+        let is_bypassed = match self.world.broken {
+            Some(Bug::AdmitsAll) => true,
+            Some(Bug::CancelKeepsTurn) => is_cancelled,
+            _ => false,
+        };
+        if is_bypassed {
+            return change(&mut Admission::default());
+        }
+        let result = change(&mut self.world.clients[self.client].admission);
+        self.world.wake_admitted(self.client);
         result
     }
 

@@ -3,6 +3,7 @@
 //! It decides only what the runtime would: it takes outputs, hands them to a node, and feeds back the results. Its
 //! cleanups are in `cleanups.rs`.
 
+use redquorum::protocol::admission::Admission;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::holder_view::HolderView;
 use redquorum::protocol::in_doubt::{Cleanup, CleanupQueue};
@@ -54,6 +55,8 @@ pub struct Client {
     /// Its waiters, and their keys.
     pub cohorts: Cohorts,
     pub contended_keys: ContendedKeys,
+    pub admission: Admission,
+    pub admission_timer: TrueTime,
     pub cleanup_queue: CleanupQueue,
     /// The time for which the cleanup queue's timer is set.
     pub cleanup_timer: TrueTime,
@@ -84,6 +87,8 @@ impl Client {
             id,
             cohorts,
             contended_keys: ContendedKeys::default(),
+            admission: Admission::default(),
+            admission_timer: TrueTime::MAX,
             cleanup_queue: CleanupQueue::default(),
             cleanup_timer: TrueTime::MAX,
             cohorts_timer: TrueTime::MAX,

@@ -140,9 +140,10 @@ impl World {
         let cleanup = cohorts.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
         let cleanup = cleanup.filter(|_| self.broken != Some(Bug::StaleWakeUpIgnored));
         self.deliver_signals(client, false);
-        if self.owners[owner].is_transferred && !self.owners[owner].retired {
+        if self.owners[owner].is_transferred {
             self.counters.add(Seen::WokenAfterTransfer);
-            let finding = require(cleanup.is_none(), || {
+            // It may have resumed and released the lock since.
+            let finding = require(cleanup.is_none() || self.owners[owner].retired, || {
                 format!("c{client} releases o{owner}, which it has transferred")
             });
             return self.demand(Invariant::TransferKeepsKey, finding);

@@ -51,6 +51,8 @@ pub struct Plan {
     pub calm: bool,
     /// Whether it is a history of `workload/minority.rs`.
     pub only_a_minority_fails: bool,
+    /// The most attempts that a client has in flight, in a history of `workload/overload.rs`.
+    pub attempt_limit: Option<u32>,
     /// Per mille of clients that use the queue, and of their acquires that wait at all.
     pub in_queue: u64,
     pub waits: u64,
@@ -145,6 +147,7 @@ impl Plan {
             operations: draw.between(150, 350),
             calm: false,
             only_a_minority_fails: false,
+            attempt_limit: None,
             in_queue: draw.pick(&[0, 0, 500, 900, 1_000]),
             waits: draw.pick(&[1_000, 900, 600]),
             wait: draw.spread(20 * MILLI, 8_000 * MILLI),
@@ -163,6 +166,9 @@ impl Plan {
         }
         if broken.map_or(draw.chance(30), Bug::is_about_a_minority) {
             return plan.with_failing_minority(draw);
+        }
+        if broken.map_or(groups.is_empty() && draw.chance(80), Bug::is_about_overload) {
+            return plan.overloaded(draw);
         }
         if draw.chance(120)
             || matches!(
@@ -224,6 +230,16 @@ impl Plan {
             jobs: 0,
             ..self
         }
+    }
+
+    /// The same with few clients that have many more tasks than turns.
+    fn overloaded(mut self, draw: &mut Draw) -> Self {
+        self.attempt_limit = Some(draw.between(1, 3) as u32);
+        self.clients = self.clients.min(2);
+        self.quorums.truncate(self.clients);
+        self.tasks = (0..self.clients).map(|_| draw.between(4, 8) as usize).collect();
+        self.operations *= 2;
+        self
     }
 
     /// Whether the nodes are being changed, so that some client has two lists, or not all nodes.

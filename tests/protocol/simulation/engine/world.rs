@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
+use redquorum::protocol::admission::Ticket;
 use redquorum::protocol::message::Key;
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::time::Instant;
@@ -55,6 +56,8 @@ pub enum Event {
     /// A node notices that no client listens on a connection.
     Deafen(usize),
     Fault,
+    /// All idle tasks set out at once, or all callers of a client give up.
+    Surge,
     /// All nodes are flushed.
     FlushAll,
     /// A node executes the second of two commands that were sent in one write.
@@ -103,6 +106,12 @@ pub enum Event {
     /// A waiter reads its mailbox.
     Signal(usize),
     RequestTimer(usize),
+    /// A request in the backlog has been admitted.
+    Turn {
+        client: usize,
+        ticket: Ticket,
+    },
+    AdmissionTimer(usize),
     SlotsProbed(usize),
     /// A client stops waiting for the replies to a broadcast.
     BroadcastEnds(usize),
@@ -317,6 +326,7 @@ impl World {
         if self.plan.only_a_minority_fails {
             self.occupy_minority();
         }
+        self.begin_overload();
         self.begin_probes();
         self.schedule_group_fault();
         let first = self.draw.below(2 * self.plan.fault_pause);
@@ -371,6 +381,7 @@ impl World {
             }
             self.happen(event);
             self.see_free_permits();
+            self.see_backlogs();
             if self.violation.is_some() {
                 return self.violation.take();
             }
@@ -404,7 +415,7 @@ impl World {
             Event::Break(connection) => self.break_connection(connection, true),
             Event::Thaw(server) => self.thaw(server),
             Event::Restart(server) => self.restart(server),
-            Event::Well(server) => self.servers[server].mood = crate::simulation::nodes::server::Mood::Well,
+            Event::Well(server) => self.recover(server),
             Event::Deafen(connection) => self.unsubscribe(connection),
             Event::Fault => self.strike(),
             Event::Deadline => {
@@ -423,6 +434,9 @@ impl World {
             Event::Cohorts(client) => self.cohorts_timer(client),
             Event::Signal(waiter) => self.drive(self.waiters[waiter].task, |_, _| {}),
             Event::RequestTimer(task) => self.request_timer(task),
+            Event::Turn { client, ticket } => self.give_turn(client, ticket),
+            Event::AdmissionTimer(client) => self.admission_timer(client),
+            Event::Surge => self.surge(),
             Event::SlotsProbed(task) => self.slots_probed(task),
             Event::LossAlarm(driver) => self.report_loss(driver),
             Event::BroadcastEnds(number) => self.end_broadcast(number),
@@ -462,7 +476,10 @@ impl World {
             Event::LeaseTimer(driver) | Event::Drain(driver) | Event::LossAlarm(driver) => {
                 Some(self.drivers[driver].client)
             }
-            Event::CleanupTimer(client) | Event::Cohorts(client) => Some(client),
+            Event::CleanupTimer(client)
+            | Event::Cohorts(client)
+            | Event::AdmissionTimer(client)
+            | Event::Turn { client, .. } => Some(client),
             Event::WakeUp(number) => Some(self.connections[self.publications[number].connection].client),
             Event::BroadcastEnds(number) => Some(self.broadcasts[number].client),
             Event::Signal(waiter) => Some(self.waiters[waiter].client),

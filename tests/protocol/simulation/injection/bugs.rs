@@ -96,6 +96,10 @@ bugs! {
     AsksForLess => MutualExclusion,
     /// An extension heals before a quorum has replied to it.
     HealsAtOnce => HealsAfterQuorum,
+    /// Every request attempts at once.
+    AdmitsAll => AttemptsAreBounded,
+    /// A cancelled request does not return its turn.
+    CancelKeepsTurn => TurnsAreUsed,
     /// Only a confirmed extension heals.
     HealsOnlyIfConfirmed => RenewedLockSurvives,
     /// A lock that is lost before its deadline is released at once.
@@ -300,6 +304,10 @@ impl Bug {
 
     pub fn is_about_a_minority(self) -> bool {
         matches!(self, Self::HealsOnlyIfConfirmed | Self::LossReleasesKeys)
+    }
+
+    pub fn is_about_overload(self) -> bool {
+        matches!(self, Self::AdmitsAll | Self::CancelKeepsTurn)
     }
 
     pub fn is_about_transfers(self) -> bool {

@@ -88,6 +88,16 @@ impl Fault {
 }
 
 impl World {
+    /// A server handles commands normally again.
+    pub fn recover(&mut self, server: usize) {
+        self.servers[server].mood = Mood::Well;
+        for link in 0..self.links.len() {
+            if self.links[link].server == server {
+                self.links[link].usable_since = self.client_now(link / self.plan.nodes);
+            }
+        }
+    }
+
     /// Injects one fault, and schedules the next.
     pub fn strike(&mut self) {
         if self.healed || self.faults >= self.plan.most_faults {

@@ -2,6 +2,7 @@
 
 pub mod jobs;
 mod minority;
+pub mod overload;
 pub mod primitives;
 pub mod revocations;
 pub mod task;

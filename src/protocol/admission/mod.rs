@@ -1,0 +1,279 @@
+//! Admission control: which of a client's requests may make an attempt now.
+//!
+//! Without it, each node would reject calls by itself, so that attempts reach a minority and must be undone, and every
+//! failure would add a retry. Instead, a request needs a [`Turn`] for its attempt, and sleeps in the *backlog* until it has
+//! one. It returns the turn when the attempt is decided or it enters a key's queue. Extensions, releases, cleanups and the
+//! claims of queued waiters need none.
+//!
+//! Nothing here affects safety, since a lease starts only after its turn.
+
+mod limit;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use self::limit::Limit;
+pub use self::limit::{MAX_ATTEMPTS, MIN_ATTEMPTS};
+use crate::protocol::time::Instant;
+
+/// Time is divided into periods of this length. A turn that is not returned lapses at the end of the next period, so that
+/// futures which are no longer polled cannot block the client.
+pub const PERIOD: Duration = Duration::from_millis(250);
+
+/// How many retries after an outage may start in one period, while no attempt reaches a quorum.
+const RETRIES_PER_PERIOD: u32 = 128;
+
+/// Once the oldest request has waited this long, the client is *overloaded* and serves the newest first. Otherwise each
+/// turn would go to a request whose caller is about to give up (Maurer, "Fail at Scale", 2015).
+pub const OVERLOADED_AFTER: Duration = Duration::from_millis(100);
+
+/// Even then, one turn in this many goes to the oldest request, so that none starves.
+const TURNS_PER_OLDEST: u64 = 16;
+
+/// A request's place in the backlog. Later ones are greater.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Ticket(u64);
+
+/// What a request needs a turn for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Demand {
+    /// A hash of its first key. The requests for one key are admitted in order.
+    pub key: u64,
+    /// How many keys it tries at once.
+    pub attempts: u32,
+    /// Whether its last attempt failed because too few nodes replied or could vote.
+    pub follows_outage: bool,
+}
+
+/// The permission to make an attempt.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Turn {
+    period: u64,
+    attempts: u32,
+    /// The attempts that were in flight before it.
+    load: u32,
+}
+
+/// What a request did with its turn.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Use {
+    /// A quorum decided its attempt after this time.
+    Answered(Duration),
+    /// It found that the outage is over, and entered a queue.
+    Recovered,
+    /// Its attempt timed out, or its caller left.
+    Wasted,
+    /// Anything else, which says nothing about the load.
+    Other,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Waiting {
+    demand: Demand,
+    since: Instant,
+}
+
+/// One client's turns and backlog. The backlog is bounded by the open requests.
+///
+/// # Contract
+///
+/// After each call, wake the requests that [`Admission::poll_admitted`] names. Call [`Admission::handle_timeout`] at
+/// [`Admission::poll_timeout`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Admission {
+    limit: Limit,
+    period: u64,
+    /// The attempts in flight that were admitted in this period, and in the one before.
+    in_flight: u32,
+    earlier_in_flight: u32,
+    tickets: u64,
+    turns_from_backlog: u64,
+    backlog: BTreeMap<Ticket, Waiting>,
+    by_key: BTreeSet<(u64, Ticket)>,
+    /// Retries that wait for the end of an outage, or for the next period.
+    deferred: BTreeMap<Ticket, Demand>,
+    retries_per_period: u32,
+    retries_left: u32,
+    /// The turns that their requests have not taken yet.
+    admitted: BTreeMap<Ticket, Turn>,
+    to_wake: VecDeque<Ticket>,
+}
+
+impl Default for Admission {
+    fn default() -> Self {
+        Self {
+            limit: Limit::default(),
+            period: 0,
+            in_flight: 0,
+            earlier_in_flight: 0,
+            tickets: 0,
+            turns_from_backlog: 0,
+            backlog: BTreeMap::new(),
+            by_key: BTreeSet::new(),
+            deferred: BTreeMap::new(),
+            retries_per_period: RETRIES_PER_PERIOD,
+            retries_left: RETRIES_PER_PERIOD,
+            admitted: BTreeMap::new(),
+            to_wake: VecDeque::new(),
+        }
+    }
+}
+
+impl Admission {
+    /// For tests with few requests: at most `limit` attempts in flight, and as many retries in a period.
+    pub fn with_limit(limit: u32) -> Self {
+        Self {
+            limit: Limit::new(1, limit),
+            retries_per_period: limit,
+            retries_left: limit,
+            ..Self::default()
+        }
+    }
+
+    /// Returns a turn, or else the ticket with which the request waits for one.
+    pub fn enter(&mut self, demand: Demand, now: Instant) -> Result<Turn, Ticket> {
+        self.handle_timeout(now);
+        let is_deferred = demand.follows_outage && self.retries_left == 0;
+        if demand.follows_outage && !is_deferred {
+            self.retries_left -= 1;
+        }
+        if !is_deferred && self.has_room() {
+            return Ok(self.turn(demand));
+        }
+        self.tickets += 1;
+        let ticket = Ticket(self.tickets);
+        if is_deferred {
+            self.deferred.insert(ticket, demand);
+        } else {
+            self.push(ticket, demand, now);
+        }
+        Err(ticket)
+    }
+
+    /// The ticket's turn, once it has come.
+    pub fn take(&mut self, ticket: Ticket) -> Option<Turn> {
+        self.admitted.remove(&ticket)
+    }
+
+    pub fn is_admitted(&self, ticket: Ticket) -> bool {
+        self.admitted.contains_key(&ticket)
+    }
+
+    /// Gives up a ticket, and its turn if that has come.
+    pub fn leave(&mut self, ticket: Ticket, now: Instant) {
+        self.remove(ticket);
+        self.deferred.remove(&ticket);
+        if let Some(turn) = self.take(ticket) {
+            self.finish(turn, Use::Other, now);
+        }
+    }
+
+    /// Returns a turn.
+    pub fn finish(&mut self, turn: Turn, used: Use, now: Instant) {
+        if turn.period == self.period {
+            self.in_flight = self.in_flight.saturating_sub(turn.attempts);
+        } else if turn.period + 1 == self.period {
+            self.earlier_in_flight = self.earlier_in_flight.saturating_sub(turn.attempts);
+        }
+        match used {
+            Use::Answered(took) => self.limit.handle_answered(turn.attempts, turn.load, took),
+            Use::Wasted => self.limit.handle_wasted(turn.attempts),
+            Use::Recovered | Use::Other => {}
+        }
+        if matches!(used, Use::Answered(_) | Use::Recovered) {
+            while let Some((ticket, demand)) = self.deferred.pop_first() {
+                self.push(ticket, demand, now);
+            }
+        }
+        self.handle_timeout(now);
+    }
+
+    /// Starts a new period if one is due, and admits the requests for which there is room.
+    pub fn handle_timeout(&mut self, now: Instant) {
+        let period = now.as_nanos() / PERIOD.as_nanos() as u64;
+        if period > self.period {
+            let in_flight = std::mem::take(&mut self.in_flight);
+            self.earlier_in_flight = if period == self.period + 1 { in_flight } else { 0 };
+            self.period = period;
+            self.retries_left = self.retries_per_period;
+            while self.retries_left > 0
+                && let Some((ticket, demand)) = self.deferred.pop_first()
+            {
+                self.retries_left -= 1;
+                self.push(ticket, demand, now);
+            }
+        }
+        while self.has_room()
+            && let Some(ticket) = self.next(now)
+            && let Some(demand) = self.remove(ticket)
+        {
+            let turn = self.turn(demand);
+            self.turns_from_backlog += 1;
+            self.admitted.insert(ticket, turn);
+            self.to_wake.push_back(ticket);
+        }
+    }
+
+    /// The end of the period, if any request waits.
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        let end = Instant::from_nanos(self.period.saturating_add(1).saturating_mul(PERIOD.as_nanos() as u64));
+        (!self.backlog.is_empty() || !self.deferred.is_empty()).then_some(end)
+    }
+
+    /// The next ticket whose turn has come.
+    pub fn poll_admitted(&mut self) -> Option<Ticket> {
+        self.to_wake.pop_front()
+    }
+
+    /// The requests that wait for a turn, other than those that wait for the end of an outage.
+    pub fn backlog(&self) -> usize {
+        self.backlog.len()
+    }
+
+    /// The most attempts in flight, at present.
+    pub fn limit(&self) -> u32 {
+        self.limit.get()
+    }
+
+    /// See [`OVERLOADED_AFTER`].
+    pub fn is_overloaded(&self, now: Instant) -> bool {
+        self.backlog.first_key_value().is_some_and(|(_, oldest)| now.since(oldest.since) >= OVERLOADED_AFTER)
+    }
+
+    fn load(&self) -> u32 {
+        self.in_flight + self.earlier_in_flight
+    }
+
+    fn has_room(&self) -> bool {
+        self.load() < self.limit.get()
+    }
+
+    fn turn(&mut self, demand: Demand) -> Turn {
+        let turn = Turn { period: self.period, attempts: demand.attempts, load: self.load() };
+        self.in_flight += demand.attempts;
+        turn
+    }
+
+    /// The request that gets the next turn.
+    fn next(&self, now: Instant) -> Option<Ticket> {
+        if !self.is_overloaded(now) || self.turns_from_backlog.is_multiple_of(TURNS_PER_OLDEST) {
+            return self.backlog.keys().next().copied();
+        }
+        let (_, newest) = self.backlog.last_key_value()?;
+        let (_, first_for_key) = self.by_key.range((newest.demand.key, Ticket(0))..).next()?;
+        Some(*first_for_key)
+    }
+
+    fn push(&mut self, ticket: Ticket, demand: Demand, now: Instant) {
+        self.backlog.insert(ticket, Waiting { demand, since: now });
+        self.by_key.insert((demand.key, ticket));
+    }
+
+    fn remove(&mut self, ticket: Ticket) -> Option<Demand> {
+        let Waiting { demand, .. } = self.backlog.remove(&ticket)?;
+        self.by_key.remove(&(demand.key, ticket));
+        Some(demand)
+    }
+}

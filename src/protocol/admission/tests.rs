@@ -1,0 +1,107 @@
+use super::*;
+use crate::protocol::fixtures::{at, ms};
+
+fn demand(key: u64) -> Demand {
+    Demand { key, attempts: 1, follows_outage: false }
+}
+
+/// The order in which requests for these keys, which arrive at time 0, get the only turn at `now`.
+fn order(keys: &[u64], now: Instant) -> Vec<usize> {
+    let mut admission = Admission::with_limit(1);
+    let mut turn = admission.enter(demand(u64::MAX), at(0)).unwrap();
+    let tickets: Vec<_> = keys.iter().map(|key| admission.enter(demand(*key), at(0)).unwrap_err()).collect();
+    let next = |_| {
+        admission.finish(turn, Use::Other, now);
+        let ticket = admission.poll_admitted().unwrap();
+        assert_eq!(admission.poll_admitted(), None);
+        turn = admission.take(ticket).unwrap();
+        tickets.iter().position(|other| *other == ticket).unwrap()
+    };
+    keys.iter().map(next).collect()
+}
+
+#[test]
+fn the_newest_request_goes_first_only_under_overload() {
+    assert_eq!(order(&[0, 1, 2, 3], at(99)), [0, 1, 2, 3]);
+    assert_eq!(order(&[0, 1, 2, 3], at(100)), [0, 3, 2, 1]);
+}
+
+#[test]
+fn the_requests_for_one_key_keep_their_order() {
+    assert_eq!(order(&[0, 7, 1, 7, 7], at(100)), [0, 1, 3, 4, 2]);
+}
+
+#[test]
+fn the_oldest_request_does_not_starve() {
+    let keys: Vec<_> = (0..40).collect();
+    assert_eq!(order(&keys, at(100)).into_iter().step_by(16).collect::<Vec<_>>(), [0, 1, 2]);
+}
+
+#[test]
+fn a_turn_that_is_not_returned_lapses() {
+    let mut admission = Admission::with_limit(1);
+    let leaked = admission.enter(demand(0), at(0)).unwrap();
+    let ticket = admission.enter(demand(1), at(0)).unwrap_err();
+    for due in [250, 500] {
+        assert_eq!((admission.take(ticket), admission.poll_timeout()), (None, Some(at(due))));
+        admission.handle_timeout(at(due));
+    }
+    assert!(admission.take(ticket).is_some() && admission.poll_timeout().is_none());
+
+    admission.finish(leaked, Use::Other, at(501));
+    assert!(admission.enter(demand(2), at(501)).is_err(), "a lapsed turn frees no second one");
+}
+
+#[test]
+fn a_request_that_leaves_passes_its_turn_on() {
+    let mut admission = Admission::with_limit(1);
+    let turn = admission.enter(demand(0), at(0)).unwrap();
+    let [first, second, third] = [1, 2, 3].map(|key| admission.enter(demand(key), at(0)).unwrap_err());
+    admission.finish(turn, Use::Other, at(1));
+    admission.leave(second, at(1));
+    admission.leave(first, at(1));
+    assert!(admission.is_admitted(third) && admission.backlog() == 0);
+}
+
+#[test]
+fn retries_in_an_outage_are_rationed_until_a_quorum_answers() {
+    let mut admission = Admission::default();
+    let retry = Demand { follows_outage: true, ..demand(0) };
+    let mut deferred = 0;
+    for _ in 0..500 {
+        match admission.enter(retry, at(0)) {
+            Ok(turn) => admission.finish(turn, Use::Other, at(0)),
+            Err(_) => deferred += 1,
+        }
+    }
+    assert_eq!((deferred, admission.backlog()), (500 - 128, 0));
+
+    admission.handle_timeout(at(250));
+    assert_eq!(std::iter::from_fn(|| admission.poll_admitted()).count(), 128);
+    let first_attempt = admission.enter(demand(1), at(251)).unwrap();
+    admission.finish(first_attempt, Use::Answered(ms(1)), at(252));
+    assert_eq!(std::iter::from_fn(|| admission.poll_admitted()).count(), 500 - 256);
+}
+
+/// Runs a saturated client for twenty round trips, on nodes at this distance that serve `per_second` attempts.
+fn saturate(limit: &mut Limit, round_trip: Duration, per_second: u32) {
+    limit.handle_answered(1, 0, round_trip);
+    for _ in 0..20 {
+        let load = limit.get();
+        let took = round_trip.max(Duration::from_secs(1) * load / per_second);
+        (0..load).for_each(|_| limit.handle_answered(1, load - 1, took));
+    }
+}
+
+#[test]
+fn the_limit_fills_a_long_round_trip_and_keeps_a_saturated_node_quick() {
+    let mut limit = Limit::default();
+    saturate(&mut limit, ms(1), 2_000);
+    assert!((MIN_ATTEMPTS..100).contains(&limit.get()), "{limit:?}");
+
+    saturate(&mut limit, ms(100), 1_000_000);
+    assert_eq!(limit.get(), MAX_ATTEMPTS);
+
+    limit.handle_wasted(MAX_ATTEMPTS);
+    assert_eq!(limit.get(), MIN_ATTEMPTS);
+}

@@ -1,0 +1,268 @@
+//! Shares the [places](crate::protocol::wait_queue::places) of a client's callers that wait with the same request.
+//!
+//! A place is a [`Running`] request. The caller that has it *borrows* it for each step, so no request code runs under the
+//! mutex, and a caller whose future is not polled lets its turn pass as any silent waiter does. Each place has a waker of
+//! its own, which wakes whoever has the place by then. A caller that leaves thus wakes only the few whose new place has a
+//! timer or news, however many move up.
+
+use std::collections::{BTreeSet, HashMap};
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, Wake, Waker};
+
+use super::running::Running;
+use super::shared::Shared;
+use crate::metrics;
+use crate::protocol::request::Spec;
+use crate::protocol::wait_queue::places::{Id, Places, Removed};
+use crate::protocol::wait_strategy::Wait;
+
+/// All groups of one epoch.
+#[derive(Default)]
+pub(crate) struct SharedPlaces(Mutex<HashMap<Arc<GroupKey>, Arc<Group>>>);
+
+/// What requests must have in common to share places: everything but their wait.
+#[derive(PartialEq, Eq, Hash)]
+struct GroupKey {
+    spec: Spec,
+    metrics_kind: metrics::Kind,
+}
+
+struct Group {
+    key: Arc<GroupKey>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// A caller is its task's waker, while it waits.
+    places: Places<Option<Waker>, Place>,
+    /// The places that a new caller must look at: those that are borrowed, or have news or a timer.
+    active: BTreeSet<Id>,
+}
+
+struct Place {
+    /// `None` while it is borrowed.
+    running: Option<Box<Running>>,
+    /// The caller whose wait the request has.
+    caller: Id,
+    has_news: bool,
+    waker: Waker,
+}
+
+struct Borrowed {
+    id: Id,
+    running: Box<Running>,
+    waker: Waker,
+}
+
+struct PlaceWaker {
+    group: Weak<Group>,
+    place: Id,
+}
+
+impl Wake for PlaceWaker {
+    fn wake(self: Arc<Self>) {
+        let Some(group) = self.group.upgrade() else { return };
+        let caller = lock(&group.state).notify(self.place);
+        caller.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl State {
+    /// Records news for a place. Returns its caller's waker, to be woken after unlocking.
+    fn notify(&mut self, place: Id) -> Option<Waker> {
+        let pair = self.places.of_place(place)?;
+        pair.place.has_news = true;
+        self.active.insert(place);
+        pair.caller.take()
+    }
+}
+
+impl SharedPlaces {
+    /// Waits with the others of its kind, for a request that [has a place](crate::protocol::request::Request::has_place).
+    /// Returns the request that the caller must finish alone: one whose turn has come or that has left its queue, or, at
+    /// the end of the caller's wait, the one with the newest place.
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future gives up the newest place.
+    pub(super) async fn wait(
+        &self,
+        running: Box<Running>,
+        shared: &Shared,
+        metadata: Option<&str>,
+    ) -> Box<Running> {
+        let wait = running.request.wait();
+        let mut caller = self.join(running);
+        let mut is_due = false;
+        loop {
+            let mut place =
+                poll_fn(|cx| caller.poll_borrow(cx, |request| request.request.change_caller(wait))).await;
+            if shared.clock.now() >= place.running.request.wait_end() {
+                caller.give_back(place);
+                let mut newest = poll_fn(|cx| caller.poll_leave(cx)).await;
+                newest.request.change_caller(wait);
+                return newest;
+            }
+            if !place.step(is_due) || shared.stop_waiting.is_cancelled() {
+                return caller.finish(place);
+            }
+            let timer = place.running.prepare_to_wait(metadata);
+            caller.give_back(place);
+            is_due = tokio::select! {
+                biased;
+                () = shared.stop_waiting.cancelled() => false,
+                () = poll_fn(|cx| caller.poll_news(cx)) => false,
+                () = timer.wait(&shared.clock) => true,
+            };
+        }
+    }
+
+    fn join(&self, running: Box<Running>) -> Caller<'_> {
+        let spec = Spec { wait: Wait::Unlimited, ..running.request.spec().clone() };
+        let key = Arc::new(GroupKey { spec, metrics_kind: running.host.metrics_kind() });
+        let mut groups = lock(&self.0);
+        let new_group = || Arc::new(Group { key: key.clone(), state: Mutex::default() });
+        let group = groups.entry(key.clone()).or_insert_with(new_group).clone();
+        let id = lock(&group.state).places.join(None, |id| Place {
+            running: Some(running),
+            caller: id,
+            has_news: false,
+            waker: Arc::new(PlaceWaker { group: Arc::downgrade(&group), place: id }).into(),
+        });
+        Caller { groups: self, group, id }
+    }
+}
+
+impl Borrowed {
+    /// Feeds the request what has arrived, and then its timeouts if they are due. Returns whether it still has its place.
+    fn step(&mut self, mut is_due: bool) -> bool {
+        let Running { request, host } = &mut *self.running;
+        while request.has_place() && !host.has_stopped() {
+            if host.poll_input(request, &mut Context::from_waker(&self.waker)).is_ready() {
+                continue;
+            }
+            if !std::mem::take(&mut is_due) {
+                return true;
+            }
+            host.handle_timeouts(request);
+        }
+        false
+    }
+}
+
+/// A member of a group. Dropping it gives up the newest place, unless it has left already.
+struct Caller<'a> {
+    groups: &'a SharedPlaces,
+    group: Arc<Group>,
+    id: Id,
+}
+
+impl Caller<'_> {
+    /// Borrows the caller's present place, and calls `adopt` if another caller had it last. Pending while that caller still
+    /// uses it.
+    fn poll_borrow(&mut self, cx: &mut Context<'_>, adopt: impl FnOnce(&mut Running)) -> Poll<Borrowed> {
+        let mut state = lock(&self.group.state);
+        let Some(pair) = state.places.of_caller(self.id) else { return Poll::Pending };
+        let Some(mut running) = pair.place.running.take() else {
+            let earlier = pair.caller.replace(cx.waker().clone());
+            drop(state);
+            drop(earlier);
+            return Poll::Pending;
+        };
+        if std::mem::replace(&mut pair.place.caller, self.id) != self.id {
+            adopt(&mut running);
+        }
+        pair.place.has_news = false;
+        let borrowed = Borrowed { id: pair.place_id, running, waker: pair.place.waker.clone() };
+        state.active.insert(borrowed.id);
+        Poll::Ready(borrowed)
+    }
+
+    /// Ends a borrow. Meanwhile the place may have passed to another caller, or have been given up.
+    fn give_back(&mut self, Borrowed { id, running, .. }: Borrowed) {
+        let mut state = lock(&self.group.state);
+        let Some(pair) = state.places.of_place(id) else {
+            drop(state);
+            return drop(running);
+        };
+        let is_dormant = running.request.is_dormant() && !pair.place.has_news;
+        pair.place.running = Some(running);
+        if pair.caller_id != self.id {
+            let new_caller = state.notify(id);
+            drop(state);
+            new_caller.into_iter().for_each(Waker::wake);
+        } else if is_dormant {
+            state.active.remove(&id);
+        }
+    }
+
+    /// Ready if the caller's present place has news.
+    fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut state = lock(&self.group.state);
+        let Some(pair) = state.places.of_caller(self.id) else { return Poll::Pending };
+        if pair.place.has_news {
+            return Poll::Ready(());
+        }
+        let earlier = pair.caller.replace(cx.waker().clone());
+        // Unlock first: dropping a waker may drop a task with another caller.
+        drop(state);
+        drop(earlier);
+        Poll::Pending
+    }
+
+    /// Leaves with the newest place. If another thread has borrowed that, tries again at once, since a step is short.
+    fn poll_leave(&mut self, cx: &mut Context<'_>) -> Poll<Box<Running>> {
+        let is_at_hand = |place: &Place| place.running.is_some();
+        let newest =
+            self.remove(
+                |places| {
+                    if places.newest().is_some_and(is_at_hand) { places.leave(self.id) } else { None }
+                },
+            );
+        if newest.is_none() {
+            cx.waker().wake_by_ref();
+        }
+        newest.map_or(Poll::Pending, Poll::Ready)
+    }
+
+    /// Leaves with the borrowed place.
+    fn finish(&mut self, place: Borrowed) -> Box<Running> {
+        drop(self.remove(|places| places.finish(self.id, place.id)));
+        place.running
+    }
+
+    /// Takes the caller and a place out of the group. Returns that place's request, unless it is borrowed.
+    fn remove(
+        &self,
+        remove: impl FnOnce(&mut Places<Option<Waker>, Place>) -> Option<Removed<Option<Waker>, Place>>,
+    ) -> Option<Box<Running>> {
+        let mut state = lock(&self.group.state);
+        let removed = remove(&mut state.places)?;
+        state.active.remove(&removed.id);
+        let active = if removed.has_shifted { state.active.iter().copied().collect() } else { Vec::new() };
+        let new_callers: Vec<_> = active.into_iter().filter_map(|place| state.notify(place)).collect();
+        let is_empty = state.places.is_empty();
+        drop(state);
+        if is_empty {
+            let mut groups = lock(&self.groups.0);
+            let is_current = groups.get(&self.group.key).is_some_and(|group| Arc::ptr_eq(group, &self.group));
+            if is_current && lock(&self.group.state).places.is_empty() {
+                groups.remove(&self.group.key);
+            }
+        }
+        new_callers.into_iter().for_each(Waker::wake);
+        removed.place.running
+    }
+}
+
+impl Drop for Caller<'_> {
+    fn drop(&mut self) {
+        drop(self.remove(|places| places.leave(self.id)));
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

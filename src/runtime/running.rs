@@ -1,0 +1,42 @@
+//! A [`Request`] together with its host.
+
+use std::sync::Arc;
+
+use super::host::RequestHost;
+use super::shared::Shared;
+use super::timer::Timer;
+use crate::metrics;
+use crate::protocol::request::{Request, Spec};
+use crate::protocol::time::Instant;
+
+/// A request that is abandoned when it is dropped. It holds no timer, so any caller's task can drive it.
+pub(super) struct Running {
+    pub(super) request: Request,
+    pub(super) host: RequestHost,
+}
+
+impl Running {
+    pub(super) fn start(
+        shared: &Arc<Shared>,
+        spec: Spec,
+        metrics_kind: metrics::Kind,
+        started: Instant,
+    ) -> Box<Self> {
+        let mut host = RequestHost::new(shared, metrics_kind);
+        Box::new(Self { request: Request::start(spec, started, &mut host), host })
+    }
+
+    /// Call it before each wait. Returns the timer for that wait.
+    pub(super) fn prepare_to_wait(&mut self, metadata: Option<&str>) -> Timer {
+        if self.request.holds_early_keys() {
+            self.host.describe_early_keys(metadata.unwrap_or_default());
+        }
+        self.host.timer(&self.request)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.request.abandon(&mut self.host);
+    }
+}

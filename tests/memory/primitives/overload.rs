@@ -1,0 +1,239 @@
+//! More requests than the nodes or a key can serve. Load is offered at a fixed rate, by callers that give up.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::common::{Make, for_each_primitive};
+use super::*;
+
+for_each_primitive!(a_hot_key_is_served_at_capacity_when_callers_cancel);
+
+const SECOND: Duration = ms(1_000);
+
+/// Three nodes at this distance that take this long for each request, and clients with default settings.
+async fn nodes(clients: usize, distance: Duration, spacing: Duration) -> (MemoryCluster, Vec<Redlock>) {
+    let cluster = MemoryCluster::new(3);
+    let clients =
+        futures::future::try_join_all((0..clients).map(|_| cluster.builder().build())).await.unwrap();
+    for node in cluster.nodes() {
+        node.delay(distance);
+        node.space_requests(spacing);
+    }
+    (cluster, clients)
+}
+
+/// Nodes that serve 1,000 locks a second.
+async fn weak_nodes() -> (MemoryCluster, Redlock) {
+    let (cluster, mut clients) = nodes(1, ms(1), Duration::from_micros(500)).await;
+    (cluster, clients.remove(0))
+}
+
+/// Starts `rate` calls a second. Returns how many succeeded in each second.
+async fn offer<F>(rate: u32, seconds: u32, call: impl Fn(usize) -> F) -> Vec<u32>
+where
+    F: Future<Output = bool> + Send + 'static,
+{
+    let (began, mut calls) = (Instant::now(), JoinSet::new());
+    let served: Arc<Vec<_>> = Arc::new((0..=seconds).map(|_| AtomicU32::new(0)).collect());
+    for number in 0..rate * seconds {
+        let due = began + SECOND * number / rate;
+        if due > Instant::now() {
+            tokio::time::sleep_until(due).await;
+        }
+        let (call, served) = (call(number as usize), served.clone());
+        calls.spawn(async move {
+            if call.await {
+                served[began.elapsed().as_secs() as usize].fetch_add(1, Ordering::Relaxed);
+            }
+        });
+    }
+    calls.shutdown().await;
+    served[..seconds as usize].iter().map(|count| count.load(Ordering::Relaxed)).collect()
+}
+
+/// A number that looks random, and is the same in every run.
+fn scatter(number: usize) -> usize {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(number) as usize
+}
+
+/// Acquires and releases. Returns whether the lock was granted.
+async fn cycle<G: Guard>(request: LockRequest<G>, patience: Duration) -> bool {
+    let Ok(Ok(guard)) = timeout(patience, request).await else { return false };
+    guard.release().await.is_ok()
+}
+
+/// The same, with 10 ms of work under the lock.
+async fn work(request: LockRequest, patience: Duration) -> bool {
+    let Ok(Ok(guard)) = timeout(patience, request).await else { return false };
+    sleep(ms(10)).await;
+    guard.release().await.is_ok()
+}
+
+/// The locks a second that so many patient callers get.
+async fn closed_loop<G: Guard>(
+    callers: usize,
+    request: impl Fn(usize) -> LockRequest<G> + Send + Sync + 'static,
+) -> u32 {
+    let (request, served, mut tasks) = (Arc::new(request), Arc::new(AtomicU32::new(0)), JoinSet::new());
+    for caller in 0..callers {
+        let (request, served) = (request.clone(), served.clone());
+        tasks.spawn(async move {
+            while cycle(request(caller), 100 * TTL).await {
+                served.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+    }
+    sleep(SECOND).await;
+    let before = served.load(Ordering::Relaxed);
+    sleep(2 * SECOND).await;
+    let rate = (served.load(Ordering::Relaxed) - before) / 2;
+    tasks.shutdown().await;
+    sleep(SECOND).await;
+    rate
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_single_attempts_on_free_keys_succeeds() {
+    let (_cluster, [redlock]) = start().await;
+    let attempts =
+        (0..5_000).map(|key| tokio::spawn(cycle(redlock.lock(format!("k{key}")).without_waiting(), TTL)));
+    let results = futures::future::try_join_all(attempts).await.unwrap();
+    assert_eq!(results.iter().filter(|is_granted| !**is_granted).count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_of_runs_costs_no_more_requests_than_one_after_the_other() {
+    let (cluster, clients) = nodes(1, ms(1), Duration::from_micros(200)).await;
+    let before = cluster.node(0).executed();
+    let runs = (0..12_000).map(|key| {
+        let request = clients[0].lock(format!("k{key}"));
+        tokio::spawn(async { request.run(async |_| Ok::<_, std::io::Error>(())).await.is_ok() })
+    });
+    let results = futures::future::try_join_all(runs).await.unwrap();
+    assert_eq!(results.iter().filter(|is_granted| !**is_granted).count(), 0);
+    let requests = cluster.node(0).executed() - before;
+    assert!(requests < 25_000, "{requests} requests");
+}
+
+#[tokio::test(start_paused = true)]
+async fn free_keys_are_served_at_capacity_and_held_locks_stay_held() {
+    for (rate, patience) in [(2_000, ms(500)), (6_000, 100 * TTL)] {
+        let (_cluster, redlock) = weak_nodes().await;
+        let held =
+            (0..20).map(|key| redlock.lock(format!("held{key}")).ttl(2 * SECOND).keep_alive().into_future());
+        let held = futures::future::try_join_all(held).await.unwrap();
+
+        let served = offer(rate, 3, |key| cycle(redlock.lock(format!("k{key}")), patience)).await;
+        assert!(served[0] >= 700 && served[1..].iter().all(|count| *count >= 900), "{served:?} of {rate}");
+        assert!(held.iter().all(|guard| guard.is_valid()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_costs_little_traffic_and_the_full_rate_returns_with_the_quorum() {
+    for fail in [redquorum::testing::MemoryNode::crash, redquorum::testing::MemoryNode::hang] {
+        let (cluster, redlock) = weak_nodes().await;
+        let outage = async {
+            cluster.nodes()[..2].iter().for_each(fail);
+            sleep(8 * SECOND).await;
+            cluster.nodes()[..2].iter().for_each(|node| {
+                node.heal();
+                node.space_requests(Duration::from_micros(500));
+            });
+            cluster.node(2).executed()
+        };
+        let load = offer(500, 13, |key| cycle(redlock.lock(format!("k{key}")), 100 * TTL));
+        let (requests, served) = tokio::join!(outage, load);
+        assert!(requests < 16_500, "{requests} requests for 4,000 calls");
+        assert!(served[10..].iter().all(|count| *count >= 490), "{served:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_does_not_cap_a_distant_client() {
+    let (_cluster, mut clients) = nodes(1, ms(100), Duration::ZERO).await;
+    let redlock = clients.remove(0);
+    let rate = closed_loop(1_500, move |caller| redlock.lock(format!("k{caller}"))).await;
+    assert!(rate >= 7_000, "{rate} of 7,500 locks a second");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_runs_out_of_time_in_the_client_says_so() {
+    for waits in [false, true] {
+        let (_cluster, redlock) = weak_nodes().await;
+        let shape =
+            |request: LockRequest| if waits { request.wait(ms(300)) } else { request.without_waiting() };
+        let calls = (0..7_000).map(|key| tokio::spawn(shape(redlock.lock(format!("k{key}"))).into_future()));
+        let results = futures::future::try_join_all(calls).await.unwrap();
+        let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+        assert!(errors.len() > 1_000, "{}", errors.len());
+        for error in errors {
+            assert!(error.is_overload() && !error.is_contention(), "{error:?}");
+            assert_eq!(matches!(error, AcquireError::NoQuorum { .. }), !waits);
+            assert!(error.to_string().contains("overloaded"), "{error}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hot_key_is_served_at_capacity_by_any_number_of_clients() {
+    let mut rates = Vec::new();
+    for count in [1, 3, 50, 300] {
+        let (_cluster, clients) = nodes(count, RTT, Duration::ZERO).await;
+        let request = |call| clients[scatter(call) % count].lock("k");
+        let percent = |served: Vec<u32>, capacity: u32| 100 * served[1..].iter().sum::<u32>() / capacity;
+        let capacity = offer(70, 4, |call| work(request(call), TTL)).await[1..].iter().sum();
+        for (wait, patience) in [(ms(200), TTL), (TTL, ms(200))] {
+            sleep(2 * TTL).await;
+            let served = offer(400, 4, |call| work(request(call).wait(wait), patience)).await;
+            rates.push((count, wait, percent(served, capacity)));
+        }
+    }
+    // One of 300 clients seldom has a second caller to take over a claim that was cancelled.
+    let least = |count, wait| if (count, wait) == (300, TTL) { 75 } else { 90 };
+    assert!(rates.iter().all(|(count, wait, percent)| *percent >= least(*count, *wait)), "{rates:?}");
+}
+
+async fn a_hot_key_is_served_at_capacity_when_callers_cancel<G: Guard>(make: Make<G>) {
+    let (_cluster, [redlock]) = start().await;
+    let client = redlock.clone();
+    let capacity = closed_loop(4, move |_| make(&client)).await;
+    let served = offer(400, 4, |_| cycle(make(&redlock), ms(200))).await;
+    assert!(served[1..].iter().sum::<u32>() * 10 >= 3 * capacity * 9, "{served:?} of {capacity}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_for_a_hot_key_do_not_hold_up_other_keys() {
+    let (_cluster, [redlock]) = start().await;
+    let _held = redlock.acquire("k").await.unwrap();
+    let mut waiters = JoinSet::new();
+    for _ in 0..5_000 {
+        waiters.spawn(cycle(redlock.lock("k"), TTL));
+    }
+    sleep(5 * RTT).await;
+    let (other, took) = timed(redlock.acquire("other")).await;
+    assert!(other.is_ok() && took < 3 * RTT, "{other:?} after {took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn patient_waiters_are_served_in_order_among_callers_that_give_up() {
+    let (_cluster, clients) = nodes(3, RTT, Duration::ZERO).await;
+    let order = Arc::new(Mutex::new(Vec::new()));
+    offer(400, 4, |call| {
+        let (request, order) = (clients[call % 3].lock("k"), order.clone());
+        let is_patient = call % 90 == 0 && call < 900;
+        async move {
+            let guard = timeout(if is_patient { TTL } else { ms(200) }, request).await;
+            if is_patient {
+                order.lock().unwrap().push((call, guard.is_ok_and(|guard| guard.is_ok())));
+            }
+            true
+        }
+    })
+    .await;
+    assert_eq!(*order.lock().unwrap(), (0..10).map(|call| (90 * call, true)).collect::<Vec<_>>());
+}
