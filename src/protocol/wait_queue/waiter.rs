@@ -47,9 +47,9 @@ const FOREIGN_HOLDER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// the waiter may have left that node over a few lost replies, in which case no reconnect signals its recovery.
 const RETURN_AFTER: Duration = Duration::from_secs(2);
 
-/// While the holder's key has no TTL, the first waiter tries to acquire the lock at this interval. Such a key may exist
-/// on a minority of the nodes only.
-const NO_TTL_CLAIM_INTERVAL: Duration = Duration::from_secs(1);
+/// While the key on the queue node has no TTL or a foreign value, the first waiter tries to acquire the lock at this
+/// interval. Such a key may be a stray one, which exists on a minority of the nodes only.
+const STRAY_CLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct WaiterSettings {
@@ -119,8 +119,8 @@ pub struct Waiter {
     state: State,
     polls: Polls,
     failed_claims: FailedClaims,
-    /// Set while the holder's key has no TTL: when the waiter first saw that, or last tried to claim the key.
-    no_ttl_since: Option<Instant>,
+    /// Set while the holder's key may be a stray one: when the waiter first saw that, or last tried to claim the key.
+    stray_since: Option<Instant>,
     jitter: u64,
     sends: VecDeque<ToSend>,
     event: Option<Event>,
@@ -143,7 +143,7 @@ impl Waiter {
             state: State::Wanting(Want::Enter { rank: 0, pacing: Pacing::Needed }),
             polls: Polls::default(),
             failed_claims: FailedClaims::default(),
-            no_ttl_since: None,
+            stray_since: None,
             jitter,
             sends: VecDeque::new(),
             event: None,

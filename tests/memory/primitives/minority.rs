@@ -16,6 +16,7 @@ for_each_primitive!(
     a_renewed_lock_on_a_bare_quorum_survives_one_of_its_nodes
     a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nodes
     a_renewed_lock_survives_reboots_in_quick_succession
+    a_stray_key_on_one_node_blocks_no_waiter
     a_renewed_lock_survives_a_rolling_restart_beside_rivals
 );
 
@@ -82,6 +83,19 @@ async fn a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nod
             assert!(guard.remaining() > ms(9_500));
         }
         guard.release().await.unwrap();
+    }
+}
+
+async fn a_stray_key_on_one_node_blocks_no_waiter<G: Guard>(make: Make<G>) {
+    for node in 0..5 {
+        let (cluster, [redlock, holder]) = start().await;
+        KEYS.iter().for_each(|key| cluster.node(node).put(key, b"stray", Some(100 * TTL)));
+        let held = holder.lock_all(["k", "k:slot:0", "k:slot:1"]).await.unwrap();
+        let waiter = waiting(make(&redlock)).await;
+
+        drop(held);
+        let (guard, took) = timed(waiter).await;
+        assert!(guard.is_ok() && took < ms(2_500), "{took:?} with the key on node {node}");
     }
 }
 

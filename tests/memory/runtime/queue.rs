@@ -395,7 +395,8 @@ async fn a_lock_held_by_another_library_is_waited_for() {
     let before = executed(&cluster);
     tokio::time::sleep(ms(1_000)).await;
     let looks = executed(&cluster) - before;
-    assert!((5..=15).contains(&looks), "{looks} looks in a second");
+    // Ten polls, and one claim with its undo on each node, in case the key is a stray one.
+    assert!((5..=18).contains(&looks), "{looks} looks in a second");
 
     let (guard, granted) = waiting.await.unwrap().unwrap();
     assert!(granted - started < ms(3_200), "{:?}", granted - started);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::state::{Blocker, State, Want};
-use super::{FOREIGN_HOLDER_POLL_INTERVAL, NO_TTL_CLAIM_INTERVAL, Waiter};
+use super::{FOREIGN_HOLDER_POLL_INTERVAL, STRAY_CLAIM_INTERVAL, Waiter};
 use crate::protocol::in_doubt::Doubt;
 use crate::protocol::message::{Holder, HolderValue, Operation, Reply};
 use crate::protocol::quorum::NodeId;
@@ -13,7 +13,7 @@ use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::HOLDER_SCORE;
 
 /// The TTL of the first waiter's reservation while the lock is blocked by a key without a TTL. The waiter then claims
-/// only every [`NO_TTL_CLAIM_INTERVAL`], and the reservation must outlast that.
+/// only every [`STRAY_CLAIM_INTERVAL`], and the reservation must outlast that.
 const NO_TTL_RESERVATION: Duration = Duration::from_millis(2_500);
 
 /// After this many consecutive claims that failed although nobody seems to hold the lock, the waiter may give up its
@@ -151,7 +151,7 @@ impl Waiter {
     /// lets its reservation expire.
     pub(super) fn retry_pause(&self) -> Duration {
         if self.failed_claims.blocker == Blocker::NoTtl {
-            return NO_TTL_CLAIM_INTERVAL;
+            return STRAY_CLAIM_INTERVAL;
         }
         self.limit_pause(retry(self.failed_claims.count).min(self.settings.hand_over.duration() / 2))
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::state::{Pacing, Poll, State};
-use super::{Event, FOREIGN_HOLDER_POLL_INTERVAL, NO_TTL_CLAIM_INTERVAL, POLL_INTERVAL, Waiter};
-use crate::protocol::message::{CallId, ConnectionId, HolderValue, NotSent, Place, Reply, Unknown};
+use super::{Event, FOREIGN_HOLDER_POLL_INTERVAL, POLL_INTERVAL, STRAY_CLAIM_INTERVAL, Waiter};
+use crate::protocol::message::{CallId, ConnectionId, Holder, HolderValue, NotSent, Place, Reply, Unknown};
 use crate::protocol::time::Instant;
 
 /// The poll interval of the first waiter in a queue if its client cannot receive wake-ups. The n-th waiter uses n times
@@ -108,11 +108,13 @@ impl Waiter {
         if place.before == 0 && foreign {
             pause = pause.min(FOREIGN_HOLDER_POLL_INTERVAL);
         }
-        let endless = place.before == 0 && place.holder.is_some() && remaining.is_none();
-        self.no_ttl_since = endless.then(|| self.no_ttl_since.unwrap_or(now));
-        if let Some(since) = self.no_ttl_since {
-            if now.since(since) >= NO_TTL_CLAIM_INTERVAL {
-                self.no_ttl_since = Some(now);
+        let may_be_stray =
+            |holder: &Holder| holder.remaining.is_none() || matches!(holder.value, HolderValue::Foreign(_));
+        let is_stray = place.before == 0 && place.holder.as_ref().is_some_and(may_be_stray);
+        self.stray_since = is_stray.then(|| self.stray_since.unwrap_or(now));
+        if let Some(since) = self.stray_since {
+            if now.since(since) >= STRAY_CLAIM_INTERVAL {
+                self.stray_since = Some(now);
                 if let Some(semaphore) = self.semaphore() {
                     let slot = semaphore.random_slot(self.draw(u64::MAX));
                     self.accept_offer(slot);
@@ -120,7 +122,7 @@ impl Waiter {
                 self.claim(false);
                 return;
             }
-            pause = pause.min(since.after(NO_TTL_CLAIM_INTERVAL).since(now));
+            pause = pause.min(since.after(STRAY_CLAIM_INTERVAL).since(now));
         }
         if poll.yields() && place.holder.is_none() {
             pause = self.yield_pause(now.since(self.polls.sent));

@@ -125,7 +125,7 @@ fn a_waiter_yields_to_a_holder_that_stays() {
 fn a_waiter_keeps_its_reservation_if_no_holder_can_use_the_key() {
     let expiring = ClaimFailure { remaining: Some(Duration::from_millis(500)), ..held_by_one() };
     let endless = ClaimFailure { endless: true, ..held_by_one() };
-    for failure in [expiring, endless, ClaimFailure { holder: false, ..held_by_one() }] {
+    for failure in [expiring, endless, ClaimFailure { holder: false, refused: false, ..held_by_one() }] {
         assert_eq!(claims_until_it_yields(&mut voted(), failure), None, "{failure:?}");
     }
 }
@@ -499,7 +499,7 @@ fn a_refused_set_does_not_show_a_key_without_a_ttl() {
     waiter.handle_timeout(at(4));
     assert_eq!(claimed(&mut waiter), Some(false));
     waiter.claim_failed(waiter.doubt(), waiter.claim_failure(&round), at(5));
-    assert_eq!(waiter.retry_pause(), NO_TTL_CLAIM_INTERVAL);
+    assert_eq!(waiter.retry_pause(), STRAY_CLAIM_INTERVAL);
 }
 
 /// While other nodes have a key without a TTL, the first waiter keeps its reservation between claims. Otherwise the
