@@ -195,7 +195,7 @@ impl LockGuard {
     /// - when an extension finds that the lock is lost, or the check that follows data loss on a node;
     /// - before the first byte of a release is sent.
     ///
-    /// After an early loss, the remaining keys stay until the guard is released or dropped.
+    /// After a loss, the remaining keys stay until the guard is released or dropped.
     ///
     /// It does not depend on a reply from any node. The future does not borrow the guard, so it can move to another
     /// task. Dropping it has no effect.

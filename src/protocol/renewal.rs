@@ -185,7 +185,7 @@ impl Renewal {
     /// Call this once the time of [`Due::Verdict`] has passed.
     pub fn handle_timeout(&self, lease: &mut Lease, now: Instant) {
         lease.handle_timeout(now);
-        // The validity may end before the round does. Extending an expired lease ends and releases it.
+        // The validity may end before the round does. Extending an expired lease ends it.
         if lease.validity().is_some_and(|validity| !validity.holds_at(now)) {
             lease.extend(self.schedule.ttl, now);
         }

@@ -25,7 +25,7 @@ impl Lease {
     /// The TTL that is sent covers at least the remaining validity, even if `ttl` is shorter. A node without scripts
     /// overwrites the key's TTL, so a shorter one could expire the key while the holder relies on it.
     ///
-    /// An expired lease is never revived (rule 7); it is released instead.
+    /// An expired lease is never revived (rule 7).
     pub fn extend(&mut self, ttl: Ttl, now: Instant) {
         match self.phase {
             Phase::Held(validity) if validity.holds_at(now) => {
@@ -108,8 +108,8 @@ impl Lease {
         }
     }
 
-    /// Ends the lease. The keys of a lock that is lost before its deadline stay until it is released, because its holder
-    /// may go on working until any deadline that it has seen (rule 8).
+    /// Ends the lease. The keys of a lost lock stay until it is released, because its holder may go on working until any
+    /// deadline that it has seen (rule 8). Even an expiry can be early, if the client has advanced its clock after a pause.
     fn lose(&mut self, reason: NotExtended) {
         match (reason, self.phase) {
             (_, Phase::Over(_)) => {}
@@ -118,7 +118,7 @@ impl Lease {
             (_, Phase::Held(validity)) if validity.until() >= self.limit => {
                 self.start_undo(End::MaxHoldReached)
             }
-            _ => self.start_undo(End::Expired),
+            _ => self.end_without_release(End::Expired),
         }
         self.event = Some(Event::NotExtended(reason));
     }

@@ -269,7 +269,7 @@ fn unconfirmed_extension_keeps_the_old_validity() {
     assert!(matches!(lease.poll_event(), Some(Event::Extended(v)) if v.until() == at(301 + 9_898)));
 }
 
-/// Rule 7: if the Q-th reply comes after the old deadline, the lease ends and is released.
+/// Rule 7: if the Q-th reply comes after the old deadline, the lease ends. Its keys stay until it is released.
 #[test]
 fn extension_confirmed_too_late_is_a_loss() {
     let (mut lease, sends) = extending(3, at(9_897));
@@ -277,7 +277,8 @@ fn extension_confirmed_too_late_is_a_loss() {
     answer(&mut lease, &sends[1], Reply::Granted, at(9_898));
 
     assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Expired)));
-    assert_eq!(lease.validity(), None);
+    assert!(lease.validity().is_none() && lease.poll_send().is_none());
+    lease.abandon(at(9_898));
     assert_eq!(names(&drain(&mut lease, at(9_898))), [(0, "release"), (1, "release"), (2, "release")]);
 }
 
@@ -287,7 +288,7 @@ fn expired_lease_is_not_revived() {
     let mut lease = held_lease(3);
     lease.extend(ttl(10_000), at(9_898));
     assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Expired)));
-    assert!(drain(&mut lease, at(9_898)).iter().all(|send| send.operation.name() == "release"));
+    assert!(lease.poll_send().is_none());
 
     lease.extend(ttl(10_000), at(9_899));
     assert_eq!(lease.poll_event(), Some(Event::NotExtended(NotExtended::Expired)));

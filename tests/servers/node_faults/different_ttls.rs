@@ -33,11 +33,15 @@ async fn take_over(rival: &Redlock, holder: &Redlock, guards: &[LockGuard]) {
 fn after_a_restart_the_holder_stops_before_a_client_with_a_shorter_ttl_acquires() {
     let case = async |nodes: usize, (ttl, rival_ttl)| {
         let cluster = ServerSet::start(nodes);
-        let holder = client(cluster.urls(), ttl).await;
+        let (majority, others) = cluster.split_at(nodes / 2 + 1);
+        let proxies: Vec<_> = others.iter().map(Proxy::start).collect();
+        let urls = majority.iter().map(Server::url).chain(proxies.iter().map(Proxy::url));
+        let holder = client(urls.collect(), ttl).await;
         let guards = hold(&holder).await;
         a_moment(Duration::from_secs(3)).await;
 
-        let majority = &cluster[..nodes / 2 + 1];
+        // With the other nodes in reach, the holder would restore its keys on each server that returns.
+        proxies.iter().for_each(Proxy::black_hole);
         majority.iter().for_each(Server::kill9);
         majority.iter().for_each(Server::restart);
 

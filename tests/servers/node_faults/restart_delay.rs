@@ -55,6 +55,8 @@ async fn second_holder(cluster: &ServerSet, rival: RedlockBuilder) -> Result<(),
     let redlock = delayed(cluster.urls()).ttl(ttl).build().await.expect("two nodes");
     let guard = redlock.lock("k").wait(SOON).await.expect("two nodes grant");
     let deadline = Instant::now() + guard.remaining();
+    // Like a holder that is cut off, it restores no key.
+    let _parts = guard.into_parts().await.expect("held");
     cluster[2].restart();
     cluster[1].wipe();
     let rival = rival.ttl(ttl).build().await.expect("three nodes");

@@ -167,8 +167,8 @@ async fn an_evicted_key_is_restored_on_a_minority_and_is_a_loss_on_a_majority() 
     assert!(matches!(extended, Err(ExtendError::Lost { .. })), "{extended:?}");
     assert!(!guard.is_valid());
     assert_eq!(tokio::time::timeout(SOON, lost).await, Ok(redquorum::Lost::Forgotten));
-    cluster.no_key("k", SOON).await;
-    let theirs = rival.try_acquire("k").await.expect("the lock was given up everywhere");
+    assert_eq!(cluster[2].get("k"), value, "the last key stays until the guard is dropped");
+    let theirs = rival.try_acquire("k").await.expect("a majority has evicted the key");
     drop(guard);
     tokio::time::sleep(ms(100)).await;
     assert!(quorum_value(&cluster, "k").is_some() && theirs.is_valid());

@@ -154,7 +154,11 @@ impl World {
                 let lost = why == NotExtended::Lost;
                 self.counters.add(if lost { Seen::ExtensionLost } else { Seen::ExtensionTooLate });
                 self.see_survival(driver, event);
-                if lost { self.work_after_loss(task, driver) } else { self.forget_lease(task) }
+                if self.drivers[driver].lease.keeps_keys() {
+                    self.work_after_loss(task, driver)
+                } else {
+                    self.forget_lease(task)
+                }
             }
             (state, LeaseEvent::Released(how)) => {
                 if how != Released::Confirmed {
@@ -171,7 +175,7 @@ impl World {
         }
     }
 
-    /// The holder was told of a loss before its deadline. It may keep its guard and work until then.
+    /// The holder was told of a loss. It may keep its guard, and work until any deadline that it has seen.
     fn work_after_loss(&mut self, task: usize, driver: usize) {
         self.counters.add(Seen::WorkedAfterLoss);
         self.lost_early.push(driver);
