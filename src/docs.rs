@@ -35,6 +35,8 @@ macro_rules! document {
         /// [defaults.md]: crate::docs::defaults
         /// [defaults.md#timeouts]: crate::docs::defaults#timeouts
         /// [design.md#2-rules]: crate::docs::design#2-rules
+        /// [design/admission.md]: crate::docs::design::admission
+        /// [design/admission.md#the-backlogs-order]: crate::docs::design::admission#the-backlogs-order
         /// [design/connections.md]: crate::docs::design::connections
         /// [design/data-loss.md]: crate::docs::design::data_loss
         /// [design/fencing.md]: crate::docs::design::fencing
@@ -46,6 +48,7 @@ macro_rules! document {
         /// [design/primitives.md]: crate::docs::design::primitives
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
         /// [design/waiting.md]: crate::docs::design::waiting
+        /// [design/waiting.md#callers-that-give-up]: crate::docs::design::waiting#callers-that-give-up
         /// [design/wire.md]: crate::docs::design::wire
         /// [errors.md]: crate::docs::errors
         /// [failover.md]: crate::docs::failover
@@ -62,6 +65,7 @@ macro_rules! document {
         /// [guide.md#skip-the-work-if-the-lock-is-held]: crate::docs::guide#skip-the-work-if-the-lock-is-held
         /// [guide.md#testing-your-service]: crate::docs::guide#testing-your-service
         /// [guide.md#the-client]: crate::docs::guide#the-client
+        /// [guide.md#under-overload]: crate::docs::guide#under-overload
         /// [guide.md#work-that-must-not-be-cancelled]: crate::docs::guide#work-that-must-not-be-cancelled
         /// [jobs.md]: crate::docs::jobs
         /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
@@ -127,6 +131,8 @@ document! {
     defaults "../docs/defaults.md"
     /// Layers, rules and mechanisms.
     design "../docs/design.md" {
+        /// Serving at capacity under overload.
+        admission "../docs/design/admission.md"
         /// The handshake, timeouts and reconnection.
         connections "../docs/design/connections.md"
         /// Detecting data loss and faulty clocks.
