@@ -143,10 +143,10 @@ impl Client {
             }
             // A lock that is kept alive beyond its TTL.
             3 => {
-                if let Some(guard) = self.take("kept", |lock| lock.keep_alive().wait(3 * TTL)).await {
-                    if self.hold(guard, between(10, 5_000)).await.is_some() {
-                        self.pen.remark(RENEWED_LOCK_LOST);
-                    }
+                if let Some(guard) = self.take("kept", |lock| lock.keep_alive().wait(3 * TTL)).await
+                    && self.hold(guard, between(10, 5_000)).await.is_some()
+                {
+                    self.pen.remark(RENEWED_LOCK_LOST);
                 }
             }
             // All kinds of requests for one lock.
