@@ -37,8 +37,13 @@ impl Obstacle {
         };
         let replies = round.quorum().all().zip(round.votes().map(|vote| vote.reply));
         let is_denied = !round.quorum().is_reached_without(round.denied());
-        let obstacles = replies.filter_map(obstacle);
-        obstacles.filter(|it| is_denied || it.kind != Kind::KeyMissing).min_by_key(|it| it.kind)
+        let explains_failure = |obstacle: &Self| match obstacle.kind {
+            Kind::KeyMissing => is_denied,
+            // The denials ended the round, often before a healthy node could reply.
+            Kind::Unreachable => !is_denied,
+            _ => true,
+        };
+        replies.filter_map(obstacle).filter(explains_failure).min_by_key(|it| it.kind)
     }
 }
 
@@ -82,13 +87,18 @@ pub fn stops_all_writes(code: &str) -> bool {
 mod tests {
     use super::*;
     use crate::protocol::fixtures::at;
+    use crate::protocol::message::Holder;
     use crate::protocol::quorum::Quorum;
 
     #[test]
     fn the_most_specific_failure_is_reported_as_the_cause() {
         let down = |why: &str| Reply::NotSent(NotSent::Down(why.into()));
         let full = Reply::Refused("OOM command not allowed".into());
+        let taken = || Reply::Held(Holder::UNNAMED);
         for (replies, expected) in [
+            (vec![taken(), taken()], None),
+            (vec![down("refused"), taken(), taken()], None),
+            (vec![down("refused"), taken(), Reply::Granted], Some((0, Kind::Unreachable))),
             (vec![Reply::Granted, Reply::Granted, Reply::Granted], None),
             (vec![Reply::Granted], Some((1, Kind::Unreachable))),
             (vec![down("refused"), Reply::Absent, full], Some((2, Kind::Full))),
