@@ -106,7 +106,7 @@ pub fn may_be_owner(value: &HolderValue) -> bool {
 fn is_random_token(text: &str) -> bool {
     let has = |class: fn(&u8) -> bool| text.as_bytes().iter().any(class);
     let has_mixed_case = has(u8::is_ascii_lowercase) && has(u8::is_ascii_uppercase);
-    if text.len() >= MIN_TOKEN_LEN && has_mixed_case {
+    if text.len() >= MIN_TOKEN_LEN && has_mixed_case && !is_words(text) {
         return true;
     }
     text.split('_').any(|part| {
@@ -116,6 +116,15 @@ fn is_random_token(text: &str) -> bool {
             && part.contains(|char: char| char.is_ascii_digit());
         has_letter && ((is_hex && part.len() >= MIN_HEX_LEN) || (is_base_36 && part.len() >= MIN_TOKEN_LEN))
     })
+}
+
+/// Whether the text reads like `PaymentAuthorized` or `America/Los_Angeles`: it has no digit, and few capitals, each of
+/// which begins a word. Under one in a thousand random tokens of 16 characters do, and fewer longer ones.
+fn is_words(text: &str) -> bool {
+    let after_capitals = || text.split(|char: char| char.is_ascii_uppercase()).skip(1);
+    !text.contains(|char: char| char.is_ascii_digit() || "+=".contains(char))
+        && after_capitals().count() * 4 <= text.len()
+        && after_capitals().all(|rest| rest.starts_with(|char: char| char.is_ascii_lowercase()))
 }
 
 fn original(value: &HolderValue) -> HolderValue {
@@ -135,25 +144,29 @@ mod tests {
 
     #[test]
     fn random_tokens_may_be_owners_and_application_values_may_not() {
-        let owners: [&[u8]; 11] = [
+        let owners: [&[u8]; 12] = [
             b"0123456789ABCDEF0123456789ABCDEF",
             b"9f86d081884c7d659a2feaa0c55ad015",
             b"1b4e28ba-2fa1-11d2-883f-0016d3cca427",
             b"1b4e28ba-2fa1-11d2-883f-0016d3cca427:17",
             b"n4bQgYhMfWWaL+qgxVrQFQ==",
             b"kZqPwXbTyNcVrLmAoEsDgH",
+            b"qhzmXkvbtrdwplYcnsgfaw==",
             b"k3q9w1b7y2n8c4v6",
             b"65a1f3c2d4e5b",
             b"web-3_4711_9f86d081884c7d659a2feaa0c55ad015",
             &[0x9f; 20],
             b"revoked:9f86d081884c7d659a2feaa0c55ad015",
         ];
-        let others: [&[u8]; 12] = [
+        let others: [&[u8]; 15] = [
             b"",
             b"17",
             b"1735435846123456789",
             b"3.141592653589793238",
             b"waiting_for_confirmation",
+            b"PaymentAuthorized",
+            b"awaitingConfirmation",
+            b"America/Los_Angeles",
             b"order-2027-01-31-0042",
             b"2027-01-31T19:30:00Z",
             b"alice.miller@example.com",
