@@ -498,6 +498,10 @@ fn a_node_with_an_unwritable_disk_is_reported() {
         cluster[1].info("persistence", "rdb_last_bgsave_status").as_deref() == Some("err")
     });
     assert_found(&cluster.urls(), &[], 2, &["write-stopped"]);
+    // A server whose directory is gone reports an empty path.
+    let (_, _, value) = diagnose(&cluster.urls(), &["--only", "write-stopped"]);
+    let advice = value["findings"][0]["mend"].as_str().expect("advice");
+    assert!(advice.contains("in its directory on"), "{advice}");
 }
 
 #[test]

@@ -408,7 +408,8 @@ pub fn write_stopped(survey: &Survey) -> Vec<Finding> {
             (false, true) => "refuses writes, because its last snapshot failed",
             (false, false) => return None,
         };
-        let dir = setting(server, "dir").unwrap_or("its directory");
+        // The path is empty if the directory has been deleted.
+        let dir = setting(server, "dir").filter(|dir| !dir.is_empty()).unwrap_or("its directory");
         Some((
             what.to_owned(),
             Fix::advice(format!("make room in {dir} on {}, or let the server write there", endpoint.name)),
