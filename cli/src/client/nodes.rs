@@ -207,9 +207,9 @@ pub async fn try_all_nodes(redlock: &Redlock) {
     }
 }
 
-/// Warns about each node that rejects the credentials on the first connection. Unlike an outage, this does not fix
-/// itself, and it would go unnoticed while the other nodes form a quorum.
-pub fn warn_about_rejected_logins(redlock: &Redlock) {
+/// Warns about each node that rejects the first connection, because of the credentials or because it cannot write to its
+/// disk. Unlike an outage, this does not fix itself, and it would go unnoticed while the other nodes form a quorum.
+pub fn warn_about_rejected_connections(redlock: &Redlock) {
     for index in 0..redlock.nodes().len() {
         let redlock = redlock.clone();
         // Spawned, so that acquiring does not wait for a slow node.
@@ -217,7 +217,7 @@ pub fn warn_about_rejected_logins(redlock: &Redlock) {
             while let Some(NodeStatus { health, address, .. }) = redlock.nodes().get(index) {
                 match health {
                     Health::Connecting => tokio::time::sleep(POLL_INTERVAL).await,
-                    Health::Down(why) if is_auth_error(why) => {
+                    Health::Down(why) if is_auth_error(why) || why.contains("MISCONF") => {
                         tracing::warn!({ SAFETY } = true, "n{} {address} cannot vote: {why}", index + 1);
                         break;
                     }

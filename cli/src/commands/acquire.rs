@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::client::errors::refusal;
 use crate::client::identity::{identity, parse_reason};
 use crate::client::nested::{Access, refuse_nested};
-use crate::client::nodes::warn_about_rejected_logins;
+use crate::client::nodes::warn_about_rejected_connections;
 use crate::client::parts_file::{CLOSE_TIMEOUT, check_overwrite, print_result, save_parts};
 use crate::config::args::GlobalArgs;
 use crate::config::duration::{WaitArgs, parse_duration};
@@ -64,7 +64,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let draft = AtomicFile::new(&args.parts, MODE_PRIVATE)?;
     check_overwrite(&args.parts, &args.key)?;
     let redlock = config.client(ttl, wait).await?;
-    warn_about_rejected_logins(&redlock);
+    warn_about_rejected_connections(&redlock);
     refuse_nested(&redlock, &args.key, Access::Exclusive).await?;
     let mut request = wait
         .of(redlock.lock(&args.key), began)

@@ -38,6 +38,37 @@ fn the_error_names_eviction_as_the_cause_after_the_marker_is_evicted() {
     assert!(code(&output) == 69 && err(&output).contains("evict"), "{output:?}");
 }
 
+/// Runs a command that ends once the warning has appeared, and so outlasts the connection to every node.
+fn assert_run_warns(servers: &ServerSet, reason: &str) {
+    let scratch = Scratch::new();
+    let warned = scratch.path("warned");
+    let script = format!("until [ -e '{}' ]; do sleep 0.05; done", warned.display());
+    let mut run = spawn(cli(servers, &["run", "--max-hold", "30s", "job", "--", "sh", "-c", &script]));
+    run.wait_for_stderr(reason);
+    std::fs::write(warned, "").expect("create the file");
+    let output = run.end();
+    assert!(code(&output) == 0 && err(&output).matches(reason).count() == 1, "{output:?}");
+}
+
+#[test]
+fn run_warns_about_a_minority_with_full_memory() {
+    let servers = ServerSet::start(3);
+    servers[0].command(&["CONFIG", "SET", "maxmemory", "1"]);
+    assert_run_warns(&servers, "OOM");
+}
+
+#[test]
+fn run_warns_about_a_minority_with_an_unwritable_disk() {
+    let servers = ServerSet::start(3);
+    let (_, dir): (String, String) =
+        redis::from_redis_value(servers[0].command(&["CONFIG", "GET", "dir"])).expect("a setting");
+    std::fs::remove_dir_all(dir).expect("remove it");
+    servers[0].command(&["CONFIG", "SET", "save", "3600 1"]);
+    let _ = servers[0].try_command(&["BGSAVE"]);
+    eventually("the server refuses writes", || servers[0].try_command(&["PING"]).is_err());
+    assert_run_warns(&servers, "MISCONF");
+}
+
 #[test]
 fn a_key_ttl_above_the_restart_delay_causes_a_warning() {
     let server = Server::start();

@@ -12,7 +12,7 @@ use super::args::Args;
 use super::job::Job;
 use crate::client::errors::{describe_holder, refusal};
 use crate::client::identity::identity;
-use crate::client::nodes::warn_about_rejected_logins;
+use crate::client::nodes::warn_about_rejected_connections;
 use crate::config::duration::Wait;
 use crate::exit::{self, Failure};
 use crate::output::json::Event;
@@ -35,7 +35,7 @@ impl Lock {
         wait: Wait,
         began: Instant,
     ) -> Result<Option<Self>, Failure> {
-        warn_about_rejected_logins(redlock);
+        warn_about_rejected_connections(redlock);
         if job.args.hold_at_least.is_none() || job.period.is_some() || wait == Wait::No {
             return Self::request(redlock, job, wait, began).await;
         }

@@ -8,10 +8,13 @@ use super::reading::{MarkerValue, Probe};
 use crate::metrics;
 use crate::node::redis::permissions::lost_feature;
 use crate::protocol::message::ServerMessage;
+use crate::protocol::obstacle::Kind;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::{Eligibility, Episode, Evidence};
 use crate::protocol::time::Instant;
 use crate::registry::ServerInfo;
+
+const REFUSES_WRITES: &str = "this node refuses writes: it does not vote on new locks";
 
 /// A server at its memory limit refuses and accepts writes in turn. It causes another warning only after it has accepted
 /// them for this long.
@@ -135,8 +138,12 @@ impl Log {
             (Some(why), false) if is_recent => {
                 tracing::info!(%node, %address, %why, "this node refuses writes again");
             }
+            // Unlike the other refusals, these last until an operator acts.
+            (Some(why), false) if matches!(Kind::of_message(why), Some(Kind::Full | Kind::DiskFailure)) => {
+                tracing::warn!(safety = true, %node, %address, %why, "{REFUSES_WRITES}");
+            }
             (Some(why), false) => {
-                tracing::warn!(%node, %address, %why, "this node refuses writes: it does not vote on new locks");
+                tracing::warn!(%node, %address, %why, "{REFUSES_WRITES}");
             }
             (None, true) => tracing::info!(%node, %address, "this node accepts writes again"),
             (Some(_), true) | (None, false) => {}
