@@ -47,9 +47,10 @@
 //! returns from `main` leaves no lock behind. This takes a round trip, 500 ms if a node does not reply, and never more
 //! than 1 s.
 //!
-//! A program that ends by [`std::process::exit`], or keeps its client in a `static`, drops nothing. It should release
-//! its guards, or call [`Redlock::close`], which also ends the waits of other threads. Otherwise the TTL frees its
-//! locks.
+//! A program that ends by [`std::process::exit`], or keeps its client in a `static`, never drops the client. On Linux
+//! with glibc, the main thread then waits in the same way, if it has built the client or taken a lock with it. Other
+//! programs should release their guards, or call [`Redlock::close`], which also ends the waits of other threads.
+//! Otherwise the TTL frees their locks.
 //!
 //! A child created by `fork` has a copy of the client but not its thread, so its calls fail immediately. Build a new
 //! client in the child.

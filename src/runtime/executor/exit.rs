@@ -1,7 +1,8 @@
-//! Gets an async client's last releases to the nodes before the program ends.
+//! Gets a client's last releases to the nodes before the program ends.
 //!
 //! A process does not wait for the client's thread, and a drop inside a task must not either. But `main` returns only after its
-//! runtime has shut down, so that shutdown does the waiting. Without a runtime, the last drop does.
+//! runtime has shut down, so that shutdown does the waiting. Without a runtime, the last drop does. What is in a `static`
+//! is never dropped, so the end of the main thread waits too.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -15,6 +16,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::main_thread;
 use super::thread::{ClientThread, POLL_INTERVAL, SHUTDOWN_TIMEOUT};
 use crate::node::redis::LINGER;
 use crate::runtime::shared::Shared;
@@ -39,40 +41,29 @@ impl Leftovers {
 pub(super) struct ExitGuard {
     /// `None` only while this is dropped.
     thread: Option<ClientThread>,
-    exit: Arc<Exit>,
+    pub(super) exit: Arc<Exit>,
 }
 
-/// What the shutdown of a runtime needs to know of a client. It does not keep the client alive.
+/// What the end of a runtime or of the main thread needs to know of a client. It does not keep the client alive.
 #[derive(Debug)]
-struct Exit {
+pub(super) struct Exit {
     process: u32,
     own_runtime: Id,
     thread_ended: CancellationToken,
     epochs: Mutex<Vec<Weak<Shared>>>,
     /// Whether a runtime has a [`Sentinel`] of this client.
     is_watched: AtomicBool,
+    /// Whether the main thread waits for this client when it ends.
+    is_known_to_main: AtomicBool,
 }
 
 impl ExitGuard {
     pub(super) fn new(thread: ClientThread) -> Self {
-        let exit = Exit {
-            process: process::id(),
-            own_runtime: thread.handle().id(),
-            thread_ended: thread.ended().clone(),
-            epochs: Mutex::default(),
-            is_watched: AtomicBool::new(false),
-        };
-        Self { thread: Some(thread), exit: Arc::new(exit) }
+        Self { exit: Exit::new(&thread), thread: Some(thread) }
     }
 
     pub(super) fn is_elsewhere(&self) -> bool {
         self.thread.as_ref().is_some_and(ClientThread::is_elsewhere)
-    }
-
-    pub(super) fn register(&self, epoch: &Arc<Shared>) {
-        let mut epochs = self.exit.epochs.lock().unwrap_or_else(PoisonError::into_inner);
-        epochs.retain(|earlier| earlier.strong_count() > 0);
-        epochs.push(Arc::downgrade(epoch));
     }
 
     pub(super) fn watch_callers_runtime(&self) {
@@ -109,12 +100,42 @@ impl Drop for ExitGuard {
 }
 
 impl Exit {
+    pub(super) fn new(thread: &ClientThread) -> Arc<Self> {
+        Arc::new(Self {
+            process: process::id(),
+            own_runtime: thread.handle().id(),
+            thread_ended: thread.ended().clone(),
+            epochs: Mutex::default(),
+            is_watched: AtomicBool::new(false),
+            is_known_to_main: AtomicBool::new(false),
+        })
+    }
+
+    pub(super) fn register(&self, epoch: &Arc<Shared>) {
+        let mut epochs = self.epochs.lock().unwrap_or_else(PoisonError::into_inner);
+        epochs.retain(|earlier| earlier.strong_count() > 0);
+        epochs.push(Arc::downgrade(epoch));
+    }
+
+    /// If the caller is the main thread, makes its end wait for this client.
+    pub(super) fn watch_main_thread(self: &Arc<Self>) {
+        if !self.is_known_to_main.load(Ordering::Relaxed) && main_thread::wait_at_end(self) {
+            self.is_known_to_main.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether the client's thread runs in this process.
+    pub(super) fn is_running(&self) -> bool {
+        self.process == process::id() && !self.thread_ended.is_cancelled()
+    }
+
     fn epochs(&self) -> Vec<Arc<Shared>> {
         self.epochs.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// Blocks until the nodes have replied to the releases of all dropped guards, for a limited time.
-    fn wait_for_releases(&self) {
+    /// Blocks until the nodes have replied to the releases of all dropped guards, for a limited time. The warning names what
+    /// has `ended`.
+    pub(super) fn wait_for_releases(&self, ended: &str) {
         let started = Instant::now();
         while !self.thread_ended.is_cancelled() {
             let epochs = self.epochs();
@@ -128,9 +149,11 @@ impl Exit {
         }
         for epoch in self.epochs().iter().filter(|epoch| !epoch.closes()) {
             if epoch.holds_valid_locks() {
-                epoch.leftovers.warn("a runtime has ended while locks are held");
+                epoch.leftovers.warn(&format!("{ended} has ended while locks are held"));
             } else if started.elapsed() >= LINGER && !epoch.is_quorum_idle() {
-                epoch.leftovers.warn("a runtime has ended before the release of some locks was confirmed");
+                epoch
+                    .leftovers
+                    .warn(&format!("{ended} has ended before the release of some locks was confirmed"));
             }
         }
         self.is_watched.store(false, Ordering::SeqCst);
@@ -147,7 +170,7 @@ struct Sentinel {
 impl Drop for Sentinel {
     fn drop(&mut self) {
         let exit = &self.exit;
-        if exit.process != process::id() || exit.thread_ended.is_cancelled() {
+        if !exit.is_running() {
             return;
         }
         if !self.is_spawned.load(Ordering::SeqCst) {
@@ -156,7 +179,7 @@ impl Drop for Sentinel {
         // Tasks that the runtime has yet to drop may own guards.
         let has_leases = exit.epochs().iter().any(|epoch| epoch.leases.load(Ordering::SeqCst) > 0);
         if !has_leases || !AfterTasks::schedule(exit) {
-            exit.wait_for_releases();
+            exit.wait_for_releases("a runtime");
         }
     }
 }
@@ -187,6 +210,6 @@ impl AfterTasks {
 
 impl Wake for AfterTasks {
     fn wake(self: Arc<Self>) {
-        self.exit.wait_for_releases();
+        self.exit.wait_for_releases("a runtime");
     }
 }

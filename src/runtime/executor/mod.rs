@@ -4,6 +4,7 @@
 //! the other workers sleep (tokio-rs/tokio#4730). Renewal would then stop. The caller's futures always run where it polls them.
 
 mod exit;
+mod main_thread;
 mod subscriber;
 pub(crate) mod thread;
 mod worker;
@@ -15,8 +16,8 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::runtime::Handle;
 
-use self::exit::ExitGuard;
 pub(crate) use self::exit::Leftovers;
+use self::exit::{Exit, ExitGuard};
 use self::subscriber::CallersSubscriber;
 use self::thread::ClientThread;
 use super::shared::Shared;
@@ -34,7 +35,7 @@ enum Kind {
     CallersRuntime,
     /// The thread of a blocking client, whose handles own it.
     #[cfg(feature = "blocking")]
-    BlockingThread,
+    BlockingThread(Arc<Exit>),
     AsyncThread(Arc<ExitGuard>),
 }
 
@@ -53,7 +54,8 @@ impl Executor {
     /// Uses the thread of a blocking client.
     #[cfg(feature = "blocking")]
     pub(crate) fn borrowing(thread: &ClientThread) -> Self {
-        Self { handle: thread.handle().clone(), kind: Kind::BlockingThread, subscriber: Arc::default() }
+        let kind = Kind::BlockingThread(Exit::new(thread));
+        Self { handle: thread.handle().clone(), kind, subscriber: Arc::default() }
     }
 
     pub(crate) fn handle(&self) -> &Handle {
@@ -69,11 +71,21 @@ impl Executor {
         matches!(&self.kind, Kind::AsyncThread(exit) if exit.is_elsewhere())
     }
 
+    fn exit(&self) -> Option<&Arc<Exit>> {
+        match &self.kind {
+            Kind::CallersRuntime => None,
+            #[cfg(feature = "blocking")]
+            Kind::BlockingThread(exit) => Some(exit),
+            Kind::AsyncThread(guard) => Some(&guard.exit),
+        }
+    }
+
     /// Ties the client's thread to the calling one: its events go to the caller's subscriber, and the shutdown of the caller's
-    /// runtime waits for its releases. An earlier caller's subscriber and runtime are kept while they exist.
+    /// runtime or main thread waits for its releases. An earlier caller's subscriber and runtime are kept while they exist.
     pub(crate) fn follow_caller(&self) {
-        if self.has_own_thread() {
+        if let Some(exit) = self.exit() {
             self.subscriber.adopt();
+            exit.watch_main_thread();
         }
         if let Kind::AsyncThread(exit) = &self.kind {
             exit.watch_callers_runtime();
@@ -82,7 +94,7 @@ impl Executor {
 
     /// Includes the releases of this epoch in that wait.
     pub(super) fn register(&self, epoch: &Arc<Shared>) {
-        if let Kind::AsyncThread(exit) = &self.kind {
+        if let Some(exit) = self.exit() {
             exit.register(epoch);
         }
     }

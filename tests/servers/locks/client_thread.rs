@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clients::{SOON, builder, client, keys_left, ms};
+use clients::{SOON, builder, client, keys_left, lock_keys, ms};
 use harness::{LogCapture, Mode, Proxy, Server, ServerSet, eventually};
 use redquorum::{Credentials, Redlock};
 use tokio::runtime::{Builder, Runtime};
@@ -89,6 +89,36 @@ fn a_runtime_shutdown_releases_the_guards_of_its_tasks() {
         assert!(!logs.text().contains("`close`"), "{}", logs.text());
         drop(redlock);
     }
+}
+
+/// Runs `main` on a thread of that name. A process would exit as soon as it has ended. Returns what a `static` would keep.
+fn as_main<T: Send + 'static>(main: impl FnOnce() -> T + Send + 'static) -> T {
+    thread::Builder::new().name("main".into()).spawn(main).unwrap().join().unwrap()
+}
+
+/// A runtime or a blocking client in a `static` is never dropped.
+#[test]
+fn the_end_of_the_main_thread_releases_dropped_guards() {
+    let server = Server::start();
+    let link = Proxy::start(&server);
+    link.requests(Mode::Delay(ms(50)));
+
+    let building = builder([link.url()]);
+    let _runtime = as_main(|| {
+        let runtime = current_thread();
+        runtime.block_on(async { drop(building.build().await.unwrap().acquire("a").await.unwrap()) });
+        runtime
+    });
+    let left_by_async = lock_keys(&server);
+
+    let building = builder([link.url()]);
+    let _redlock = as_main(|| {
+        let redlock = building.build_blocking().unwrap();
+        drop(redlock.lock("b").keep_alive().acquire().unwrap());
+        redlock
+    });
+
+    assert_eq!([left_by_async, lock_keys(&server)].concat(), Vec::<String>::new());
 }
 
 #[test]
