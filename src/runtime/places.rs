@@ -99,7 +99,10 @@ impl SharedPlaces {
         loop {
             let mut place =
                 poll_fn(|cx| caller.poll_borrow(cx, |request| request.request.change_caller(wait))).await;
-            if shared.clock.now() >= place.running.request.wait_end() {
+            let wait_end = place.running.request.wait_end();
+            if shared.clock.now() >= wait_end {
+                // Any news that it had are left for its next caller.
+                place.waker.wake_by_ref();
                 caller.give_back(place);
                 let mut newest = poll_fn(|cx| caller.poll_leave(cx)).await;
                 newest.request.change_caller(wait);
@@ -108,7 +111,8 @@ impl SharedPlaces {
             if !place.step(is_due) || shared.stop_waiting.is_cancelled() {
                 return caller.finish(place);
             }
-            let timer = place.running.prepare_to_wait(metadata);
+            // The caller may move to a dormant place without being woken, so its timer must cover its own wait.
+            let timer = place.running.prepare_to_wait(metadata).at_most(wait_end);
             caller.give_back(place);
             is_due = tokio::select! {
                 biased;
@@ -125,12 +129,16 @@ impl SharedPlaces {
         let mut groups = lock(&self.0);
         let new_group = || Arc::new(Group { key: key.clone(), state: Mutex::default() });
         let group = groups.entry(key.clone()).or_insert_with(new_group).clone();
-        let id = lock(&group.state).places.join(None, |id| Place {
+        let mut state = lock(&group.state);
+        let id = state.places.join(None, |id| Place {
             running: Some(running),
             caller: id,
             has_news: false,
             waker: Arc::new(PlaceWaker { group: Arc::downgrade(&group), place: id }).into(),
         });
+        // Until its first step it has no waker, and it may pass to another caller before that.
+        state.active.insert(id);
+        drop(state);
         Caller { groups: self, group, id }
     }
 }
@@ -160,15 +168,14 @@ struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// Borrows the caller's present place, and calls `adopt` if another caller had it last. Pending while that caller still
-    /// uses it.
+    /// Borrows the caller's present place, and calls `adopt` if another caller had it last. If another thread still uses it,
+    /// tries again at once: a step is short, and the caller has no timer yet.
     fn poll_borrow(&mut self, cx: &mut Context<'_>, adopt: impl FnOnce(&mut Running)) -> Poll<Borrowed> {
         let mut state = lock(&self.group.state);
         let Some(pair) = state.places.of_caller(self.id) else { return Poll::Pending };
         let Some(mut running) = pair.place.running.take() else {
-            let earlier = pair.caller.replace(cx.waker().clone());
             drop(state);
-            drop(earlier);
+            cx.waker().wake_by_ref();
             return Poll::Pending;
         };
         if std::mem::replace(&mut pair.place.caller, self.id) != self.id {

@@ -17,6 +17,11 @@ impl Timer {
         Self { due: due.unwrap_or(Instant::FAR_FUTURE), ends_a_round, is_coarse: false }
     }
 
+    /// The same timer, due at `limit` at the latest.
+    pub(super) fn at_most(self, limit: Instant) -> Self {
+        Self { due: self.due.min(limit), ..self }
+    }
+
     pub(super) async fn wait(self, clock: &Clock) {
         if self.is_coarse {
             clock.doze_until(self.due).await

@@ -7,6 +7,7 @@ use super::{Host, Part, Phase, Request};
 use crate::protocol::admission::{Demand, Ticket, Turn, Use};
 use crate::protocol::lease::{Event, Failure};
 use crate::protocol::message::{NotSent, Reply};
+use crate::protocol::quorum::NodeId;
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::protocol::wait_strategy::{End, Failed};
@@ -70,7 +71,7 @@ impl Request {
         self.head().is_some_and(|head| head.follows_outage())
     }
 
-    /// Ends a wait in the backlog whose time is up. During an outage the request makes its last attempt without a turn,
+    /// Ends a wait in the backlog whose time is up. During an outage or a restart delay it makes its last attempt without a turn,
     /// so that its error names the real cause. Returns whether it goes on.
     pub(super) fn stop_waiting_for_turn(&mut self, ticket: Ticket, host: &mut impl Host) -> bool {
         if let Some(turn) = host.admission(|admission| admission.take(ticket)) {
@@ -79,12 +80,12 @@ impl Request {
         }
         self.give_up_turn(host);
         let quorum = self.spec.params.quorum;
-        if self.follows_outage()
-            || !quorum.is_reached_by(quorum.all().filter(|node| host.is_usable(*node)).collect())
-        {
+        let now = host.now();
+        let usable = quorum.all().filter(|node| host.is_usable(*node));
+        let may_vote = |node: &NodeId| host.eligibility(*node).is_some_and(|it| it.remaining(now).is_none());
+        if self.follows_outage() || !quorum.is_reached_by(usable.filter(may_vote).collect()) {
             return true;
         }
-        let now = host.now();
         let mut round = Round::new(quorum, now);
         for node in quorum.all() {
             round.record(node, Reply::NotSent(NotSent::Backlog), now);

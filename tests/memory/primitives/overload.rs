@@ -10,7 +10,10 @@ use tokio::time::timeout;
 use super::common::{Make, for_each_primitive};
 use super::*;
 
-for_each_primitive!(a_hot_key_is_served_at_capacity_when_callers_cancel);
+for_each_primitive!(
+    a_hot_key_is_served_at_capacity_when_callers_cancel
+    callers_with_different_waits_end_in_time_and_leave_no_place_asleep
+);
 
 const SECOND: Duration = ms(1_000);
 
@@ -236,4 +239,72 @@ async fn patient_waiters_are_served_in_order_among_callers_that_give_up() {
     })
     .await;
     assert_eq!(*order.lock().unwrap(), (0..10).map(|call| (90 * call, true)).collect::<Vec<_>>());
+}
+
+/// Waits that differ end at any moment, also just when their place has news or a claim under way.
+async fn callers_with_different_waits_end_in_time_and_leave_no_place_asleep<G: Guard>(make: Make<G>) {
+    let (_cluster, clients) = nodes(2, RTT, Duration::ZERO).await;
+    let mut calls = JoinSet::new();
+    for call in 0..1_600 {
+        let is_patient = call % 40 == 0;
+        let wait = if is_patient { 3 * TTL } else { ms(150 + scatter(call) as u64 % 100) };
+        let request = make(&clients[scatter(call + 1) % 2]).wait(wait);
+        calls.spawn(async move {
+            let (guard, took) = timed(request).await;
+            sleep(ms(10)).await;
+            assert!(guard.is_ok() || !is_patient, "call {call}: {:?}", guard.err());
+            assert!(took < if is_patient { ms(1_500) } else { wait + 10 * RTT }, "call {call}: {took:?}");
+        });
+        // With pauses, in which nobody else would wake a place.
+        sleep(if call % 80 == 79 { 2 * SECOND } else { ms(2) }).await;
+    }
+    calls.join_all().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_delay_is_not_reported_as_overload() {
+    let cluster = MemoryCluster::new(3);
+    let redlock = cluster.builder().restart_delay(TTL).build().await.unwrap();
+    cluster.nodes().iter().for_each(|node| node.delay(ms(900)));
+    let attempts =
+        (0..6_000).map(|key| tokio::spawn(redlock.lock(format!("k{key}")).without_waiting().into_future()));
+    for result in futures::future::try_join_all(attempts).await.unwrap() {
+        assert!(matches!(result, Err(AcquireError::NodesTooYoung { .. })), "{result:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_caller_that_runs_late_leaves_its_news_to_the_next_one() {
+    let (_cluster, [redlock, holder]) = start().await;
+    let held = holder.acquire("k").await.unwrap();
+    let first = waiting(redlock.lock("k")).await;
+    let mut late = Box::pin(redlock.lock("k").wait(ms(250)).into_future());
+    assert!(timeout(ms(100), &mut late).await.is_err());
+    let patient = waiting(redlock.lock("k")).await;
+
+    // The second place now leads, but its caller is not polled before its wait is over.
+    drop(held);
+    let first = first.await.unwrap();
+    sleep(ms(100)).await;
+    assert!(late.await.is_err());
+
+    drop(first);
+    let (guard, took) = timed(patient).await;
+    assert!(guard.is_ok() && took < 5 * RTT, "{took:?}");
+}
+
+/// Callers on several threads move between places while others use them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn no_caller_is_left_asleep_on_several_threads() {
+    let (_cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
+    for _ in 0..10 {
+        let mut calls = JoinSet::new();
+        for call in 0..200 {
+            let wait = if call % 50 == 49 { 100 * TTL } else { ms(5 + scatter(call) as u64 % 30) };
+            let request = clients[0].lock("k").wait(wait);
+            calls.spawn(async move { request.await.is_ok() || wait < TTL });
+        }
+        let served = timeout(3 * TTL, calls.join_all()).await.expect("a caller hangs");
+        assert!(served.iter().all(|is_served| *is_served));
+    }
 }
