@@ -115,8 +115,8 @@ type CohortName = (NodeId, Key);
 struct OwnerState {
     /// The key that the owner waits for. `None` once the owner's last release has been handed to the nodes.
     listens: Option<Key>,
-    /// When the last wake-up for this owner was accepted.
-    woken: Option<Instant>,
+    /// From which node and when the last wake-up for this owner was accepted. A holder may be queued on several nodes.
+    woken: Option<(NodeId, Instant)>,
     /// The cohort that the owner belongs to, and its position in the queue. This stays set for a leader that was
     /// removed from the cohort for being overdue.
     cohort: Option<(CohortName, u64)>,
@@ -312,13 +312,15 @@ impl Cohorts {
         if let Some(state) = self.owners.get_mut(&owner)
             && let Some(awaited) = &state.listens
         {
-            let is_new = state.woken.is_none_or(|last| now.since(last) >= WAKE_UP_REPEAT_INTERVAL);
+            let is_new = state
+                .woken
+                .is_none_or(|(from, last)| from != node || now.since(last) >= WAKE_UP_REPEAT_INTERVAL);
             let Some(signal) = wake_up_signal(awaited, &key).filter(|_| is_new) else {
                 self.dropped += 1;
                 return None;
             };
             *count += 1;
-            state.woken = Some(now);
+            state.woken = Some((node, now));
             self.wake(owner, signal, now);
             return None;
         }

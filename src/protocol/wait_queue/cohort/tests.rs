@@ -145,6 +145,16 @@ fn wake_ups_for_unknown_owners_or_other_keys_are_dropped() {
     assert!(cohorts.retired.owners.is_empty() && cohorts.retired.ends.is_empty());
 }
 
+#[test]
+fn a_holder_may_be_woken_by_two_nodes_at_once() {
+    let mut cohorts = cohorts();
+    cohorts.listen(owner(1), key());
+    for node in [3, 4] {
+        assert_eq!(cohorts.handle_wake_up(NodeId::new(node), owner(1), key(), at(5)), None);
+    }
+    assert_eq!(cohorts.dropped(), 0);
+}
+
 /// Wake-ups are limited to one per owner and node in 100 ms. Each node also has a fixed limit per second.
 #[test]
 fn floods_of_wake_ups_are_dropped() {
