@@ -11,6 +11,8 @@ mod faults;
 mod held_keys;
 mod idle;
 mod latency;
+#[cfg(feature = "metrics")]
+mod metrics;
 mod open_loop;
 mod options;
 mod primitives;
@@ -41,6 +43,8 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("faults", faults::run),
     ("options", options::run),
     ("threading", threading::run),
+    #[cfg(feature = "metrics")]
+    ("metrics", metrics::run),
     ("confirm", confirm::run),
     ("scaling", scaling::run),
     ("wide-area", wide_area::run),
