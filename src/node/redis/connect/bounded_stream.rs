@@ -1,7 +1,7 @@
 //! A stream wrapper that enforces the reply size limits of a [`ReplyLimiter`], and can linger when it is dropped.
 
 use std::io::{self, Read};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
@@ -85,8 +85,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
             ready!(limiter.poll_room(cx))?;
             if *since_yield >= MAX_BYTES_PER_POLL {
                 *since_yield = 0;
-                cx.waker().wake_by_ref();
-                return Poll::Pending;
+                // Unlike waking itself, this lets the runtime poll the other sockets first.
+                ready!(pin!(tokio::task::yield_now()).poll(cx));
             }
             let mut chunk = ReadBuf::new(received);
             let Poll::Ready(done) = Pin::new(&mut *stream).poll_read(cx, &mut chunk) else {
