@@ -234,7 +234,11 @@ impl Client {
             }
             Event::NotExtended(NotExtended::Unconfirmed) => Seen::Unconfirmed,
             Event::NotExtended(NotExtended::Lost) => Seen::ExtensionLost,
-            Event::NotExtended(NotExtended::Expired) => Seen::ExtensionTooLate,
+            Event::NotExtended(NotExtended::Expired) => {
+                // The holder has no time left, and drops its guard.
+                self.drivers[index].lease.iter_mut().for_each(|lease| lease.abandon(now));
+                Seen::ExtensionTooLate
+            }
             Event::Released(_) => return,
         };
         effects.sights.add(sight);

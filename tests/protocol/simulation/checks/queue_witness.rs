@@ -452,9 +452,9 @@ impl World {
             let link = self.link_of(client, better.index());
             let since = self.links[link].usable_since.max(self.waiters[waiter].since).max(resumed);
             let since = since.max(self.clients[client].ranked);
-            if self.is_usable(client, better.index())
-                && self.servers[self.links[link].server].mood != Mood::Refusing
-            {
+            let refuses_for_long = self.plan.only_a_minority_fails
+                && self.servers[self.links[link].server].mood == Mood::Refusing;
+            if self.is_usable(client, better.index()) && !refuses_for_long {
                 let finding = queue_invariants::stands_at_the_best_node(waiter, now.since(since), better);
                 self.demand(Invariant::StandsAtTheBestNode, finding);
             }

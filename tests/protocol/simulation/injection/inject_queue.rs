@@ -4,7 +4,7 @@
 use redquorum::node::store::Store;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::lease::End;
-use redquorum::protocol::message::{ConnectionId, Operation, Owner, Reply, Unknown};
+use redquorum::protocol::message::{ConnectionId, HolderValue, Operation, Owner, Reply, Unknown};
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
@@ -74,7 +74,14 @@ impl World {
     }
 
     /// The reply that a waiter gets.
-    pub fn falsify_unable(&self, reply: Reply) -> Reply {
+    pub fn falsify_unable(&self, mut reply: Reply) -> Reply {
+        // Behind a foreign value a waiter claims every second, and those claims would lead it back as well.
+        if let (Some(Bug::NeverReturns), Reply::Queued(place)) = (self.broken, &mut reply)
+            && let Some(holder) =
+                place.holder.as_mut().filter(|holder| matches!(holder.value, HolderValue::Foreign(_)))
+        {
+            holder.value = HolderValue::Owner(Owner::from_bytes([0xee; 16]));
+        }
         let is_unreached = matches!(reply, Reply::Unknown(Unknown::ConnectionLost(_)));
         if self.broken == Some(Bug::UnreachedIsRefused) && is_unreached { Reply::QueueFull } else { reply }
     }

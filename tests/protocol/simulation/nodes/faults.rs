@@ -88,11 +88,11 @@ impl Fault {
 }
 
 impl World {
-    /// A server handles commands normally again.
+    /// A server handles commands normally again. After the long refusals of a failing minority, waiters need time to return.
     pub fn recover(&mut self, server: usize) {
         self.servers[server].mood = Mood::Well;
         for link in 0..self.links.len() {
-            if self.links[link].server == server {
+            if self.plan.only_a_minority_fails && self.links[link].server == server {
                 self.links[link].usable_since = self.client_now(link / self.plan.nodes);
             }
         }
