@@ -1,7 +1,7 @@
 //! Transferring a lock that passed from one task of a client to another. The second task claims without waiting for the
 //! queue node, so that node may still send it a wake-up, or keep its queue entry.
 
-use clients::{client, fixed_timeout, held_on_all, ms, until_waiting};
+use clients::{builder, client, connected, fixed_timeout, held_on_all, ms, until_waiting};
 use harness::{Mode, Proxy, ServerSet};
 
 const QUEUE: &str = "{k}:redquorum:line";
@@ -36,7 +36,8 @@ async fn a_late_wake_up_leaves_a_transferred_lock_alone() {
 async fn a_transferred_lock_leaves_no_queue_entry() {
     let cluster = ServerSet::start(1);
     let proxy = Proxy::start(&cluster[0]);
-    let giver = client([proxy.url()]).await;
+    // On its own thread, the client may send the first release before the others can join it.
+    let giver = connected(builder([proxy.url()]).on_current_runtime()).await;
     let batch =
         futures::future::try_join_all(["k", "a", "b"].map(|key| giver.acquire(key))).await.expect("free");
     let second = tokio::spawn(giver.lock("k").into_future());

@@ -36,7 +36,7 @@ async fn a_lost_lock_excludes_rivals_for_the_time_that_it_promised() {
     let promised = tokio::time::Instant::now() + guard.remaining();
 
     restart(&servers[0], Server::wipe);
-    assert_ne!(guard.lost().await, Lost::TakenOver);
+    assert_ne!(guard.lost().await, Lost::Expired);
     let _next = rival.lock("k").wait(3 * TTL).await.unwrap();
     assert!(tokio::time::Instant::now() >= promised);
 }
