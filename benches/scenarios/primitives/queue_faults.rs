@@ -17,6 +17,8 @@ use super::{Fallible, connect, ms, until_one_waits};
 const CLIENTS: usize = 8;
 const HOLD: Duration = ms(5);
 const SLOW_ROUND_TRIP: Duration = ms(100);
+/// Each client must measure the slow node before the queue moves, and has few replies to do so meanwhile.
+const SLOW_NODE_ADAPTATION: Duration = ms(10_000);
 const KEYS: [&str; 2] = ["first", "second"];
 
 /// The rate with a slow queue node, over that with another slow node.
@@ -65,7 +67,7 @@ pub async fn queue_faults(settings: &Settings) -> crate::Outcome {
     for (name, primitive) in PRIMITIVES {
         let mut reference = None;
         for (situation, fault) in FAULTS {
-            let Figures { rate, longest_pause } = measure(primitive, fault, settings.contention).await?;
+            let Figures { rate, longest_pause } = measure(primitive, fault, settings).await?;
             let ratio = rate / *reference.get_or_insert(rate);
             // A quick run ends before the clients have measured the slow node.
             let is_judged = fault == Fault::Slow && !settings.quick;
@@ -83,8 +85,10 @@ pub async fn queue_faults(settings: &Settings) -> crate::Outcome {
     Ok(())
 }
 
-/// Injects the fault while the clients contend. They get half of `length` to adapt, and are then measured for `length`.
-async fn measure(primitive: Primitive, fault: Fault, length: Duration) -> Fallible<Figures> {
+/// Injects the fault while the clients contend. They get time to adapt, and are then measured.
+async fn measure(primitive: Primitive, fault: Fault, settings: &Settings) -> Fallible<Figures> {
+    let length = settings.contention;
+    let adaptation = if fault == Fault::Slow && !settings.quick { SLOW_NODE_ADAPTATION } else { length / 2 };
     let servers = ServerSet::start(N);
     let proxies = servers.proxies();
     let clients =
@@ -94,7 +98,7 @@ async fn measure(primitive: Primitive, fault: Fault, length: Duration) -> Fallib
     let other = (0..N).find(|node| ![queue, second_queue].contains(node)).ok_or("too few nodes")?;
 
     let struck = Instant::now() + length / 10;
-    let measured = struck + length / 2..struck + length / 2 + length;
+    let measured = struck + adaptation..struck + adaptation + length;
     let grants = RefCell::new(Vec::new());
     let contend = async |(number, client): (usize, &Redlock)| -> Fallible<()> {
         loop {
