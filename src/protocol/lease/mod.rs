@@ -133,7 +133,7 @@ pub struct Resumed {
     pub has_uncounted_key: bool,
 }
 
-/// The call ID of an *undo*, the release that follows a failed acquire or the expiry of a lease. Its replies
+/// The call ID of an *undo*, the release that follows a failed acquire or the end of `max_hold`. Its replies
 /// are not counted in a round, so that the report still shows the failed round's votes.
 pub const UNDO: CallId = CallId(u64::MAX);
 

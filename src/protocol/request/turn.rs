@@ -71,8 +71,8 @@ impl Request {
         self.head().is_some_and(|head| head.follows_outage())
     }
 
-    /// Ends a wait in the backlog whose time is up. During an outage or a restart delay it makes its last attempt without a turn,
-    /// so that its error names the real cause. Returns whether it goes on.
+    /// Ends a wait in the backlog whose time is up. During an outage or a restart delay, the request makes its last
+    /// attempt without a turn, so that its error names the real cause. Returns whether it goes on.
     pub(super) fn stop_waiting_for_turn(&mut self, ticket: Ticket, host: &mut impl Host) -> bool {
         if let Some(turn) = host.admission(|admission| admission.take(ticket)) {
             self.hold_turn(turn);
