@@ -388,7 +388,9 @@ impl Round {
         self.votes().any(|vote| match vote.reply {
             Some(Reply::Held(Holder { value, .. })) => {
                 let same = |reply: &Reply| matches!(reply, Reply::Held(other) if other.value == *value);
-                self.quorum.may_hold(self.nodes_where(same) | open)
+                let nodes = self.nodes_where(same) | open;
+                // A reservation is on one node, which is a majority if one of the two lists has no other.
+                self.quorum.may_hold(nodes) && (nodes.len() > 1 || !self.quorum.is_joint())
             }
             _ => false,
         })
@@ -616,6 +618,14 @@ mod tests {
 
         record(&mut round, 1, held_by(1));
         assert!(round.shows_a_holder(ours));
+    }
+
+    #[test]
+    fn a_reservation_on_a_list_of_one_node_is_not_taken_for_a_holder() {
+        let quorum = Quorum::joint(NodeSet::first(1), NodeSet::first(4) - NodeSet::first(1)).unwrap();
+        let mut round = Round::new(quorum, Instant::default());
+        record(&mut round, 0, held_by(1));
+        assert!(!round.shows_a_holder(NodeId::new(1)));
     }
 
     /// The lock is reported as never expiring if every refusing node names a redquorum owner and no TTL.
