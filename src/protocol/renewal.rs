@@ -45,6 +45,10 @@ const DISPLACED_SPEEDUP: u32 = 10;
 /// before it expires.
 const MAX_DISPLACED_INTERVAL: Duration = Duration::from_millis(MIN_RESERVATION.as_millis() as u64 * 2 / 5);
 
+/// That interval for a lease that needs the node for its quorum, and [cannot queue](Lease::can_queue_as_holder) there. It
+/// must hit a gap between its rivals' attempts, which can take hundreds of tries.
+const URGENT_INTERVAL: Duration = Duration::from_millis(5);
+
 /// The resolution of timers.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 
@@ -125,8 +129,11 @@ impl Renewal {
         if !lease.is_displaced() {
             return self.schedule.due;
         }
-        let pause =
-            (interval(self.schedule.ttl) / DISPLACED_SPEEDUP).clamp(MIN_PAUSE, MAX_DISPLACED_INTERVAL);
+        // A new round would discard the pending replies, which may allow a heal or show a loss.
+        let has_failed = lease.round().verdict() != Verdict::Reached && lease.round().pending().is_empty();
+        let is_urgent = has_failed && !lease.can_queue_as_holder();
+        let longest = if is_urgent { URGENT_INTERVAL } else { MAX_DISPLACED_INTERVAL };
+        let pause = (interval(self.schedule.ttl) / DISPLACED_SPEEDUP).clamp(MIN_PAUSE, longest);
         self.schedule.due.min(lease.round().started().after(pause))
     }
 
@@ -179,6 +186,9 @@ impl Renewal {
             lease.extend(self.schedule.ttl, now);
         } else {
             lease.check(now);
+        }
+        if self.renews {
+            lease.expect_renewal();
         }
     }
 

@@ -21,6 +21,8 @@ pub(super) struct Healing {
     pub(super) done: NodeSet,
     /// Whether a node has another value under the key.
     pub(super) is_displaced: bool,
+    /// See [`Lease::expect_renewal`].
+    expects_renewal: bool,
 }
 
 impl Lease {
@@ -28,6 +30,17 @@ impl Lease {
     /// a failing attempt, which is soon gone.
     pub fn is_displaced(&self) -> bool {
         self.healing.is_displaced
+    }
+
+    /// Declares that another extension will soon follow the one just started, if that finds the lease displaced.
+    pub fn expect_renewal(&mut self) {
+        self.healing.expects_renewal = true;
+    }
+
+    /// Whether rivals can hand a key back to this lease. A reader's key cannot be handed over, and an entry for a
+    /// semaphore's slot would drive the waiters out of their shared queue.
+    pub fn can_queue_as_holder(&self) -> bool {
+        self.queues.is_some() && self.reader.is_none() && Semaphore::of_slot(&self.key).is_none()
     }
 
     /// Schedules a heal for each node that has denied the owner in this round. Call it only while the lease is valid and
@@ -74,14 +87,14 @@ impl Lease {
     /// The key's queues, if the holder must enter at the front of this node's queue to get its key back.
     ///
     /// Rivals can pass the key from one to the next on a node, so that a claim never finds it free. With the holder first
-    /// in the queue, the next of them hands it over. A reader's key cannot be handed over, and an entry for a
-    /// semaphore's slot would drive the waiters out of their shared queue.
+    /// in the queue, the next of them hands it over.
     pub(super) fn queues_to_enter(&self, node: NodeId) -> Option<QueueNodes> {
         let reply = self.round.vote(node)?.reply?;
         let has_rival = matches!(reply, Reply::Held(Holder { value: HolderValue::Owner(_), .. }));
-        if !has_rival || self.reader.is_some() || Semaphore::of_slot(&self.key).is_some() {
-            return None;
-        }
-        self.queues
+        // Only an extension keeps a key that is handed over. If none follows, the node takes the whole client for hung.
+        let can_renew = self.validity().is_some_and(|validity| validity.until() < self.limit);
+        let extends_again =
+            (self.healing.expects_renewal && can_renew) || self.round.verdict() != Verdict::Reached;
+        self.queues.filter(|_| has_rival && extends_again && self.can_queue_as_holder())
     }
 }

@@ -16,6 +16,7 @@ for_each_primitive!(
     a_renewed_lock_on_a_bare_quorum_survives_one_of_its_nodes
     a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nodes
     a_renewed_lock_survives_reboots_in_quick_succession
+    a_renewed_lock_on_a_bare_quorum_survives_beside_rivals_that_never_pause
     a_stray_key_on_one_node_blocks_no_waiter
     a_renewed_lock_survives_a_rolling_restart_beside_rivals
 );
@@ -84,6 +85,28 @@ async fn a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nod
         }
         guard.release().await.unwrap();
     }
+}
+
+/// The rivals' failing attempts occupy the two other nodes nearly all the time.
+async fn a_renewed_lock_on_a_bare_quorum_survives_beside_rivals_that_never_pause<G: Guard>(make: Make<G>) {
+    let (cluster, [redlock, rival]) = start_delayed(5).await;
+    let guard = on_a_bare_quorum(&cluster, make(&redlock).keep_alive()).await;
+    cluster.nodes().iter().for_each(|node| node.delay(2 * RTT));
+    cluster.nodes()[..2].iter().for_each(MemoryNode::hang);
+    let mut rivals = JoinSet::new();
+    for number in 0..30 {
+        let (rival, key) = (rival.clone(), guard.locks()[0].key().clone());
+        rivals.spawn(async move {
+            while rival.try_acquire(&key).await.is_err() {
+                sleep(ms(number % 7)).await;
+            }
+        });
+        sleep(ms(1)).await;
+    }
+
+    sleep(TTL + ms(1_000)).await;
+    assert!(guard.is_valid(), "{}", guard.lost().await);
+    assert!(rivals.try_join_next().is_none());
 }
 
 async fn a_stray_key_on_one_node_blocks_no_waiter<G: Guard>(make: Make<G>) {

@@ -299,7 +299,10 @@ impl Client {
                 if scope.clients[usize::from(self.number)].checks {
                     self.change(scope, 0, now, Lease::check);
                 } else {
-                    self.change(scope, 0, now, |lease, now| lease.extend(ttl, now));
+                    self.change(scope, 0, now, |lease, now| {
+                        lease.extend(ttl, now);
+                        lease.expect_renewal();
+                    });
                 }
             }
             Stimulus::Drop => {
