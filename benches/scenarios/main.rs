@@ -2,6 +2,7 @@
 //!
 //! To add a scenario, write a file with a `run` function and list it in [`SCENARIOS`].
 
+mod burst;
 mod capacity;
 mod cold_start;
 mod confirm;
@@ -39,6 +40,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("held-keys", held_keys::run),
     ("renewal", renewal::run),
     ("open-loop", open_loop::run),
+    ("burst", burst::run),
     ("idle", idle::run),
     ("faults", faults::run),
     ("options", options::run),

@@ -81,8 +81,12 @@ impl<G: Guard> LockRequest<G> {
     /// Dropping the future drops the work and releases the lock in the background.
     pub async fn run<T, E: From<Error>>(self, work: impl AsyncFnOnce(&G) -> Result<T, E>) -> Result<T, E> {
         let guard = self.keep_alive().await.map_err(Error::from)?;
-        let ended = watched(&guard, work(&guard)).await;
-        let cause = loss_cause(&guard);
-        finish(guard, ended).await.map_err(|error| Error::from(error).caused_by(cause))?
+        // Boxed, so that a call takes no memory for its work while it waits.
+        Box::pin(async move {
+            let ended = watched(&guard, work(&guard)).await;
+            let cause = loss_cause(&guard);
+            finish(guard, ended).await.map_err(|error| Error::from(error).caused_by(cause))?
+        })
+        .await
     }
 }

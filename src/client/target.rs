@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use tracing::Instrument;
 
 use crate::client::epochs::{Epoch, Epochs};
@@ -14,13 +16,15 @@ use crate::protocol::backoff::Backoff;
 use crate::protocol::message::{GATE_SUFFIX, auxiliary_key};
 use crate::protocol::primitives::holder::MAX_METADATA;
 use crate::protocol::primitives::slots::{MAX_PERMITS, Semaphore};
-use crate::protocol::request::{self, MAX_KEYS, Spec};
+use crate::protocol::request::{self, Entry, MAX_KEYS, Spec};
+use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_strategy::Wait;
 use crate::runtime::acquire::acquire;
+use crate::runtime::backlog::{self, Backlogged};
 use crate::runtime::driver::Driver;
 use crate::runtime::gate::Gate;
-use crate::runtime::host::{Leases, NotAcquired};
+use crate::runtime::host::Leases;
 use crate::runtime::shared::Shared;
 
 /// What a request locks, and how.
@@ -46,6 +50,15 @@ pub(super) enum Kind {
     Write,
 }
 
+/// The held leases of a request, and what their guards need.
+struct Granted {
+    leases: Leases,
+    /// See [`request::Target::first_guarded`].
+    first_guarded: usize,
+    ttl: Ttl,
+    is_renewed: bool,
+}
+
 /// The locks that a request has acquired.
 pub(super) struct Acquired {
     pub(super) first: LockGuard,
@@ -69,50 +82,62 @@ impl Target {
         loop {
             let epoch = epochs.present();
             let shared = &epoch.shared;
-            let (acquiring, params, first, keeping) = {
-                let (spec, keeping) = self.check(shared).inspect_err(|_| metered.dismiss())?;
-                let params = spec.params;
-                let span = tracing::debug_span!("acquire", key = %spec.target.key(0));
-                let first = spec.target.first_guarded();
-                let acquiring = span.in_scope(|| {
-                    acquire(
-                        shared,
-                        &epoch.places,
-                        spec,
-                        self.metadata.as_deref(),
-                        self.options.metrics_kind,
-                        started,
-                    )
-                });
-                (Box::pin(acquiring.instrument(span)), params, first, keeping)
-            };
-            let acquired = match acquiring.await {
-                // The nodes were changed during the wait, so the request starts again on the new ones.
-                Err(NotAcquired::Closed) if epochs.is_after(&epoch) => continue,
-                acquired => acquired.map_err(|why| AcquireError::of(why, &params, shared)),
-            };
-            let lease = acquired.as_ref().map(|leases| leases[first].lease()).map_err(AcquireError::label);
-            metered.end(lease, || epochs.clock().now());
-            return match acquired {
-                Ok(leases) => Ok(self.guards(leases, params.ttl, keeping, &epoch, epochs)),
-                Err(mut error) => {
-                    if let Kind::Slots(_) = self.kind {
-                        error.mark_as_semaphore();
+            let acquiring = 'start: {
+                let (ticket, until) = {
+                    let (spec, keeping) = self.check(shared).inspect_err(|_| metered.dismiss())?;
+                    match backlog::enter(shared, &spec, started) {
+                        Entry::Waiting { ticket, until } => (ticket, until),
+                        entry => break 'start self.start(entry, spec, keeping, started, &epoch),
                     }
-                    Err(error)
-                }
+                };
+                let backlogged = Backlogged::new(shared, ticket);
+                backlogged.wait(until).await;
+                // Building it again costs less than keeping it for each call in the backlog.
+                let (spec, keeping) = self.check(shared)?;
+                backlogged.keep_ticket();
+                self.start(Entry::Waiting { ticket, until }, spec, keeping, started, &epoch)
             };
+            let granted = match acquiring.await {
+                // The nodes were changed during the wait, so the request starts again on the new ones.
+                Err(AcquireError::Closed) if epochs.is_after(&epoch) => continue,
+                granted => granted,
+            };
+            let lease = granted.as_ref().map(|granted| granted.leases[granted.first_guarded].lease());
+            metered.end(lease.map_err(AcquireError::label), || epochs.clock().now());
+            return Ok(self.guards(granted?, &epoch, epochs));
         }
     }
 
-    fn guards(
-        &self,
-        mut leases: Leases,
-        ttl: Ttl,
+    /// Starts the request in one epoch. The future is boxed, so that a call in the backlog needs no room for it.
+    fn start<'a>(
+        &'a self,
+        entry: Entry,
+        spec: Spec,
         keeping: KeepAlive,
-        epoch: &Epoch,
-        epochs: &Epochs,
-    ) -> Acquired {
+        started: Instant,
+        epoch: &'a Epoch,
+    ) -> BoxFuture<'a, Result<Granted, AcquireError>> {
+        let Epoch { shared, places, .. } = epoch;
+        let params = spec.params;
+        let first_guarded = spec.target.first_guarded();
+        let metadata = self.metadata.as_deref();
+        let span = tracing::debug_span!("acquire", key = %spec.target.key(0));
+        let acquiring = span
+            .in_scope(|| acquire(shared, places, entry, spec, metadata, self.options.metrics_kind, started));
+        Box::pin(acquiring.instrument(span).map(move |acquired| match acquired {
+            Ok(leases) => Ok(Granted { leases, first_guarded, ttl: params.ttl, is_renewed: keeping.alive }),
+            Err(why) => {
+                let mut error = AcquireError::of(why, &params, shared);
+                if let Kind::Slots(_) = self.kind {
+                    error.mark_as_semaphore();
+                }
+                Err(error)
+            }
+        }))
+    }
+
+    fn guards(&self, granted: Granted, epoch: &Epoch, epochs: &Epochs) -> Acquired {
+        let Granted { mut leases, ttl, is_renewed, .. } = granted;
         let guard = |mut driver: Driver| {
             if let Some(metadata) = &self.metadata {
                 driver.describe(metadata);
@@ -120,7 +145,7 @@ impl Target {
             if !self.options.min_hold.is_zero() {
                 driver.hold_at_least(self.options.min_hold, epochs.runtime());
             }
-            LockGuard::new(epoch, driver, keeping.alive.then_some(ttl))
+            LockGuard::new(epoch, driver, is_renewed.then_some(ttl))
         };
         let gate = matches!(self.kind, Kind::Write).then(|| leases.remove(0));
         let mut first = guard(leases.remove(0));

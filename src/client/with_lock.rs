@@ -116,8 +116,12 @@ impl<G: Guard> LockRequest<G> {
     /// As with [`Redlock::acquire`].
     pub async fn with<T>(self, work: impl AsyncFnOnce(&G) -> T) -> Result<T, WithLockError<T>> {
         let guard = self.keep_alive().await?;
-        let ended = watched(&guard, work(&guard)).await;
-        finish(guard, ended).await
+        // Boxed for the same reason as in `run`.
+        Box::pin(async move {
+            let ended = watched(&guard, work(&guard)).await;
+            finish(guard, ended).await
+        })
+        .await
     }
 }
 
@@ -158,8 +162,12 @@ impl<G: Guard> LockRequest<G> {
         work: impl for<'g> FnOnce(&'g G) -> Pin<Box<dyn Future<Output = T> + Send + 'g>>,
     ) -> Result<T, WithLockError<T>> {
         let guard = self.keep_alive().await?;
-        let ended = watched(&guard, work(&guard)).await;
-        finish(guard, ended).await
+        // Boxed for the same reason as in `run`.
+        Box::pin(async move {
+            let ended = watched(&guard, work(&guard)).await;
+            finish(guard, ended).await
+        })
+        .await
     }
 }
 

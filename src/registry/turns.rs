@@ -1,6 +1,6 @@
 //! A client's [`Admission`] behind a mutex, and the wakers of the requests in its backlog.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
@@ -9,66 +9,128 @@ use tokio::sync::Notify;
 
 use crate::metrics;
 use crate::protocol::admission::{Admission, Ticket};
+use crate::protocol::time::Instant;
 
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     state: Mutex<State>,
-    /// Notified when the admission starts to need its timer.
-    has_timeout: Notify,
+    /// Notified when [`Turns::timeout`] has moved closer.
+    has_earlier_timeout: Notify,
 }
 
+/// The maps are ordered because tickets and deadlines mostly rise. A large backlog then changes only at its ends, which
+/// stay in the processor's cache.
 #[derive(Debug, Default)]
 struct State {
     admission: Admission,
-    wakers: HashMap<Ticket, Waker>,
+    sleepers: BTreeMap<Ticket, Sleeper>,
+    deadlines: BTreeSet<(Instant, Ticket)>,
+    /// The deadlines up to this one have passed.
+    passed: Instant,
+    /// The last result of [`Turns::timeout`], or an earlier time that has been notified since.
+    armed: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Sleeper {
+    waker: Waker,
+    deadline: Option<Instant>,
+}
+
+impl State {
+    /// Wake or drop the result only after unlocking: either can run another request's code.
+    fn take_waker(&mut self, ticket: Ticket) -> Option<Waker> {
+        let sleeper = self.sleepers.remove(&ticket)?;
+        if let Some(deadline) = sleeper.deadline {
+            self.deadlines.remove(&(deadline, ticket));
+        }
+        Some(sleeper.waker)
+    }
+
+    /// Returns whether the timer must be set anew for `due`.
+    fn arm(&mut self, due: Instant) -> bool {
+        let is_earlier = self.armed.is_none_or(|armed| due < armed);
+        if is_earlier {
+            self.armed = Some(due);
+        }
+        is_earlier
+    }
 }
 
 impl Turns {
-    /// Changes the admission, and wakes the requests that it admits. That happens after unlocking, because a woken task may
-    /// run at once.
-    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Admission) -> T) -> T {
+    /// Changes the admission, and wakes the requests that it admits. `leaving` is the ticket of a caller that stops
+    /// waiting.
+    pub(crate) fn change<T>(&self, leaving: Option<Ticket>, change: impl FnOnce(&mut Admission) -> T) -> T {
         let mut state = self.lock();
+        let own_waker = leaving.and_then(|ticket| state.take_waker(ticket));
         let backlog = state.admission.backlog();
-        let had_timeout = state.admission.poll_timeout().is_some();
         let result = change(&mut state.admission);
-        let mut admitted = SmallVec::<[Waker; 2]>::new();
-        while let Some(ticket) = state.admission.poll_admitted() {
-            admitted.extend(state.wakers.remove(&ticket));
-        }
-        let new_backlog = state.admission.backlog();
-        let has_timeout = state.admission.poll_timeout().is_some();
-        drop(state);
-        if has_timeout && !had_timeout {
-            self.has_timeout.notify_one();
-        }
-        if new_backlog != backlog {
-            metrics::backlog(backlog, new_backlog);
-        }
-        admitted.into_iter().for_each(Waker::wake);
+        self.publish(state, backlog);
+        drop(own_waker);
         result
     }
 
-    /// Ready once the ticket's turn has come. Call [`Turns::forget`] if the request stops waiting before that.
-    pub(crate) fn poll_turn(&self, ticket: Ticket, cx: &mut Context<'_>) -> Poll<()> {
+    fn publish(&self, mut state: MutexGuard<'_, State>, earlier_backlog: usize) {
+        let mut admitted = SmallVec::<[Waker; 2]>::new();
+        while let Some(ticket) = state.admission.poll_admitted() {
+            admitted.extend(state.take_waker(ticket));
+        }
+        let backlog = state.admission.backlog();
+        let is_earlier = state.admission.poll_timeout().is_some_and(|due| state.arm(due));
+        drop(state);
+        if is_earlier {
+            self.has_earlier_timeout.notify_one();
+        }
+        if backlog != earlier_backlog {
+            metrics::backlog(earlier_backlog, backlog);
+        }
+        admitted.into_iter().for_each(Waker::wake);
+    }
+
+    /// Ready once the ticket's turn has come, or its deadline has [passed](Turns::pass_deadlines).
+    pub(crate) fn poll_turn(&self, ticket: Ticket, deadline: Option<Instant>, cx: &Context<'_>) -> Poll<()> {
         let mut state = self.lock();
-        if state.admission.is_admitted(ticket) {
+        if state.admission.is_admitted(ticket) || deadline.is_some_and(|deadline| deadline <= state.passed) {
             return Poll::Ready(());
         }
-        let earlier = state.wakers.insert(ticket, cx.waker().clone());
-        // Unlock first: dropping a waker may drop a task with a request.
+        let earlier = state.sleepers.insert(ticket, Sleeper { waker: cx.waker().clone(), deadline });
+        let mut is_earlier = false;
+        if let (Some(deadline), None) = (deadline, &earlier) {
+            state.deadlines.insert((deadline, ticket));
+            is_earlier = state.arm(deadline);
+        }
         drop(state);
-        drop(earlier);
+        if is_earlier {
+            self.has_earlier_timeout.notify_one();
+        }
         Poll::Pending
     }
 
-    pub(crate) fn forget(&self, ticket: Ticket) {
-        let waker = self.lock().wakers.remove(&ticket);
-        drop(waker);
+    /// Wakes the requests whose deadline is `now` or earlier.
+    pub(crate) fn pass_deadlines(&self, now: Instant) {
+        let mut state = self.lock();
+        state.passed = state.passed.max(now);
+        let mut due = Vec::new();
+        while state.deadlines.first().is_some_and(|(deadline, _)| *deadline <= now)
+            && let Some((_, ticket)) = state.deadlines.pop_first()
+        {
+            due.extend(state.sleepers.remove(&ticket));
+        }
+        drop(state);
+        due.into_iter().for_each(|sleeper| sleeper.waker.wake());
     }
 
-    /// Resolves when [`Admission::poll_timeout`] may have become `Some`.
+    /// The next deadline of a request, or timeout of the admission.
+    pub(crate) fn timeout(&self) -> Option<Instant> {
+        let mut state = self.lock();
+        let deadline = state.deadlines.first().map(|(deadline, _)| *deadline);
+        state.armed = deadline.into_iter().chain(state.admission.poll_timeout()).min();
+        state.armed
+    }
+
+    /// Resolves when [`Turns::timeout`] may have moved closer.
     pub(crate) async fn notified(&self) {
-        self.has_timeout.notified().await;
+        self.has_earlier_timeout.notified().await;
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -1,44 +1,109 @@
-//! The task that runs the timer of a client's admission control, and warns of overload. It sleeps while no request waits
-//! for a turn.
+//! Waiting for a request's first turn, and the task that keeps the time for all who do.
+//!
+//! Under overload most calls get no further than this, so what each costs here is taken from those that are served. A call
+//! therefore has no request state and no timer of its own until its wait in the backlog is over.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
+use super::shared::Shared;
 use crate::clock::Clock;
+use crate::protocol::admission::Ticket;
+use crate::protocol::request::{Entry, Spec};
 use crate::protocol::time::Instant;
 use crate::registry::Turns;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Runs until the client shuts down.
-pub(super) async fn run(turns: Arc<Turns>, clock: Clock, shutdown: CancellationToken) {
-    let watch = async {
-        let mut next_warning = Instant::default();
-        loop {
-            let Some(due) = turns.change(|admission| admission.poll_timeout()) else {
-                turns.notified().await;
-                continue;
-            };
-            clock.sleep_until(due).await;
-            let now = clock.now();
-            let overload = turns.change(|admission| {
-                admission.handle_timeout(now);
-                admission.is_overloaded(now).then(|| (admission.backlog(), admission.limit()))
-            });
-            if let Some((waiting, in_flight)) = overload
-                && now >= next_warning
-            {
-                next_warning = now.after(WARNING_INTERVAL);
-                tracing::warn!(
-                    waiting,
-                    in_flight,
-                    "the client is overloaded: it is asked for more locks than this process or its nodes can serve, so \
-                     requests wait inside it, and the newest go first. Logged at most once a minute"
-                );
-            }
+/// Asks for the first turn of a request whose wait began at `started`.
+pub(crate) fn enter(shared: &Shared, spec: &Spec, started: Instant) -> Entry {
+    let now = shared.clock.now();
+    shared.turns.change(None, |admission| Entry::new(spec, started, admission, now))
+}
+
+/// A ticket that no request has yet. Dropping this gives it up.
+pub(crate) struct Backlogged<'a> {
+    shared: &'a Shared,
+    ticket: Ticket,
+}
+
+impl<'a> Backlogged<'a> {
+    pub(crate) fn new(shared: &'a Shared, ticket: Ticket) -> Self {
+        Self { shared, ticket }
+    }
+
+    /// Sleeps until the turn has come, `until` has passed, or the client stops. The request finds out which.
+    pub(crate) fn wait(&self, until: Instant) -> impl Future<Output = ()> {
+        poll_fn(move |cx| self.shared.turns.poll_turn(self.ticket, Some(until), cx))
+    }
+
+    /// Leaves the ticket to a request that starts with it now.
+    pub(crate) fn keep_ticket(self) {
+        std::mem::forget(self);
+    }
+}
+
+impl Drop for Backlogged<'_> {
+    fn drop(&mut self) {
+        let now = self.shared.clock.now();
+        self.shared.turns.change(Some(self.ticket), |admission| admission.leave(self.ticket, now));
+    }
+}
+
+/// Ends every present and later [`Backlogged::wait`] when it is dropped, as nobody keeps their time any more.
+struct Timekeeper(Arc<Turns>);
+
+impl Drop for Timekeeper {
+    fn drop(&mut self) {
+        self.0.pass_deadlines(Instant::FAR_FUTURE);
+    }
+}
+
+/// Runs the backlog's timer and warns of overload, until requests must stop waiting. It sleeps while none waits for a turn.
+pub(super) fn run(
+    turns: Arc<Turns>,
+    clock: Clock,
+    stop_waiting: CancellationToken,
+) -> impl Future<Output = ()> {
+    let timekeeper = Timekeeper(turns);
+    async move {
+        stop_waiting.run_until_cancelled(keep_time(&timekeeper.0, &clock)).await;
+        drop(timekeeper);
+    }
+}
+
+async fn keep_time(turns: &Turns, clock: &Clock) {
+    let mut next_warning = Instant::default();
+    loop {
+        let Some(due) = turns.timeout() else {
+            turns.notified().await;
+            continue;
+        };
+        tokio::select! {
+            biased;
+            // With deadlines microseconds apart, this task would otherwise keep the nodes' tasks from running.
+            () = clock.sleep_until(due) => tokio::task::yield_now().await,
+            () = turns.notified() => continue,
         }
-    };
-    shutdown.run_until_cancelled(watch).await;
+        let now = clock.now();
+        turns.pass_deadlines(now);
+        let overload = turns.change(None, |admission| {
+            admission.handle_timeout(now);
+            admission.is_overloaded(now).then(|| (admission.backlog(), admission.limit()))
+        });
+        if let Some((waiting, limit)) = overload
+            && now >= next_warning
+        {
+            next_warning = now.after(WARNING_INTERVAL);
+            tracing::warn!(
+                waiting,
+                limit,
+                "the client is overloaded: it is asked for more locks than this process or its nodes can serve, so requests \
+                 wait inside it, and the newest go first. Logged at most once a minute"
+            );
+        }
+    }
 }

@@ -36,6 +36,7 @@ pub(crate) struct Driver {
     mailbox: Option<Arc<Mailbox>>,
     /// The admitted calls whose replies have not been processed.
     open_calls: u32,
+    decided_at: Instant,
     watched: Arc<Watched>,
     hold: metrics::Hold,
     /// Keeps an owner that has queued registered for wake-ups until its releases have been handed to the nodes.
@@ -59,6 +60,7 @@ impl Driver {
             lease,
             mailbox,
             open_calls: 0,
+            decided_at: Instant::default(),
             watched: Arc::default(),
             hold,
             listening,
@@ -106,6 +108,11 @@ impl Driver {
 
     pub(crate) fn lease(&self) -> &Lease {
         &self.lease
+    }
+
+    /// When the last reply arrived that the latest round was still waiting for.
+    pub(super) fn decided_at(&self) -> Instant {
+        self.decided_at
     }
 
     /// The current round, including replies that are still in the mailbox.
@@ -271,6 +278,9 @@ impl Driver {
             let node = answer.node;
             let key = self.lease.key();
             tracing::debug!(%node, %key, reply = %self.lease.weighed(&answer), "vote");
+            if self.lease.round().verdict() == Verdict::Pending {
+                self.decided_at = self.decided_at.max(answer.read);
+            }
             self.lease.handle_answer(answer, now);
             if self.lease.has_unsent() {
                 self.pump();

@@ -172,7 +172,7 @@ impl RequestHost {
         let mut progress = Poll::Pending;
         if let Some(ticket) = request.ticket() {
             self.ticket = Some(ticket);
-            if self.shared.turns.poll_turn(ticket, cx).is_ready() {
+            if self.shared.turns.poll_turn(ticket, None, cx).is_ready() {
                 self.ticket = None;
                 request.handle_turn(self);
                 progress = Poll::Ready(());
@@ -344,6 +344,11 @@ impl Host for RequestHost {
         Some(self.leases.get(index)?.as_ref()?.driver.lease())
     }
 
+    fn decided_at(&self, index: usize) -> Instant {
+        let Some(Some(running)) = self.leases.get(index) else { return self.now() };
+        running.driver.decided_at()
+    }
+
     fn update_lease<T>(&mut self, index: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T> {
         let driver = &mut self.leases.get_mut(index)?.as_mut()?.driver;
         driver.take_answers();
@@ -393,10 +398,7 @@ impl Host for RequestHost {
 
     fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T {
         // A request that waits for a turn changes the admission only to stop waiting.
-        if let Some(ticket) = self.ticket.take() {
-            self.shared.turns.forget(ticket);
-        }
-        self.shared.turns.change(change)
+        self.shared.turns.change(self.ticket.take(), change)
     }
 
     fn probe(&mut self, keys: Vec<Key>) {

@@ -1,7 +1,7 @@
 //! The runtime: tasks and futures that carry messages and timers between the protocol and the nodes.
 
 pub(crate) mod acquire;
-mod backlog;
+pub(crate) mod backlog;
 pub(crate) mod broadcast;
 pub(crate) mod cause;
 mod data_loss;

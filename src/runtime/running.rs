@@ -6,7 +6,7 @@ use super::host::RequestHost;
 use super::shared::Shared;
 use super::timer::Timer;
 use crate::metrics;
-use crate::protocol::request::{Request, Spec};
+use crate::protocol::request::{Entry, Request, Spec};
 use crate::protocol::time::Instant;
 
 /// A request that is abandoned when it is dropped. It holds no timer, so any caller's task can drive it.
@@ -18,12 +18,13 @@ pub(super) struct Running {
 impl Running {
     pub(super) fn start(
         shared: &Arc<Shared>,
+        entry: Entry,
         spec: Spec,
         metrics_kind: metrics::Kind,
         started: Instant,
     ) -> Box<Self> {
         let mut host = RequestHost::new(shared, metrics_kind);
-        Box::new(Self { request: Request::start(spec, started, &mut host), host })
+        Box::new(Self { request: Request::start_with(entry, spec, started, &mut host), host })
     }
 
     /// Call it before each wait. Returns the timer for that wait.

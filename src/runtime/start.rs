@@ -151,7 +151,7 @@ pub(crate) fn start(
     let alive = stop_waiting.clone().drop_guard();
     tasks.add(overdue::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
     let turns = Arc::new(Turns::default());
-    tasks.add(backlog::run(turns.clone(), clock.clone(), shutdown.clone()));
+    tasks.add(backlog::run(turns.clone(), clock.clone(), stop_waiting.clone()));
     let (renewal, orders) = Renewal::channel(clock.clone());
     tasks.add(renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
     let watching =

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use redquorum::node::store::Store;
-use redquorum::protocol::message::{ClientId, Key, Operation, Owner, Place, Reply};
+use redquorum::protocol::message::{Auxiliary, ClientId, Key, Operation, Owner, Place, Reply};
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
 use redquorum::protocol::time::Instant;
@@ -20,6 +20,7 @@ use crate::runner::BEFORE;
 /// The scripts see a staged time, but keys expire in real time. So every TTL is in hours, and a history is shorter than the TTL of
 /// a queue.
 const HOUR: Duration = Duration::from_secs(3_600);
+const START: u64 = 1_800_000_000_000;
 const STEPS: usize = 60;
 
 /// The third client has no subscription, and the fourth polls.
@@ -59,7 +60,7 @@ fn draw(scene: Scene, random: &mut StdRng) -> Operation {
     // Offers lapse in the staged time. Reservations must not, since they are keys.
     let hand_over =
         Ttl::unchecked(if scene == Scene::Semaphore { Duration::from_millis(1_500) } else { HOUR });
-    match random.random_range(0..10) {
+    match random.random_range(0..11) {
         0..5 => {
             let earlier = kind.owner([(number + 4) % 8; 16]);
             let rename_from = (number < 8 && number != 5 && random.random_ratio(1, 4)).then_some(earlier);
@@ -81,6 +82,11 @@ fn draw(scene: Scene, random: &mut StdRng) -> Operation {
             fence: None,
         },
         7 => Operation::HandOver { key, owner: holder, client, hand_over },
+        8 => {
+            // Before all entries, or among them.
+            let score = (START - 1 + random.random_range(0..2) * random.random_range(0..9_000)) * 1_000;
+            Operation::Auxiliary { key: queue, request: Auxiliary::DonateTurn { owner, client, score } }
+        }
         _ => Operation::HandOver { key, owner, client, hand_over },
     }
 }
@@ -110,7 +116,7 @@ fn semaphore_and_writer_queues_match_the_in_memory_store() {
             .choose(&mut random)
             .filter(|_| scene == Scene::Semaphore)
             .unwrap_or(&"");
-        let mut millis = 1_800_000_000_000;
+        let mut millis = START;
         server.command(&["FLUSHALL"]);
         [1, 2].into_iter().for_each(|number| store.subscribe(client(number)));
         for step in 0..STEPS {
@@ -138,11 +144,12 @@ fn semaphore_and_writer_queues_match_the_in_memory_store() {
 
             seen.extend(match reply {
                 Reply::Offered { .. } => Some("offered"),
+                Reply::Granted if operation.owner().is_none() => Some("donated"),
                 Reply::SlotQueuesInUse => Some("slot queues"),
                 Reply::HandedOver if scene == Scene::Semaphore => Some("slot handed over"),
                 _ => (scene == Scene::Gate && woken.len() > 1).then_some("readers together"),
             });
         }
     }
-    assert_eq!(seen.len(), 4, "{seen:?}");
+    assert_eq!(seen.len(), 5, "{seen:?}");
 }

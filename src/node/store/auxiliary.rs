@@ -46,6 +46,9 @@ impl Store {
                 if is_ours && self.remove(key) { Reply::Granted } else { Reply::NotOurs }
             }
             Auxiliary::LeaveQueue { owner, client } => self.leave_queue(key, (*owner, *client), now),
+            Auxiliary::DonateTurn { owner, client, score } => {
+                self.donate_turn(key, (*owner, *client), *score, now)
+            }
             Auxiliary::Probe(keys) => {
                 Reply::Data(Data::Taken(keys.iter().map(|key| self.live(key, now).is_some()).collect()))
             }

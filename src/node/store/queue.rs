@@ -339,6 +339,20 @@ impl Store {
         Reply::Granted
     }
 
+    pub(super) fn donate_turn(&mut self, key: &Key, member: Member, score: u64, now: Instant) -> Reply {
+        let Some(queue) = self.queues.get_mut(key) else { return Reply::Absent };
+        queue.expire(millis(now));
+        let (Some(&(first, _)), Some(&(_, newest))) = (queue.order.first(), queue.order.last()) else {
+            return Reply::Absent;
+        };
+        if queue.scores.contains_key(&member) || first <= score {
+            return Reply::Absent;
+        }
+        queue.remove(newest);
+        queue.insert(newest, score);
+        Reply::Granted
+    }
+
     pub(super) fn hand_over(
         &mut self,
         key: &Key,

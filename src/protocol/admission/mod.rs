@@ -7,13 +7,15 @@
 //!
 //! Nothing here affects safety, since a lease starts only after its turn.
 
+mod key_order;
 mod limit;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use self::key_order::KeyOrder;
 use self::limit::Limit;
 pub use self::limit::{MAX_ATTEMPTS, MIN_ATTEMPTS};
 use crate::protocol::time::Instant;
@@ -91,7 +93,7 @@ pub struct Admission {
     tickets: u64,
     turns_from_backlog: u64,
     backlog: BTreeMap<Ticket, Waiting>,
-    by_key: BTreeSet<(u64, Ticket)>,
+    by_key: KeyOrder,
     /// Retries that wait for the end of an outage, or for the next period.
     deferred: BTreeMap<Ticket, Demand>,
     retries_per_period: u32,
@@ -111,7 +113,7 @@ impl Default for Admission {
             tickets: 0,
             turns_from_backlog: 0,
             backlog: BTreeMap::new(),
-            by_key: BTreeSet::new(),
+            by_key: KeyOrder::default(),
             deferred: BTreeMap::new(),
             retries_per_period: RETRIES_PER_PERIOD,
             retries_left: RETRIES_PER_PERIOD,
@@ -262,18 +264,17 @@ impl Admission {
             return self.backlog.keys().next().copied();
         }
         let (_, newest) = self.backlog.last_key_value()?;
-        let (_, first_for_key) = self.by_key.range((newest.demand.key, Ticket(0))..).next()?;
-        Some(*first_for_key)
+        self.by_key.first(newest.demand.key)
     }
 
     fn push(&mut self, ticket: Ticket, demand: Demand, now: Instant) {
         self.backlog.insert(ticket, Waiting { demand, since: now });
-        self.by_key.insert((demand.key, ticket));
+        self.by_key.insert(demand.key, ticket);
     }
 
     fn remove(&mut self, ticket: Ticket) -> Option<Demand> {
         let Waiting { demand, .. } = self.backlog.remove(&ticket)?;
-        self.by_key.remove(&(demand.key, ticket));
+        self.by_key.remove(demand.key, ticket);
         Some(demand)
     }
 }

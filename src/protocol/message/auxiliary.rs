@@ -50,6 +50,9 @@ pub enum Auxiliary {
     ClearTombstone(Owner),
     /// Remove this owner's entry from the key's queue, if it has one, and leave the key alone.
     LeaveQueue { owner: Owner, client: ClientId },
+    /// Move the newest entry of the key's queue to `score`, if this owner's turn has come and no entry is that early. The
+    /// reply is a grant if it was moved.
+    DonateTurn { owner: Owner, client: ClientId, score: u64 },
     /// Tell which of these keys exist.
     Probe(Arc<[Key]>),
     /// Find locks in one part of the database. The operation's key is the client's prefix.

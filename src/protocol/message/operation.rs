@@ -184,7 +184,9 @@ impl Operation {
             Self::Auxiliary { request, .. } if request.writes_record() => "record",
             Self::Auxiliary { request: Auxiliary::Revoke(_), .. } => "revoke",
             Self::Auxiliary { request: Auxiliary::ClearTombstone(_), .. } => "release",
-            Self::Auxiliary { request: Auxiliary::LeaveQueue { .. }, .. } => "queue",
+            Self::Auxiliary {
+                request: Auxiliary::LeaveQueue { .. } | Auxiliary::DonateTurn { .. }, ..
+            } => "queue",
             Self::Auxiliary { .. } => "inspect",
         }
     }

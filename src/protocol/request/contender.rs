@@ -247,6 +247,13 @@ impl Contender {
         self.advance(spec, host);
     }
 
+    /// See [`Waiter::donate_turn`].
+    pub(super) fn donate_turn(&mut self, host: &mut impl Host) {
+        if let Some(queued) = &mut self.queued {
+            queued.donate_turn(host);
+        }
+    }
+
     /// Leaves the queue, if the contender is in one. Returns the waiter's score, which restores its position in another
     /// queue.
     pub(super) fn leave_queue(&mut self, host: &mut impl Host) -> Option<u64> {
@@ -257,6 +264,9 @@ impl Contender {
     fn advance(&mut self, spec: &Spec, host: &mut impl Host) {
         while matches!(self.activity, Activity::Idle) {
             let step = self.acquisition.step();
+            if step == Step::Fail {
+                self.donate_turn(host);
+            }
             // The waiter's reservation would block the key on the queue node. So a request that fails waits for the
             // node to confirm the reservation's release, just as it does for the release of a failed attempt.
             let is_releasing =

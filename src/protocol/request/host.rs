@@ -75,6 +75,11 @@ pub trait Host: NodeStates {
     /// The lease at `index`, if it was started and has not been dropped.
     fn lease(&self, index: usize) -> Option<&Lease>;
 
+    /// When the reply that decided the round of lease `index` arrived. A busy client may have processed it much later.
+    fn decided_at(&self, _index: usize) -> Instant {
+        self.now()
+    }
+
     /// Changes a lease, and sends its commands.
     fn update_lease<T>(&mut self, index: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T>;
 

@@ -25,6 +25,7 @@ use self::contender::Contender;
 pub use self::host::{Host, NodeStates, Observation};
 pub use self::retries::{Retries, Retry};
 pub use self::spec::{MAX_KEYS, Spec, Target};
+pub use self::turn::Entry;
 use self::turn::TurnState;
 use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Event, Failure, Lease};
@@ -108,14 +109,21 @@ enum Phase {
 impl Request {
     /// Starts a request whose wait began at `started`.
     pub fn start(spec: Spec, started: Instant, host: &mut impl Host) -> Self {
+        let now = host.now();
+        let entry = host.admission(|admission| Entry::new(&spec, started, admission, now));
+        Self::start_with(entry, spec, started, host)
+    }
+
+    /// The same, for a request that has asked for its turn already. One in the backlog does nothing until its turn or its
+    /// time has come, so a client may put this call off until then.
+    pub fn start_with(entry: Entry, spec: Spec, started: Instant, host: &mut impl Host) -> Self {
         let keys = spec.target.leases();
         let parts = Vec::with_capacity(keys);
         let budget = ATTEMPTS_PER_KEY * keys;
         let mut request =
             Self { spec, started, parts, held: 0, budget, phase: Phase::Acquiring, turn: TurnState::None };
-        if request.ask_for_turn(host) {
-            request.advance(host);
-        }
+        request.set_entry(entry);
+        request.advance(host);
         request
     }
 
@@ -260,6 +268,9 @@ impl Request {
 
     /// Drops all leases that the host still has, and leaves the queue.
     pub fn abandon(&mut self, host: &mut impl Host) {
+        if let Some(Part::Waiting(head)) = self.parts.get_mut(self.held) {
+            head.donate_turn(host);
+        }
         self.truncate(0, host);
         self.give_up_turn(host);
         self.phase = Phase::Over(None);

@@ -212,6 +212,12 @@ impl Queued {
         self.waiter.claim_failed(doubt, failure, host.now());
     }
 
+    /// See [`Waiter::donate_turn`].
+    pub(super) fn donate_turn(&mut self, host: &mut impl Host) {
+        self.waiter.donate_turn(host.now());
+        self.send(host);
+    }
+
     /// Takes the waiter out of the queue. Returns whether the release of a reservation still awaits its reply.
     pub(super) fn give_up(&mut self, host: &mut impl Host) -> bool {
         let had_reservation = self.waiter.keeps_reservation();

@@ -1,10 +1,10 @@
-//! A request's dealings with its client's [`Admission`](crate::protocol::admission::Admission).
+//! A request's dealings with its client's [`Admission`].
 //!
 //! A request needs a turn to start, and again after each backoff. One that holds some of its keys needs none, so that it
 //! never makes others wait for a key while it waits for a turn itself.
 
-use super::{Host, Part, Phase, Request};
-use crate::protocol::admission::{Demand, Ticket, Turn, Use};
+use super::{Host, Part, Phase, Request, Spec};
+use crate::protocol::admission::{Admission, Demand, Ticket, Turn, Use};
 use crate::protocol::lease::{Event, Failure};
 use crate::protocol::message::{NotSent, Reply};
 use crate::protocol::quorum::NodeId;
@@ -26,6 +26,41 @@ pub(super) enum TurnState {
     },
 }
 
+/// The result of asking for a turn.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Entry {
+    Admitted(Turn),
+    /// The request is in the backlog, at most until this time.
+    Waiting {
+        ticket: Ticket,
+        until: Instant,
+    },
+}
+
+impl Entry {
+    /// Asks for the first turn of a request whose wait began at `started`.
+    pub fn new(spec: &Spec, started: Instant, admission: &mut Admission, now: Instant) -> Self {
+        match admission.enter(demand(spec), now) {
+            Ok(turn) => Self::Admitted(turn),
+            Err(ticket) => Self::waiting(ticket, spec, started, spec.wait.deadline(started), now),
+        }
+    }
+
+    fn waiting(ticket: Ticket, spec: &Spec, started: Instant, wait_end: Instant, now: Instant) -> Self {
+        // A single attempt has no wait of its own, and may take as long as it would wait for the nodes.
+        let is_single = spec.wait.deadline(started) <= started;
+        Self::Waiting {
+            ticket,
+            until: if is_single { now.after(spec.params.timeouts.longest()) } else { wait_end },
+        }
+    }
+}
+
+fn demand(spec: &Spec) -> Demand {
+    let key = spec.target.role(0).queue().quick_hash();
+    Demand { key, attempts: spec.target.leases() as u32, follows_outage: false }
+}
+
 impl Request {
     /// The request's ticket, while it waits for a turn.
     pub fn ticket(&self) -> Option<Ticket> {
@@ -41,25 +76,22 @@ impl Request {
         }
     }
 
-    /// Takes a turn, or enters the backlog. Returns whether the request has a turn.
+    /// Takes a turn for a retry, or enters the backlog. Returns whether the request has a turn.
     pub(super) fn ask_for_turn(&mut self, host: &mut impl Host) -> bool {
         let now = host.now();
-        let demand = Demand {
-            key: self.spec.target.role(0).queue().quick_hash(),
-            attempts: self.spec.target.leases() as u32,
-            follows_outage: self.follows_outage(),
-        };
-        match host.admission(|admission| admission.enter(demand, now)) {
-            Ok(turn) => self.hold_turn(turn),
-            Err(ticket) => {
-                // A single attempt has no wait of its own, and may take as long as it would wait for the nodes.
-                let is_single = self.deadline() <= self.started;
-                let until =
-                    if is_single { now.after(self.spec.params.timeouts.longest()) } else { self.wait_end() };
-                self.turn = TurnState::Waiting { ticket, until };
-            }
-        }
+        let demand = Demand { follows_outage: self.follows_outage(), ..demand(&self.spec) };
+        self.set_entry(match host.admission(|admission| admission.enter(demand, now)) {
+            Ok(turn) => Entry::Admitted(turn),
+            Err(ticket) => Entry::waiting(ticket, &self.spec, self.started, self.wait_end(), now),
+        });
         self.ticket().is_none()
+    }
+
+    pub(super) fn set_entry(&mut self, entry: Entry) {
+        match entry {
+            Entry::Admitted(turn) => self.hold_turn(turn),
+            Entry::Waiting { ticket, until } => self.turn = TurnState::Waiting { ticket, until },
+        }
     }
 
     fn hold_turn(&mut self, turn: Turn) {
@@ -100,7 +132,8 @@ impl Request {
         let (TurnState::Held { used, .. }, Some(lease)) = (&mut self.turn, host.lease(index)) else { return };
         *used = match event {
             Event::Held(_) | Event::Failed(Failure::Contended) => {
-                Use::Answered(host.now().since(lease.round().started()))
+                // Without the time that the caller's task waited to run. A busy runtime needs more turns, not fewer.
+                Use::Answered(host.decided_at(index).since(lease.round().started()))
             }
             Event::Failed(Failure::Exhausted { .. }) => Use::Wasted,
             Event::Failed(_) if !lease.round().timed_out().is_empty() => Use::Wasted,

@@ -15,6 +15,7 @@
 //! owner on the other nodes, so a new owner atomically takes over the queue entry and the reservation (a *rename*).
 
 mod claims;
+mod donation;
 mod leaving;
 mod replies;
 mod signals;
@@ -24,6 +25,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 pub use self::claims::ClaimFailure;
+use self::donation::LongQueue;
 use self::state::{Entry, FailedClaims, Offers, Pacing, Poll, Polls, QueueNode, Role, State, Target, Want};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::message::{
@@ -115,6 +117,7 @@ pub struct Waiter {
     /// The sort key of the waiter's queue entry, which is its arrival time. The waiter reuses the score on other nodes,
     /// so that earlier waiters stay ahead.
     score: Option<u64>,
+    long_queue: Option<LongQueue>,
     role: Role,
     state: State,
     polls: Polls,
@@ -139,6 +142,7 @@ impl Waiter {
             node: QueueNode { ranks, ..QueueNode::default() },
             own: Entry::of(Owner::from_bytes([0; 16])),
             score: None,
+            long_queue: None,
             role: Role::Leader,
             state: State::Wanting(Want::Enter { rank: 0, pacing: Pacing::Needed }),
             polls: Polls::default(),
@@ -446,8 +450,8 @@ impl Waiter {
     }
 
     fn push(&mut self, operation: Operation, cleanup: Option<Cleanup>) {
-        // Releases need no call ID, because their cleanups track the outcome.
-        let call = if operation.releases() { CallId::default() } else { self.polls.latest };
+        // Only polls need a call ID. The outcome of a release is tracked by its cleanup.
+        let call = if operation.creates() { self.polls.latest } else { CallId::default() };
         let leaves = operation.releases() && operation.owner() == Some(self.own.owner);
         self.sends.push_back(ToSend { node: self.node.id(), call, operation, cleanup, leaves });
     }

@@ -3,6 +3,7 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::Poll;
 
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -12,6 +13,7 @@ use super::*;
 
 for_each_primitive!(
     a_hot_key_is_served_at_capacity_when_callers_cancel
+    a_hot_key_is_served_when_each_client_has_one_caller
     callers_with_different_waits_end_in_time_and_leave_no_place_asleep
 );
 
@@ -70,7 +72,7 @@ async fn cycle<G: Guard>(request: LockRequest<G>, patience: Duration) -> bool {
 }
 
 /// The same, with 10 ms of work under the lock.
-async fn work(request: LockRequest, patience: Duration) -> bool {
+async fn work<G: Guard>(request: LockRequest<G>, patience: Duration) -> bool {
     let Ok(Ok(guard)) = timeout(patience, request).await else { return false };
     sleep(ms(10)).await;
     guard.release().await.is_ok()
@@ -164,6 +166,57 @@ async fn the_limit_does_not_cap_a_distant_client() {
     assert!(rate >= 7_000, "{rate} of 7,500 locks a second");
 }
 
+/// Polls a future only `lag` after each wake-up, as a busy runtime does.
+async fn lagging<T>(lag: Duration, future: impl Future<Output = T>) -> T {
+    let mut future = std::pin::pin!(future);
+    loop {
+        if let Poll::Ready(output) = std::future::poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
+            return output;
+        }
+        let mut polls = [Poll::Pending].into_iter();
+        std::future::poll_fn(|_| polls.next().unwrap_or(Poll::Ready(()))).await;
+        sleep(lag).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_runtime_is_not_mistaken_for_saturated_nodes() {
+    let (_cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
+    let call = |key| lagging(ms(scatter(key) as u64 % 100), cycle(clients[0].lock(format!("k{key}")), TTL));
+    let served = offer(2_000, 3, call).await;
+    assert!(served[1..].iter().all(|count| *count >= 1_900), "{served:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_in_the_backlog_ends_on_time_or_with_the_client() {
+    let (_cluster, redlock) = weak_nodes().await;
+    let spawn = |key, wait| tokio::spawn(timed(redlock.lock(format!("k{key}")).wait(wait)));
+    let patient: Vec<_> = (0..3_000).map(|key| spawn(key, Duration::MAX)).collect();
+    sleep(ms(1)).await;
+
+    let (result, took) = spawn(3_000, ms(30)).await.unwrap();
+    assert!(result.unwrap_err().is_overload() && (ms(30)..ms(33)).contains(&took), "{took:?}");
+
+    redlock.close(Duration::ZERO).await;
+    for (result, took) in futures::future::try_join_all(patient).await.unwrap().split_off(1_000) {
+        assert!(matches!(result, Err(AcquireError::Closed)) && took < ms(40), "{result:?} after {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_in_the_backlog_follow_a_node_change() {
+    let cluster = MemoryCluster::new(6);
+    let (old, new) = cluster.nodes().split_at(3);
+    let redlock = Redlock::builder().nodes(old).without_restart_delay().build().await.unwrap();
+    old.iter().for_each(|node| node.space_requests(Duration::from_micros(500)));
+    let calls: JoinSet<_> = (0..2_000).map(|key| cycle(redlock.lock(format!("k{key}")), TTL)).collect();
+    sleep(ms(10)).await;
+
+    redlock.change_nodes(old, new).await.unwrap();
+    assert!(calls.join_all().await.iter().all(|is_granted| *is_granted));
+    assert!(new[0].executed() > 2_000, "{}", new[0].executed());
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_request_that_runs_out_of_time_in_the_client_says_so() {
     for waits in [false, true] {
@@ -182,23 +235,39 @@ async fn a_request_that_runs_out_of_time_in_the_client_says_so() {
     }
 }
 
+/// The percentages of its capacity that a hot key serves if callers give up after 200 ms: by `wait`, and by a timeout.
+async fn hot_key_percentages<G: Guard>(request: impl Fn(usize) -> LockRequest<G>) -> [u32; 2] {
+    let served = async |rate, wait, patience| -> u32 {
+        sleep(SECOND).await;
+        offer(rate, 4, |call| work(request(call).wait(wait), patience)).await[1..].iter().sum()
+    };
+    let overloaded = [served(400, ms(200), TTL).await, served(400, TTL, ms(200)).await];
+    // Last, because a client that is new to the key can slip in between two turns, which no steady load does.
+    let capacity = served(100, TTL, TTL).await;
+    overloaded.map(|count| 100 * count / capacity)
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_hot_key_is_served_at_capacity_by_any_number_of_clients() {
-    let mut rates = Vec::new();
     for count in [1, 3, 50, 300] {
         let (_cluster, clients) = nodes(count, RTT, Duration::ZERO).await;
-        let request = |call| clients[scatter(call) % count].lock("k");
-        let percent = |served: Vec<u32>, capacity: u32| 100 * served[1..].iter().sum::<u32>() / capacity;
-        let capacity = offer(70, 4, |call| work(request(call), TTL)).await[1..].iter().sum();
-        for (wait, patience) in [(ms(200), TTL), (TTL, ms(200))] {
-            sleep(2 * TTL).await;
-            let served = offer(400, 4, |call| work(request(call).wait(wait), patience)).await;
-            rates.push((count, wait, percent(served, capacity)));
-        }
+        let served = hot_key_percentages(|call| clients[scatter(call) % count].lock("k")).await;
+        assert!(served.iter().all(|percent| *percent >= 90), "{served:?} with {count} clients");
     }
-    // One of 300 clients seldom has a second caller to take over a claim that was cancelled.
-    let least = |count, wait| if (count, wait) == (300, TTL) { 75 } else { 90 };
-    assert!(rates.iter().all(|(count, wait, percent)| *percent >= least(*count, *wait)), "{rates:?}");
+}
+
+/// Behind a round-robin balancer, no client has a second caller that could take over a place.
+async fn a_hot_key_is_served_when_each_client_has_one_caller<G: Guard>(make: Make<G>) {
+    let (_cluster, clients) = nodes(100, RTT, Duration::ZERO).await;
+    let served = hot_key_percentages(|call| make(&clients[call % 100])).await;
+    assert!(served.iter().all(|percent| *percent >= 90), "{served:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hot_key_is_served_when_each_request_has_another_ttl() {
+    let (_cluster, clients) = nodes(3, RTT, Duration::ZERO).await;
+    let served = hot_key_percentages(|call| clients[call % 3].lock("k").ttl(TTL - ms(call as u64))).await;
+    assert!(served.iter().all(|percent| *percent >= 90), "{served:?}");
 }
 
 async fn a_hot_key_is_served_at_capacity_when_callers_cancel<G: Guard>(make: Make<G>) {
@@ -239,6 +308,19 @@ async fn patient_waiters_are_served_in_order_among_callers_that_give_up() {
     })
     .await;
     assert_eq!(*order.lock().unwrap(), (0..10).map(|call| (90 * call, true)).collect::<Vec<_>>());
+}
+
+/// Nor does a donated turn pass from one newcomer to the next, if all of them give up before they can use it.
+#[tokio::test(start_paused = true)]
+async fn donated_turns_starve_no_patient_waiter() {
+    let (_cluster, clients) = nodes(100, RTT, Duration::ZERO).await;
+    let served = offer(400, 4, |call| {
+        let is_patient = (400..800).contains(&call) && call % 20 == 0;
+        let patience = if call < 450 { ms(200) } else { ms(12) };
+        let work = work(clients[call % 100].lock("k"), if is_patient { SECOND } else { patience });
+        async move { work.await && is_patient }
+    });
+    assert_eq!(served.await.iter().sum::<u32>(), 20);
 }
 
 /// Waits that differ end at any moment, also just when their place has news or a claim under way.

@@ -3,8 +3,8 @@
 use redis::{Cmd, Value};
 
 use super::scripts::{
-    GATE_HAND_OVER, LEAVE_QUEUE, PROBE, RAISE_COUNT, READER, RELEASE, REVOKE, SCAN, SLOT_HAND_OVER,
-    SLOT_QUEUE, Source,
+    DONATE_TURN, GATE_HAND_OVER, LEAVE_QUEUE, PROBE, RAISE_COUNT, READER, RELEASE, REVOKE, SCAN,
+    SLOT_HAND_OVER, SLOT_QUEUE, Source,
 };
 use super::values::{holder, remaining};
 use crate::node::redis::names;
@@ -25,6 +25,7 @@ pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
         Auxiliary::Revoke(_) => Some(&REVOKE),
         Auxiliary::ClearTombstone(_) => Some(&RELEASE),
         Auxiliary::LeaveQueue { .. } => Some(&LEAVE_QUEUE),
+        Auxiliary::DonateTurn { .. } => Some(&DONATE_TURN),
         Auxiliary::Probe(_) => Some(&PROBE),
         Auxiliary::Scan { .. } => Some(&SCAN),
     }
@@ -106,6 +107,10 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
             names::with_queue(key, prefix, |queue, polls| _ = cmd.arg(2).arg(queue).arg(polls));
             cmd.arg(&owner.to_hex()[..]).arg(&client.to_hex()[..])
         }
+        Auxiliary::DonateTurn { owner, client, score } => {
+            names::with_queue(key, prefix, |queue, _| _ = cmd.arg(1).arg(queue));
+            cmd.arg(&owner.to_hex()[..]).arg(&client.to_hex()[..]).arg(score)
+        }
         Auxiliary::Probe(keys) => keys.iter().fold(cmd.arg(keys.len()), |cmd, key| cmd.arg(key.as_bytes())),
         Auxiliary::Scan { pattern, cursor, count } => {
             let glob: Vec<u8> = escaped(key, b"\\[]*?").chain(escaped(pattern, b"\\[]")).collect();
@@ -153,13 +158,16 @@ pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
         }
         (Auxiliary::ReadRecord | Auxiliary::ReadLongRecord, Value::BulkString(_) | Value::Nil)
         | (Auxiliary::ReadTtl, Value::Int(_))
-        | (Auxiliary::Revoke(_), Value::Int(0)) => {
+        | (Auxiliary::Revoke(_) | Auxiliary::DonateTurn { .. }, Value::Int(0)) => {
             return Some(Reply::Absent);
         }
         (Auxiliary::AwaitReplicas { value }, Value::BulkString(found)) => {
             return Some(if **value == **found { Reply::Granted } else { Reply::Absent });
         }
-        (Auxiliary::ClearTombstone(_) | Auxiliary::LeaveQueue { .. }, Value::Int(1)) => {
+        (
+            Auxiliary::ClearTombstone(_) | Auxiliary::LeaveQueue { .. } | Auxiliary::DonateTurn { .. },
+            Value::Int(1),
+        ) => {
             return Some(Reply::Granted);
         }
         (Auxiliary::ClearTombstone(_), Value::Int(0) | Value::Array(_)) => return Some(Reply::NotOurs),

@@ -53,6 +53,7 @@ pub(super) static GATE_HAND_OVER: LazyLock<Source> =
 pub(super) static REVOKE: LazyLock<Source> = script!("read_holder", "primitives/revoke");
 pub(super) static RAISE_COUNT: LazyLock<Source> = script!("primitives/raise_count");
 pub(super) static LEAVE_QUEUE: LazyLock<Source> = script!("leave", "primitives/leave_queue");
+pub(super) static DONATE_TURN: LazyLock<Source> = script!("primitives/donate_turn");
 pub(super) static PROBE: LazyLock<Source> = script!("primitives/probe");
 pub(super) static SCAN: LazyLock<Source> = script!("primitives/scan");
 

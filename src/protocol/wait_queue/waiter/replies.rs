@@ -79,6 +79,9 @@ impl Waiter {
 
     fn handle_place(&mut self, place: Place, poll: Poll, now: Instant) {
         let dropped = place.entered && self.node.had_entry && !poll.yields();
+        if self.score.is_none() {
+            self.note_first_place(&place, now.since(self.polls.sent), now);
+        }
         self.score = Some(place.score);
         self.node.had_entry = true;
         if self.semaphore().is_some() {

@@ -993,3 +993,25 @@ fn a_waiter_moves_to_the_best_of_several_usable_nodes() {
         assert_eq!(waiter.node(), ranks.as_slice()[0], "{ranks:?}");
     }
 }
+
+#[test]
+fn a_waiter_donates_its_turn_only_if_a_long_queue_has_moved_too_fast() {
+    for (before, leaves_at, leads, donates) in
+        [(4, 89, true, true), (4, 90, true, false), (3, 11, true, false), (4, 89, false, false)]
+    {
+        let mut waiter = asking();
+        let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
+        let place =
+            Place { before, ahead: None, score: 7, entered: true, time: 0, holder: None, unfinished: false };
+        waiter.handle_reply(call, C1, Reply::Queued(place), at(10));
+        waiter.set_leads(leads, at(1_000));
+
+        waiter.donate_turn(at(leaves_at));
+        waiter.donate_turn(at(leaves_at));
+        assert_eq!(
+            drain(&mut waiter, C1, at(leaves_at)).len(),
+            usize::from(donates),
+            "{before} ahead, at {leaves_at}"
+        );
+    }
+}

@@ -76,6 +76,8 @@ counters! {
     MassCancellation,
     /// A waiter gave up, and a later one of its client took its place.
     PlaceInherited,
+    /// A waiter gave up in its turn, and the newest waiter got that turn.
+    TurnDonated,
     /// A holder went on working after its lock was reported lost.
     WorkedAfterLoss,
     /// An extension's quorum came after the old deadline.

@@ -154,6 +154,25 @@ impl World {
         self.see_taken(key, node, change);
     }
 
+    /// The newest waiter has taken the position of one that gave up. From now on it counts as having arrived with that one.
+    pub fn witness_donation(&mut self, node: usize, donor: Owner, recipient: Owner, score: u64) {
+        let waiter = |owner| self.owners[self.owner_number(owner)?].waiter;
+        let (Some(donor), Some(recipient)) = (waiter(donor), waiter(recipient)) else { return };
+        note!(self, "w{donor} donates its turn to w{recipient}");
+        self.counters.add(Seen::TurnDonated);
+        let Queued { key, arrival, had_turn, .. } = self.waiters[donor];
+        if self.plan.calm {
+            let finding =
+                invariants::require(had_turn, || format!("w{donor} donates a turn that it never had"));
+            self.demand(Invariant::FirstComeFirstServed, finding);
+        }
+        self.waiters[recipient].arrival = arrival;
+        self.waiters[recipient].donations.push(score);
+        let waiting = &mut self.queue_record(key, node).waiting;
+        waiting.retain(|other| *other != recipient);
+        waiting.insert(0, recipient);
+    }
+
     fn waiter_of(&self, owner: usize) -> Option<&Queued> {
         Some(&self.waiters[self.owners[owner].waiter?])
     }
@@ -303,7 +322,7 @@ impl World {
     fn are_tied(&self, waiter: usize, other: usize) -> bool {
         let (waiter, other) = (&self.waiters[waiter], &self.waiters[other]);
         let gap = waiter.arrival.zip(other.arrival).map(|(one, other)| one.abs_diff(other));
-        waiter.takes_turns && (waiter.had_turn || other.had_turn) && gap.is_some_and(|gap| gap < MICRO)
+        (waiter.had_turn || other.had_turn) && gap.is_some_and(|gap| gap < MICRO)
     }
 
     /// An earlier waiter was passed over.

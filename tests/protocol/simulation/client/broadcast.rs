@@ -147,6 +147,12 @@ impl World {
                 let owner = self.owner_number(*owner).expect("an owner");
                 self.owners[owner].nodes[self.servers[server].node].in_queue = false;
             }
+            Operation::Auxiliary { key, request: Auxiliary::DonateTurn { owner, score, .. } }
+                if reply.is_granted() =>
+            {
+                let recipient = self.servers[server].store.in_queue(key, local)[0];
+                self.witness_donation(self.servers[server].node, *owner, recipient, *score);
+            }
             Operation::Auxiliary { request: Auxiliary::AwaitReplicas { .. }, .. } => {
                 self.calls[call].acks = self.await_replicas(server);
             }

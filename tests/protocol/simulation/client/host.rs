@@ -25,7 +25,7 @@ use crate::simulation::checks::witness::OwnerWitness;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
-use crate::simulation::nodes::network::Purpose;
+use crate::simulation::nodes::network::{NO_OWNER, Purpose};
 use crate::simulation::workload::unpolled::Unpolled;
 
 /// A link with more than this per mille of the mean latency counts as slow.
@@ -69,6 +69,8 @@ pub struct Queued {
     /// Its last claim during which it was overtaken.
     pub overtaken_in: Option<usize>,
     pub had_turn: bool,
+    /// The scores that waiters have donated to it.
+    pub donations: Vec<u64>,
     pub unpolled: Unpolled,
     /// The node on which it queues, or is about to.
     pub node: usize,
@@ -173,6 +175,8 @@ impl Actor<'_> {
             world.counters.add(Seen::PlaceGivenBack);
         }
         let before = world.waiters[number].place.replace((node.index(), place.score, place.before));
+        let is_donated = |score| world.waiters[number].donations.contains(&score);
+        let before = before.filter(|_| !is_donated(place.score));
         world.demand(
             Invariant::PlaceIsKept,
             queue_invariants::place_is_kept(before, node.index(), place.score),
@@ -354,6 +358,14 @@ impl Host for Actor<'_> {
         let (Some(number), world, client) = (self.waiter(), &mut *self.world, self.client) else {
             return Err(NotSent::Closed);
         };
+        if let Operation::Auxiliary { .. } = send.operation {
+            let purpose = Purpose::Line {
+                waiter: number,
+                call: send.call,
+                generation: world.waiters[number].generation,
+            };
+            return world.send(client, send.node.index(), NO_OWNER, send.operation, purpose, None);
+        }
         let owner = send.operation.owner().and_then(|owner| world.owner_number(owner)).expect("an owner");
         let (node, releases, pending_cleanup) = (send.node, send.operation.releases(), send.cleanup.clone());
         match send.operation {

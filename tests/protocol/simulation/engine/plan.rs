@@ -170,6 +170,9 @@ impl Plan {
         if broken.map_or(groups.is_empty() && draw.chance(80), Bug::is_about_overload) {
             return plan.overloaded(draw);
         }
+        if broken.is_none() && groups.is_empty() && Draw::new(draw.clone().next()).chance(40) {
+            plan = plan.with_a_hot_key();
+        }
         if draw.chance(120)
             || matches!(
                 broken,
@@ -178,7 +181,7 @@ impl Plan {
         {
             return plan.calmed(draw);
         }
-        let plan = Self { quorums: steps::draw(draw, nodes, clients), ..plan };
+        let plan = Self { quorums: steps::draw(draw, nodes, plan.clients), ..plan };
         if groups.is_empty() { plan } else { plan.slowed(draw) }
     }
 
@@ -228,6 +231,23 @@ impl Plan {
             other_markers: 0,
             transfers: 0,
             jobs: 0,
+            ..self
+        }
+    }
+
+    /// The same with many clients, whose only task gives up after a few round trips and soon asks again.
+    fn with_a_hot_key(self) -> Self {
+        let clients = 12;
+        Self {
+            clients,
+            quorums: vec![self.quorums[0]; clients],
+            tasks: vec![1; clients],
+            keys: self.primitive.keys(1),
+            in_queue: 1_000,
+            waits: 1_000,
+            wait: 2 * MILLI + 12 * self.latency,
+            think: MILLI,
+            operations: 3 * self.operations,
             ..self
         }
     }
