@@ -51,6 +51,8 @@ pub(crate) struct Driver {
     is_loss_logged: bool,
     /// Why the last extension failed.
     obstacle: Option<Obstacle>,
+    /// A node on which another value kept the last extension from its quorum.
+    displaced_on: Option<NodeId>,
 }
 
 impl Driver {
@@ -70,6 +72,7 @@ impl Driver {
             is_registered,
             is_loss_logged: false,
             obstacle: None,
+            displaced_on: None,
             shared,
         }
     }
@@ -141,7 +144,11 @@ impl Driver {
         let waited = self.shared.clock.now().since(round.started());
         let is_overdue = round.verdict() == Verdict::Pending && waited > self.shared.timeouts().reply;
         if let Some(obstacle) = self.obstacle.or_else(|| Obstacle::of(round).filter(|_| is_overdue)) {
-            return Some(super::cause::describe(obstacle, &self.shared));
+            let cause = super::cause::describe(obstacle, &self.shared);
+            return Some(match self.displaced_on {
+                Some(node) => format!("{cause}, and another client has the key on {node}"),
+                None => cause,
+            });
         }
         let has_expired = self.watched.lost_by(self.shared.clock.now()) == Some(Lost::Expired);
         (has_expired && self.is_renewed == Some(true)).then(|| {
@@ -199,10 +206,13 @@ impl Driver {
         match event {
             Event::Extended(_) => {
                 self.obstacle = None;
+                self.displaced_on = None;
                 self.publish();
             }
             Event::NotExtended(NotExtended::Unconfirmed | NotExtended::Lost) => {
-                self.obstacle = Obstacle::of(self.lease.round());
+                let round = self.lease.round();
+                self.obstacle = Obstacle::of(round);
+                self.displaced_on = (round.held() - round.revoked()).next();
             }
             // An extension that was still unanswered when the validity ended.
             Event::NotExtended(NotExtended::Expired) if self.lease.round().verdict() != Verdict::Reached => {

@@ -37,10 +37,9 @@ impl Lease {
         self.healing.expects_renewal = true;
     }
 
-    /// Whether rivals can hand a key back to this lease. A reader's key cannot be handed over, and an entry for a
-    /// semaphore's slot would drive the waiters out of their shared queue.
+    /// Whether rivals can hand a key back to this lease. A reader's key cannot be handed over.
     pub fn can_queue_as_holder(&self) -> bool {
-        self.queues.is_some() && self.reader.is_none() && Semaphore::of_slot(&self.key).is_none()
+        self.queues.is_some() && self.reader.is_none()
     }
 
     /// Schedules a heal for each node that has denied the owner in this round. Call it only while the lease is valid and
@@ -91,10 +90,14 @@ impl Lease {
     pub(super) fn queues_to_enter(&self, node: NodeId) -> Option<QueueNodes> {
         let reply = self.round.vote(node)?.reply?;
         let has_rival = matches!(reply, Reply::Held(Holder { value: HolderValue::Owner(_), .. }));
-        // Only an extension keeps a key that is handed over. If none follows, the node takes the whole client for hung.
+        let queues = self.queues.filter(|_| has_rival && self.can_queue_as_holder())?;
+        if self.round.verdict() != Verdict::Reached {
+            return Some(queues);
+        }
+        // A lease with a quorum enters only if that harms no waiter. Unless an extension takes the key that is handed over,
+        // the node takes the whole client for hung. An entry for a slot drives waiters out of their semaphore's queue.
         let can_renew = self.validity().is_some_and(|validity| validity.until() < self.limit);
-        let extends_again =
-            (self.healing.expects_renewal && can_renew) || self.round.verdict() != Verdict::Reached;
-        self.queues.filter(|_| has_rival && extends_again && self.can_queue_as_holder())
+        (self.healing.expects_renewal && can_renew && Semaphore::of_slot(&self.key).is_none())
+            .then_some(queues)
     }
 }

@@ -109,6 +109,40 @@ async fn a_renewed_lock_on_a_bare_quorum_survives_beside_rivals_that_never_pause
     assert!(rivals.try_join_next().is_none());
 }
 
+/// Here the rivals leave no gap at all, so the holder must have the slot handed to it.
+#[tokio::test(start_paused = true)]
+async fn a_permit_without_a_quorum_queues_for_its_slot() {
+    let (cluster, [redlock, rival]) = start_delayed(5).await;
+    let permit = on_a_bare_quorum(&cluster, redlock.semaphore("k", 1).acquire().keep_alive()).await;
+    let others = &cluster.nodes()[3..];
+    cluster.node(0).crash();
+    let on_others = Redlock::builder().nodes(others).without_restart_delay().build().await.unwrap();
+    let displacing = on_others.semaphore("k", 1).acquire().await.unwrap();
+    sleep(TTL / 2).await;
+
+    displacing.release().await.unwrap();
+    assert!(on_others.try_acquire("k:slot:0").await.is_err(), "the next rival got the slot");
+    sleep(TTL).await;
+    assert!(permit.is_valid(), "{}", permit.lost().await);
+
+    let waiter = waiting(rival.semaphore("k", 1).acquire()).await;
+    drop(permit);
+    let (next, took) = timed(waiter).await;
+    assert!(next.is_ok() && took < ms(100), "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_cause_of_a_loss_names_the_nodes_that_rivals_occupy() {
+    let (cluster, [redlock]) = start_delayed(3).await;
+    cluster.node(2).put("k", b"rival", None);
+    let work = async |_: &_| -> Result<(), redquorum::Error> {
+        cluster.node(0).crash();
+        std::future::pending().await
+    };
+    let error = redlock.run("k", work).await.unwrap_err();
+    assert!(error.to_string().contains("another client has the key on n3"), "{error}");
+}
+
 async fn a_stray_key_on_one_node_blocks_no_waiter<G: Guard>(make: Make<G>) {
     for node in 0..5 {
         let (cluster, [redlock, holder]) = start().await;
