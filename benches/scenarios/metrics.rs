@@ -1,7 +1,8 @@
 //! What a Prometheus recorder adds to the client's CPU time.
 //!
-//! A process cannot remove its recorder, so the rounds with and without one cannot alternate. The baseline, which records
-//! nothing, runs in both halves and shows whether the machine's speed has changed.
+//! A process cannot remove its recorder, so the rounds with and without one cannot alternate. The machine's speed may
+//! change between them, so the client's time is taken relative to the servers' in the same round. The baseline, which records
+//! nothing, shows the noise that is left.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use redquorum_bench::goal::Goal;
 use redquorum_bench::measure::{Entrant, compare};
 use redquorum_bench::nodes::N;
 use redquorum_bench::ours::{How, Ours};
-use redquorum_bench::results::{BASELINE, OURS};
+use redquorum_bench::results::{BASELINE, OURS, Row, median};
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table;
 
@@ -41,14 +42,18 @@ pub fn run(settings: &Settings) -> crate::Outcome {
     println!("{}\n{}", table::cycles(&without), table::cycles(&with));
     for ([baseline_before, before], [baseline, after]) in without.as_chunks().0.iter().zip(with.as_chunks().0)
     {
-        let cost = after.cpu / before.cpu;
+        let cost = relative_cpu(after) / relative_cpu(before);
         println!(
             "{}, {} tasks: {cost:.2} times the CPU (goal {}); the baseline took {:.2} times",
             after.runtime,
             after.tasks,
             Goal::AtMost(1.1).judge(&[cost]),
-            baseline.cpu / baseline_before.cpu
+            relative_cpu(baseline) / relative_cpu(baseline_before)
         );
     }
     Ok(())
+}
+
+fn relative_cpu(row: &Row) -> f64 {
+    median(row.rounds.iter().map(|round| round.cpu / round.served).collect())
 }
