@@ -119,6 +119,7 @@ async fn a_permit_without_a_quorum_queues_for_its_slot() {
     let on_others = Redlock::builder().nodes(others).without_restart_delay().build().await.unwrap();
     let displacing = on_others.semaphore("k", 1).acquire().await.unwrap();
     sleep(TTL / 2).await;
+    assert!(others.iter().all(|node| node.waiting("k:slot:0") == 1));
 
     displacing.release().await.unwrap();
     assert!(on_others.try_acquire("k:slot:0").await.is_err(), "the next rival got the slot");
