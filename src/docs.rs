@@ -75,6 +75,7 @@ macro_rules! document {
         /// [limits.md#a-shared-server]: crate::docs::limits#a-shared-server
         /// [limits.md#changing-nodes]: crate::docs::limits#changing-nodes
         /// [limits.md#fencing]: crate::docs::limits#fencing
+        /// [limits.md#locks]: crate::docs::limits#locks
         /// [limits.md#overload]: crate::docs::limits#overload
         /// [limits.md#primitives]: crate::docs::limits#primitives
         /// [limits.md#replicated-groups]: crate::docs::limits#replicated-groups
@@ -96,6 +97,7 @@ macro_rules! document {
         /// [safety.md#replicated-groups]: crate::docs::safety#replicated-groups
         /// [safety.md#transferring-a-lock]: crate::docs::safety#transferring-a-lock
         /// [safety.md#undetected-cases]: crate::docs::safety#undetected-cases
+        /// [safety.md#when-a-held-lock-survives]: crate::docs::safety#when-a-held-lock-survives
         /// [security.md]: crate::docs::security
         /// [security.md#hardening]: crate::docs::security#hardening
         /// [security.md#tls]: crate::docs::security#tls
