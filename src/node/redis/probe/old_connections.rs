@@ -48,6 +48,11 @@ impl OldConnections {
         before > 0 && self.abandoned.is_empty()
     }
 
+    /// Whether no earlier connection can still execute a command.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.abandoned.is_empty()
+    }
+
     /// The ID of the next connection to check.
     pub(crate) fn next(&self) -> Option<u64> {
         self.abandoned.iter().find_map(|abandoned| abandoned.number)
