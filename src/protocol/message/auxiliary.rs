@@ -50,7 +50,7 @@ pub enum Auxiliary {
     ClearTombstone(Owner),
     /// Remove this owner's entry from the key's queue, if it has one, and leave the key alone.
     LeaveQueue { owner: Owner, client: ClientId },
-    /// Move the newest entry of the key's queue to `score`, if this owner's turn has come and no entry is that early. The
+    /// Move the newest entry of the key's queue to `score`, unless it is this owner's or an entry is earlier than that. The
     /// reply is a grant if it was moved.
     DonateTurn { owner: Owner, client: ClientId, score: u64 },
     /// Tell which of these keys exist.

@@ -1,4 +1,4 @@
-//! A waiter that gives up just as its turn comes donates that turn to the newest waiter.
+//! A waiter that gives up at the front of its queue donates its turn to the newest waiter.
 //!
 //! On an overloaded key the next waiter is about to give up too, and so is the one after it. The newest has most of its
 //! wait left. It takes the donor's position, so nobody waits for more turns than there were entries before its own.
@@ -21,7 +21,7 @@ const ROUND_TRIPS_PER_TURN: u32 = 2;
 pub(super) struct LongQueue {
     /// The waiter's own position, which a donation to it does not change.
     score: u64,
-    /// A turn that comes before this time shows overload: the waiters ahead cannot all have been served.
+    /// Reaching the front before this time shows overload: the waiters ahead cannot all have been served.
     earliest_turn: Instant,
 }
 
@@ -41,15 +41,15 @@ impl Waiter {
     }
 
     /// Call this when the caller gives up, before the waiter or its claim releases anything. Only the node knows whether
-    /// the turn has come, since its wake-up may be on the way.
+    /// it is at the front.
     pub fn donate_turn(&mut self, now: Instant) {
         let Some(LongQueue { score, earliest_turn }) = self.long_queue.take() else { return };
-        let may_have_turn = match self.state {
+        let may_be_first = match self.state {
             State::Queued { .. } | State::Polling { poll: Poll::Plain, .. } => self.leads(),
             State::Claiming { .. } => true,
             _ => false,
         };
-        if may_have_turn && now < earliest_turn {
+        if may_be_first && now < earliest_turn {
             let request =
                 Auxiliary::DonateTurn { owner: self.own.owner, client: self.settings.client, score };
             self.push(Operation::Auxiliary { key: self.key.clone(), request }, None);

@@ -150,7 +150,8 @@ impl World {
             Operation::Auxiliary { key, request: Auxiliary::DonateTurn { owner, score, .. } }
                 if reply.is_granted() =>
             {
-                let recipient = self.servers[server].store.in_queue(key, local)[0];
+                let mut entries = self.servers[server].store.in_queue(key, local).into_iter();
+                let recipient = entries.find(|entry| entry != owner).expect("a recipient");
                 self.witness_donation(self.servers[server].node, *owner, recipient, *score);
             }
             Operation::Auxiliary { request: Auxiliary::AwaitReplicas { .. }, .. } => {
