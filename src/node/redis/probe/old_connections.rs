@@ -38,18 +38,14 @@ impl OldConnections {
         }
     }
 
-    /// Forgets the connections to earlier server processes, which a restart has closed. Returns `true` if that removed
-    /// the last one.
+    /// Forgets the connections to earlier server processes, which a restart has closed. Returns `true` if no earlier
+    /// connection can still execute a command.
+    ///
+    /// That is news even if none was abandoned: a cleanup may wait for a write whose reply came, but which its owner never saw.
     pub(crate) fn handle_connected(&mut self, run: Option<&Arc<str>>) -> bool {
-        let before = self.abandoned.len();
         self.abandoned.retain(|abandoned| {
             abandoned.run.as_ref().zip(run).is_none_or(|(abandoned, run)| abandoned == run)
         });
-        before > 0 && self.abandoned.is_empty()
-    }
-
-    /// Whether no earlier connection can still execute a command.
-    pub(crate) fn is_empty(&self) -> bool {
         self.abandoned.is_empty()
     }
 
@@ -115,10 +111,8 @@ mod tests {
     #[test]
     fn old_connections_are_forgotten_once_all_are_closed_or_the_server_restarts() {
         let mut earlier = OldConnections::default();
-        assert!(
-            !earlier.handle_connected(run("a").as_ref()) && !earlier.handle_closed(3),
-            "there was nothing to forget"
-        );
+        assert!(earlier.handle_connected(run("a").as_ref()), "a connection that ended idle is closed");
+        assert!(!earlier.handle_closed(3), "there was nothing to forget");
 
         earlier.add(run("a"), Some(3));
         earlier.add(run("a"), Some(4));

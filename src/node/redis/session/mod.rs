@@ -137,9 +137,6 @@ impl<'a> Session<'a> {
         if old_connections.handle_connected(negotiated.run_id.as_ref()) {
             late.forget();
             inbox.report_old_connections_closed();
-        } else if id > ConnectionId(1) && old_connections.is_empty() {
-            // A cleanup may wait for a write whose reply its owner never saw, although the connection left none open.
-            inbox.report_old_connections_closed();
         }
         let mut pipeline = Pipeline::new(settings, connection.clone(), negotiated.capabilities, late);
         let mut prober =
