@@ -16,7 +16,11 @@ use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::slots::{MAX_PERMITS, Semaphore};
 use crate::runtime::broadcast::Broadcast;
 use crate::runtime::inspect;
+use crate::runtime::query::admitted;
 use crate::runtime::shared::Shared;
+
+/// A probe names every possible slot, so it is as long as this many attempts.
+const PROBE_COST: u32 = 32;
 
 impl Redlock {
     /// The slots of the semaphore `name` that any node has, with their numbers. Those with a [`holder`](Inspection::holder)
@@ -37,44 +41,49 @@ impl Redlock {
         if shared.closes() || shared.is_shut_down() {
             return Err(QueryError::Closed);
         }
-        let slots = Semaphore::new(&key, MAX_PERMITS)
-            .into_iter()
-            .flat_map(|all| all.slots().map(move |slot| all.slot(slot)));
-        let slots: Arc<[Key]> = slots.collect();
-        let no_quorum = |replies: &[Reply]| QueryError::NoQuorum {
-            key: key.clone(),
-            nodes: NodeTroubles::of(replies, &shared.nodes),
-        };
-        let is_quorum = |replies: &[Reply], test: fn(&Reply) -> bool| {
-            shared.quorum.is_reached_by(nodes_where(replies, test))
-        };
-        let is_probed = |replies: &[Reply]| is_quorum(replies, |reply| matches!(reply, Reply::Data(_)));
-        let probe = Broadcast::send(shared, shared.quorum.all(), &key, Auxiliary::Probe(slots.clone()));
-        let probed = probe.until(is_probed).await;
-        let mut taken = Vec::new();
-        if is_probed(&probed) {
-            let shows = |reply: &Reply, slot: usize| matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(slot) == Some(&true));
-            taken.extend((0..slots.len()).filter(|slot| probed.iter().any(|reply| shows(reply, *slot))));
-        } else if probed.iter().any(|reply| {
-            !matches!(reply, Reply::NotSent(_) | Reply::Data(_) | Reply::Unknown(Unknown::Timeout(_)))
-        }) {
-            // Some node has refused the probe. Slots are drawn at random, so every one has to be read.
-            let each = join_all(slots.iter().map(|slot| inspect::inspect(shared, slot))).await;
-            for (slot, replies) in each.iter().enumerate() {
-                if replies.iter().any(|reply| value_in(reply).is_some()) {
-                    taken.push(slot);
-                } else if !is_quorum(replies, |reply| matches!(reply, Reply::Found(_))) {
-                    return Err(no_quorum(replies));
-                }
-            }
-        } else {
-            return Err(no_quorum(&probed));
-        }
-        let inspect = async |slot: usize| (slot, inspection(shared, &slots[slot]).await);
-        let mut found = join_all(taken.into_iter().map(inspect)).await;
-        found.retain(|(_, slot)| !slot.is_gone());
-        Ok(found)
+        let found = admitted(shared, PROBE_COST, || permits(shared, &key)).await;
+        found.map_err(|replies| no_quorum(shared, &key, &replies))?
     }
+}
+
+fn no_quorum(shared: &Shared, key: &Key, replies: &[Reply]) -> QueryError {
+    QueryError::NoQuorum { key: key.clone(), nodes: NodeTroubles::of(replies, &shared.nodes) }
+}
+
+/// Inspects the slots of the semaphore `key` that are in use.
+async fn permits(shared: &Shared, key: &Key) -> Result<Vec<(usize, Inspection)>, QueryError> {
+    let slots = Semaphore::new(key, MAX_PERMITS)
+        .into_iter()
+        .flat_map(|all| all.slots().map(move |slot| all.slot(slot)));
+    let slots: Arc<[Key]> = slots.collect();
+    let is_quorum =
+        |replies: &[Reply], test: fn(&Reply) -> bool| shared.quorum.is_reached_by(nodes_where(replies, test));
+    let is_probed = |replies: &[Reply]| is_quorum(replies, |reply| matches!(reply, Reply::Data(_)));
+    let probe = Broadcast::send(shared, shared.quorum.all(), key, Auxiliary::Probe(slots.clone()));
+    let probed = probe.until(is_probed).await;
+    let mut taken = Vec::new();
+    if is_probed(&probed) {
+        let shows = |reply: &Reply, slot: usize| matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(slot) == Some(&true));
+        taken.extend((0..slots.len()).filter(|slot| probed.iter().any(|reply| shows(reply, *slot))));
+    } else if probed.iter().any(|reply| {
+        !matches!(reply, Reply::NotSent(_) | Reply::Data(_) | Reply::Unknown(Unknown::Timeout(_)))
+    }) {
+        // Some node has refused the probe. Slots are drawn at random, so every one has to be read.
+        let each = join_all(slots.iter().map(|slot| inspect::inspect(shared, slot))).await;
+        for (slot, replies) in each.iter().enumerate() {
+            if replies.iter().any(|reply| value_in(reply).is_some()) {
+                taken.push(slot);
+            } else if !is_quorum(replies, |reply| matches!(reply, Reply::Found(_))) {
+                return Err(no_quorum(shared, key, replies));
+            }
+        }
+    } else {
+        return Err(no_quorum(shared, key, &probed));
+    }
+    let inspect = async |slot: usize| (slot, inspection(shared, &slots[slot]).await);
+    let mut found = join_all(taken.into_iter().map(inspect)).await;
+    found.retain(|(_, slot)| !slot.is_gone());
+    Ok(found)
 }
 
 /// Inspects a lock. One that is held takes a second round trip.

@@ -90,7 +90,7 @@ impl Target {
                         entry => break 'start self.start(entry, spec, keeping, started, &epoch),
                     }
                 };
-                let backlogged = Backlogged::new(shared, ticket);
+                let backlogged = Backlogged::new(&shared.turns, &shared.clock, ticket);
                 backlogged.wait(until).await;
                 // Building it again costs less than keeping it for each call in the backlog.
                 let (spec, keeping) = self.check(shared)?;

@@ -82,6 +82,8 @@ struct Admission {
     /// Whether a newer configuration epoch has taken over reporting this node's metrics.
     replaced: AtomicBool,
     open_calls: OpenCalls,
+    /// In microseconds; 0 before the first reply.
+    latest_round_trip: AtomicU64,
     /// Set while a [`Cork`] holds calls in the queue. `uncorked` wakes the node's task afterwards.
     corked: AtomicBool,
     uncorked: AtomicWaker,
@@ -162,6 +164,7 @@ pub(crate) fn node(
         missed_lock: AtomicBool::new(false),
         replaced: AtomicBool::new(false),
         open_calls: OpenCalls(AtomicUsize::new(0)),
+        latest_round_trip: AtomicU64::new(0),
         corked: AtomicBool::new(false),
         uncorked: AtomicWaker::new(),
         state: watch::Sender::new(State::Connecting),
@@ -246,6 +249,11 @@ impl Node {
     /// Whether every admitted call has been answered, and its cleanup, if any, passed to the [`CleanupChannel`].
     pub(crate) fn is_idle(&self) -> bool {
         self.admission.open_calls.0.load(Ordering::SeqCst) == 0
+    }
+
+    /// How long the latest reply took. Unlike the smoothed estimate, this shows at once that calls are piling up.
+    pub(crate) fn latest_round_trip(&self) -> Duration {
+        Duration::from_micros(self.admission.latest_round_trip.load(Ordering::Relaxed))
     }
 
     /// The node's name, which is the same for all clients; `None` before the first connection.
@@ -356,6 +364,7 @@ impl Inbox {
             self.sampled = now;
             self.admission.node_table.note_round_trip(self.admission.id, round_trip);
         }
+        self.admission.latest_round_trip.store(round_trip.as_micros() as u64, Ordering::Relaxed);
         metrics::round_trip(&self.admission.address, round_trip);
     }
 

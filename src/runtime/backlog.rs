@@ -26,18 +26,19 @@ pub(crate) fn enter(shared: &Shared, spec: &Spec, started: Instant) -> Entry {
 
 /// A ticket that no request has yet. Dropping this gives it up.
 pub(crate) struct Backlogged<'a> {
-    shared: &'a Shared,
+    turns: &'a Turns,
+    clock: &'a Clock,
     ticket: Ticket,
 }
 
 impl<'a> Backlogged<'a> {
-    pub(crate) fn new(shared: &'a Shared, ticket: Ticket) -> Self {
-        Self { shared, ticket }
+    pub(crate) fn new(turns: &'a Turns, clock: &'a Clock, ticket: Ticket) -> Self {
+        Self { turns, clock, ticket }
     }
 
     /// Sleeps until the turn has come, `until` has passed, or the client stops. The request finds out which.
     pub(crate) fn wait(&self, until: Instant) -> impl Future<Output = ()> {
-        poll_fn(move |cx| self.shared.turns.poll_turn(self.ticket, Some(until), cx))
+        poll_fn(move |cx| self.turns.poll_turn(self.ticket, Some(until), cx))
     }
 
     /// Leaves the ticket to a request that starts with it now.
@@ -48,8 +49,8 @@ impl<'a> Backlogged<'a> {
 
 impl Drop for Backlogged<'_> {
     fn drop(&mut self) {
-        let now = self.shared.clock.now();
-        self.shared.turns.change(Some(self.ticket), |admission| admission.leave(self.ticket, now));
+        let now = self.clock.now();
+        self.turns.change(Some(self.ticket), |admission| admission.leave(self.ticket, now));
     }
 }
 
@@ -101,7 +102,7 @@ async fn keep_time(turns: &Turns, clock: &Clock) {
             tracing::warn!(
                 waiting,
                 limit,
-                "the client is overloaded: it is asked for more locks than this process or its nodes can serve, so requests \
+                "the client is overloaded: it is asked for more than this process or its nodes can serve, so requests \
                  wait inside it, and the newest go first. Logged at most once a minute"
             );
         }

@@ -301,6 +301,10 @@ impl Host for RequestHost {
         self.shared.slowest()
     }
 
+    fn quorum_round_trip(&self) -> Duration {
+        self.shared.quorum_round_trip().unwrap_or_default()
+    }
+
     fn slow_nodes(&self) -> NodeSet {
         self.shared.contended_keys.slow_nodes.any().map_or(NodeSet::EMPTY, |slow_nodes| slow_nodes.nodes())
     }

@@ -1,14 +1,15 @@
-//! Carries out the steps of a [`Job`](crate::protocol::primitives::once::Job) that talk to the nodes.
+//! Carries out the steps of a [`Job`] that talk to the nodes.
 
 use std::time::Duration;
 
 use futures::future::join_all;
 
 use super::broadcast::Broadcast;
+use super::query::admitted;
 use super::shared::Shared;
 use crate::node::State;
 use crate::protocol::message::Reply;
-use crate::protocol::primitives::once::{Batch, Context, Until, is_recorded};
+use crate::protocol::primitives::once::{Batch, Context, Job, Step, Until, is_recorded};
 use crate::protocol::quorum::NodeId;
 
 /// The current time and quorum, for a job whose lock has this `validity` left.
@@ -32,8 +33,20 @@ pub(crate) fn has_volatile_records(shared: &Shared) -> bool {
     shared.quorum.all().any(|node| is_volatile(node) && !is_replicated(shared, node))
 }
 
+/// Carries out [`Step::Connect`], and the read that may save the job its lock. No attempt's turn covers that read.
+pub(crate) async fn begin(shared: &Shared, job: &mut Job) -> Step {
+    first_connections(shared).await;
+    let step = job.handle_connected(context(shared, Duration::ZERO));
+    let Step::Send(batch) = step else { return step };
+    let calls = batch.calls.len();
+    let replies = admitted(shared, calls as u32, || exchange(shared, batch))
+        .await
+        .unwrap_or_else(|unasked| vec![unasked; calls]);
+    job.handle_replies(&replies, context(shared, Duration::ZERO))
+}
+
 /// Waits until each node's first connection attempt has ended. Each attempt has its own timeout.
-pub(crate) async fn first_connections(shared: &Shared) {
+async fn first_connections(shared: &Shared) {
     let attempts = shared.nodes.iter().map(async |node| {
         let _ = node.state().wait_for(|state| *state != State::Connecting).await;
     });

@@ -15,6 +15,7 @@ pub(crate) mod job;
 pub(crate) mod loss;
 mod overdue;
 pub(crate) mod places;
+pub(crate) mod query;
 pub(crate) mod release;
 pub(crate) mod renewal;
 pub(crate) mod resume;

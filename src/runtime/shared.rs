@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use smallvec::SmallVec;
+use std::time::Duration;
+
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +18,7 @@ use crate::protocol::fencing;
 use crate::protocol::holder_view::HolderView;
 use crate::protocol::in_doubt::CleanupCounts;
 use crate::protocol::message::{Holder, HolderValue, Key, Owner};
-use crate::protocol::quorum::{NodeId, Quorum};
+use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::request::NodeStates;
 use crate::protocol::restart::RestartDelay;
 use crate::protocol::time::Instant;
@@ -69,7 +71,9 @@ pub(crate) struct Shared {
     pub(crate) transferred_until: AtomicU64,
     pub(crate) cleanups: Arc<CleanupChannel>,
     pub(crate) balance: watch::Receiver<CleanupCounts>,
+    /// The admission of attempts, and that of [queries](super::query).
     pub(crate) turns: Arc<Turns>,
+    pub(crate) query_turns: Arc<Turns>,
     pub(crate) wakeups: Arc<Wakeups>,
     pub(crate) contended_keys: Arc<ContendedKeys>,
     pub(crate) node_table: Arc<NodeTable>,
@@ -97,6 +101,13 @@ impl Shared {
             .map(|node| self.node_table.round_trip(node))
             .max_by_key(|trip| trip.timeout())
             .unwrap_or_default()
+    }
+
+    /// How long the quickest quorum took for its latest replies; `None` while no quorum is usable.
+    pub(crate) fn quorum_round_trip(&self) -> Option<Duration> {
+        let usable = self.quorum.all().filter(|node| self.is_usable(*node));
+        let trips = usable.filter_map(|node| Some((self.nodes.get(node.index())?.latest_round_trip(), node)));
+        self.quorum.reached_at(NodeSet::EMPTY, trips)
     }
 
     /// The timeouts of a request that has no TTL of its own.

@@ -67,7 +67,7 @@ pub(crate) struct ClientSettings {
     pub(crate) client_name: String,
 }
 
-/// Starts one task per node, the janitor, the renewal task, the watch for data loss and the timers of waiters and backlog.
+/// Starts one task per node, the janitor, the renewal task, the watch for data loss and the timers of waiters and backlogs.
 pub(crate) fn start(
     nodes: Vec<Address>,
     node_table: Arc<NodeTable>,
@@ -152,6 +152,8 @@ pub(crate) fn start(
     tasks.add(overdue::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
     let turns = Arc::new(Turns::default());
     tasks.add(backlog::run(turns.clone(), clock.clone(), stop_waiting.clone()));
+    let query_turns = Arc::new(Turns::default());
+    tasks.add(backlog::run(query_turns.clone(), clock.clone(), stop_waiting.clone()));
     let (renewal, orders) = Renewal::channel(clock.clone());
     tasks.add(renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
     let watching =
@@ -176,6 +178,7 @@ pub(crate) fn start(
         cleanups,
         balance: balance_seen,
         turns,
+        query_turns,
         wakeups,
         contended_keys,
         node_table,

@@ -16,6 +16,7 @@ use crate::client::{LockGuard, LockRequest, Redlock};
 use crate::protocol::fencing::FencingToken;
 use crate::protocol::primitives::holder::Occupancy;
 use crate::runtime::inspect::inspect_voters;
+use crate::runtime::query::admitted;
 
 /// Attempts to read the leader. A new leader publishes its name up to two round trips after acquiring the key.
 const MAX_LEADER_READS: u32 = 4;
@@ -85,7 +86,15 @@ impl Election {
             if shared.closes() || shared.is_shut_down() {
                 return Err(LeaderError::Closed);
             }
-            let replies = inspect_voters(&shared, &key).await;
+            let replies = match admitted(&shared, 1, || inspect_voters(&shared, &key)).await {
+                Ok(replies) => replies,
+                Err(unasked) => {
+                    return Err(LeaderError::NoQuorum {
+                        key,
+                        nodes: NodeTroubles::of(&unasked, &shared.nodes),
+                    });
+                }
+            };
             let error = match Occupancy::of(shared.quorum, &replies) {
                 Occupancy::Unknown => {
                     LeaderError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &shared.nodes) }

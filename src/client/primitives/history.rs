@@ -9,6 +9,7 @@ use crate::client::format::Printable;
 use crate::protocol::message::Auxiliary;
 use crate::protocol::primitives::once::{History, Run, history_key, is_read};
 use crate::runtime::broadcast::Broadcast;
+use crate::runtime::query::admitted;
 
 /// One attempt to run a job. Its times are those of the runner's clock.
 ///
@@ -97,8 +98,8 @@ impl Redlock {
             return Err(QueryError::Closed);
         }
         let record = history_key(&key, &shared.config.prefix);
-        let replies =
-            Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadLongRecord).all().await;
+        let read = || Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadLongRecord).all();
+        let replies = admitted(&shared, 1, read).await.unwrap_or_else(|unasked| unasked);
         if !is_read(shared.quorum, &replies) {
             return Err(QueryError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &shared.nodes) });
         }

@@ -17,7 +17,8 @@ use crate::protocol::primitives::once::{End, Job, MAX_PERIOD, Params, Step, reco
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_strategy::Wait;
 use crate::runtime::broadcast::Broadcast;
-use crate::runtime::job::{context, exchange, first_connections, has_volatile_records};
+use crate::runtime::job::{begin, context, exchange, has_volatile_records};
+use crate::runtime::query::admitted;
 use crate::runtime::shared::Shared;
 
 /// The outcome of [`OnceRequest::run`] and [`LockRequest::once`].
@@ -287,10 +288,7 @@ impl OnceRequest {
             let shared = lock.as_ref().map_or(&*client, LockGuard::shared);
             let validity = || lock.as_ref().map(LockGuard::remaining).unwrap_or_default();
             step = match step {
-                Step::Connect => {
-                    first_connections(shared).await;
-                    job.handle_connected(context(shared, validity()))
-                }
+                Step::Connect => begin(shared, &mut job).await,
                 Step::Lock => {
                     let mut wait = wait;
                     if let Some(earlier) = lock.take() {
@@ -339,8 +337,11 @@ impl OnceRequest {
         let key = shared.config.key(&self.lock.target.name).ok()?;
         let params = self.params().ok()?;
         let record = record_key(&key, &shared.config.prefix, &params.period);
-        let read = Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadRecord);
-        success(&read.until(|replies| success(replies).is_some()).await).map(JobRun::of)
+        let read = || {
+            Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadRecord)
+                .until(|replies| success(replies).is_some())
+        };
+        success(&admitted(&shared, 1, read).await.ok()?).map(JobRun::of)
     }
 
     fn params(&self) -> Result<Params, InvalidRequest> {

@@ -12,7 +12,7 @@ pub const MAX_ATTEMPTS: u32 = 2_048;
 const INITIAL_ATTEMPTS: u32 = 512;
 
 /// An attempt is *slow* if it takes a quarter longer than an unloaded one, plus this time.
-const QUEUEING_ALLOWANCE: Duration = Duration::from_millis(25);
+pub(super) const QUEUEING_ALLOWANCE: Duration = Duration::from_millis(25);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Limit {

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use self::key_order::KeyOrder;
-use self::limit::Limit;
+use self::limit::{Limit, QUEUEING_ALLOWANCE};
 pub use self::limit::{MAX_ATTEMPTS, MIN_ATTEMPTS};
 use crate::protocol::time::Instant;
 
@@ -65,8 +65,9 @@ pub enum Use {
     Answered(Duration),
     /// It found that the outage is over, and entered a queue.
     Recovered,
-    /// Its attempt timed out, or its caller left.
-    Wasted,
+    /// Its attempt timed out, or its caller left. The nodes must still execute and undo it, and a quorum takes this long
+    /// to reply.
+    Wasted { round_trip: Duration },
     /// Anything else, which says nothing about the load.
     Other,
 }
@@ -90,6 +91,9 @@ pub struct Admission {
     /// The attempts in flight that were admitted in this period, and in the one before.
     in_flight: u32,
     earlier_in_flight: u32,
+    /// The turns of wasted attempts, and until when each still counts as in flight. If they were free at once, callers that
+    /// cancel before the reply could flood the nodes.
+    wasted: VecDeque<(Instant, Turn)>,
     tickets: u64,
     turns_from_backlog: u64,
     backlog: BTreeMap<Ticket, Waiting>,
@@ -110,6 +114,7 @@ impl Default for Admission {
             period: 0,
             in_flight: 0,
             earlier_in_flight: 0,
+            wasted: VecDeque::new(),
             tickets: 0,
             turns_from_backlog: 0,
             backlog: BTreeMap::new(),
@@ -174,15 +179,16 @@ impl Admission {
 
     /// Returns a turn.
     pub fn finish(&mut self, turn: Turn, used: Use, now: Instant) {
-        if turn.period == self.period {
-            self.in_flight = self.in_flight.saturating_sub(turn.attempts);
-        } else if turn.period + 1 == self.period {
-            self.earlier_in_flight = self.earlier_in_flight.saturating_sub(turn.attempts);
-        }
         match used {
-            Use::Answered(took) => self.limit.handle_answered(turn.attempts, turn.load, took),
-            Use::Wasted => self.limit.handle_wasted(turn.attempts),
-            Use::Recovered | Use::Other => {}
+            Use::Answered(took) => {
+                self.limit.handle_answered(turn.attempts, turn.load, took);
+                self.free(turn);
+            }
+            Use::Wasted { round_trip } => {
+                self.limit.handle_wasted(turn.attempts);
+                self.wasted.push_back((now.after(round_trip.min(2 * PERIOD) + QUEUEING_ALLOWANCE), turn));
+            }
+            Use::Recovered | Use::Other => self.free(turn),
         }
         if matches!(used, Use::Answered(_) | Use::Recovered) {
             while let Some((ticket, demand)) = self.deferred.pop_first() {
@@ -207,6 +213,12 @@ impl Admission {
                 self.push(ticket, demand, now);
             }
         }
+        while let Some(&(until, turn)) = self.wasted.front()
+            && until <= now
+        {
+            self.wasted.pop_front();
+            self.free(turn);
+        }
         while self.has_room()
             && let Some(ticket) = self.next(now)
             && let Some(demand) = self.remove(ticket)
@@ -218,10 +230,11 @@ impl Admission {
         }
     }
 
-    /// The end of the period, if any request waits.
+    /// When a turn can next become free by itself, if any request waits.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let end = Instant::from_nanos(self.period.saturating_add(1).saturating_mul(PERIOD.as_nanos() as u64));
-        (!self.backlog.is_empty() || !self.deferred.is_empty()).then_some(end)
+        let due = self.wasted.front().map_or(end, |(until, _)| end.min(*until));
+        (!self.backlog.is_empty() || !self.deferred.is_empty()).then_some(due)
     }
 
     /// The next ticket whose turn has come.
@@ -232,6 +245,11 @@ impl Admission {
     /// The requests that wait for a turn, other than those that wait for the end of an outage.
     pub fn backlog(&self) -> usize {
         self.backlog.len()
+    }
+
+    /// Whether a [wasted](Use::Wasted) attempt still has its turn.
+    pub fn has_wasted_turns(&self) -> bool {
+        !self.wasted.is_empty()
     }
 
     /// The most attempts in flight, at present.
@@ -256,6 +274,15 @@ impl Admission {
         let turn = Turn { period: self.period, attempts: demand.attempts, load: self.load() };
         self.in_flight += demand.attempts;
         turn
+    }
+
+    /// Ends a turn, unless it has lapsed.
+    fn free(&mut self, turn: Turn) {
+        if turn.period == self.period {
+            self.in_flight = self.in_flight.saturating_sub(turn.attempts);
+        } else if turn.period + 1 == self.period {
+            self.earlier_in_flight = self.earlier_in_flight.saturating_sub(turn.attempts);
+        }
     }
 
     /// The request that gets the next turn.

@@ -53,6 +53,18 @@ fn a_turn_that_is_not_returned_lapses() {
 }
 
 #[test]
+fn a_wasted_attempt_keeps_its_turn_while_the_nodes_undo_it() {
+    let mut admission = Admission::with_limit(1);
+    let turn = admission.enter(demand(0), at(0)).unwrap();
+    admission.finish(turn, Use::Wasted { round_trip: ms(40) }, at(1));
+    let ticket = admission.enter(demand(1), at(65)).unwrap_err();
+    assert_eq!(admission.poll_timeout(), Some(at(66)));
+
+    admission.handle_timeout(at(66));
+    assert!(admission.is_admitted(ticket) && !admission.has_wasted_turns());
+}
+
+#[test]
 fn a_request_that_leaves_passes_its_turn_on() {
     let mut admission = Admission::with_limit(1);
     let turn = admission.enter(demand(0), at(0)).unwrap();

@@ -61,6 +61,10 @@ fn demand(spec: &Spec) -> Demand {
     Demand { key, attempts: spec.target.leases() as u32, follows_outage: false }
 }
 
+fn wasted(host: &impl Host) -> Use {
+    Use::Wasted { round_trip: host.quorum_round_trip() }
+}
+
 impl Request {
     /// The request's ticket, while it waits for a turn.
     pub fn ticket(&self) -> Option<Ticket> {
@@ -135,8 +139,8 @@ impl Request {
                 // Without the time that the caller's task waited to run. A busy runtime needs more turns, not fewer.
                 Use::Answered(host.decided_at(index).since(lease.round().started()))
             }
-            Event::Failed(Failure::Exhausted { .. }) => Use::Wasted,
-            Event::Failed(_) if !lease.round().timed_out().is_empty() => Use::Wasted,
+            Event::Failed(Failure::Exhausted { .. }) => wasted(host),
+            Event::Failed(_) if !lease.round().timed_out().is_empty() => wasted(host),
             _ => Use::Other,
         };
     }
@@ -165,7 +169,8 @@ impl Request {
             }
             TurnState::Held { turn, .. } => {
                 let now = host.now();
-                host.admission(|admission| admission.finish(turn, Use::Wasted, now));
+                let used = wasted(host);
+                host.admission(|admission| admission.finish(turn, used, now));
             }
         }
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
+use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -138,6 +139,86 @@ async fn free_keys_are_served_at_capacity_and_held_locks_stay_held() {
     }
 }
 
+/// Floods nodes that serve 500 locks a second with calls that are cancelled after `patience`. That must cost neither a held
+/// lock, nor for long the locks of a few ordinary callers.
+async fn survives_a_flood<F>(patience: Duration, call: impl Fn(Redlock, String) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let (_cluster, clients) = nodes(1, ms(1), ms(1)).await;
+    let redlock = &clients[0];
+    let held = redlock.lock("held").ttl(2 * SECOND).keep_alive().await.unwrap();
+    let flood =
+        offer(4_000, 3, |key| timeout(patience, call(redlock.clone(), format!("f{key}"))).map(|_| true));
+    let others = offer(20, 3, |key| cycle(redlock.lock(format!("k{key}")), SECOND));
+    let (_, served) = tokio::join!(flood, others);
+    assert!(held.is_valid(), "lost beside callers that wait {patience:?}");
+    assert!(served[2] >= 17, "{served:?} beside callers that wait {patience:?}");
+}
+
+/// Such callers come from a runtime that has fallen behind, or from deadlines that were mostly spent elsewhere.
+#[tokio::test(start_paused = true)]
+async fn callers_that_cancel_before_the_reply_do_not_flood_the_nodes() {
+    for patience in [ms(0), ms(2), ms(20)] {
+        survives_a_flood(patience, async |redlock, key| drop(redlock.acquire(key).await)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn queries_do_not_flood_the_nodes() {
+    survives_a_flood(ms(0), async |redlock, key| drop(redlock.inspect(key).await)).await;
+    survives_a_flood(TTL, async |redlock, key| drop(redlock.inspect(key).await)).await;
+    survives_a_flood(ms(200), async |redlock, key| drop(redlock.inspect_permits(key).await)).await;
+    survives_a_flood(ms(200), async |redlock, _| drop(redlock.election("e").leader().await)).await;
+    survives_a_flood(ms(200), async |redlock, key| drop(redlock.history(key).await)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_do_not_flood_the_nodes() {
+    survives_a_flood(ms(200), async |redlock, key| drop(redlock.lock(key).begin_once("p", TTL).await)).await;
+    survives_a_flood(ms(200), async |redlock, key| {
+        drop(redlock.lock(key).once_per("p", TTL).success().await)
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn queries_are_answered_while_locks_overload_the_client() {
+    let (_cluster, redlock) = weak_nodes().await;
+    let locks = offer(5_000, 2, |key| cycle(redlock.lock(format!("k{key}")), TTL));
+    let queries = async {
+        sleep(SECOND).await;
+        for _ in 0..20 {
+            let (leader, took) = timed(redlock.election("e").leader()).await;
+            assert!(leader.is_ok() && took < ms(300), "{leader:?} after {took:?}");
+        }
+    };
+    tokio::join!(locks, queries);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_that_gets_no_turn_says_so_and_does_not_call_the_key_free() {
+    let (_cluster, redlock) = weak_nodes().await;
+    let _leadership = redlock.election("e").campaign("me").await.unwrap();
+    let ask = |election: redquorum::Election| async move { election.leader().await };
+    let queries: JoinSet<_> = (0..10_000).map(|_| ask(redlock.election("e"))).collect();
+    let (answered, refused): (Vec<_>, Vec<_>) = queries.join_all().await.into_iter().partition(Result::is_ok);
+
+    assert!(answered.len() > 1_000 && answered.iter().all(|leader| matches!(leader, Ok(Some(_)))));
+    assert!(!refused.is_empty());
+    for error in refused.into_iter().filter_map(Result::err) {
+        assert!(format!("{error:#}").contains("too many requests waiting"), "{error:#}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_cancel_before_the_reply_do_not_cap_a_distant_client() {
+    let (_cluster, clients) = nodes(1, ms(100), Duration::ZERO).await;
+    let patience = |key| if scatter(key).is_multiple_of(2) { ms(50) } else { SECOND };
+    let served = offer(2_000, 4, |key| cycle(clients[0].lock(format!("k{key}")), patience(key))).await;
+    assert!(served[1..].iter().all(|count| *count >= 900), "{served:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_outage_costs_little_traffic_and_the_full_rate_returns_with_the_quorum() {
     for fail in [redquorum::testing::MemoryNode::crash, redquorum::testing::MemoryNode::hang] {
@@ -252,7 +333,7 @@ async fn a_hot_key_is_served_at_capacity_by_any_number_of_clients() {
     for count in [1, 3, 50, 300] {
         let (_cluster, clients) = nodes(count, RTT, Duration::ZERO).await;
         let served = hot_key_percentages(|call| clients[scatter(call) % count].lock("k")).await;
-        assert!(served.iter().all(|percent| *percent >= 90), "{served:?} with {count} clients");
+        assert!(served.iter().all(|percent| *percent >= 97), "{served:?} with {count} clients");
     }
 }
 
@@ -260,14 +341,14 @@ async fn a_hot_key_is_served_at_capacity_by_any_number_of_clients() {
 async fn a_hot_key_is_served_when_each_client_has_one_caller<G: Guard>(make: Make<G>) {
     let (_cluster, clients) = nodes(100, RTT, Duration::ZERO).await;
     let served = hot_key_percentages(|call| make(&clients[call % 100])).await;
-    assert!(served.iter().all(|percent| *percent >= 90), "{served:?}");
+    assert!(served.iter().all(|percent| *percent >= 97), "{served:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hot_key_is_served_when_each_request_has_another_ttl() {
     let (_cluster, clients) = nodes(3, RTT, Duration::ZERO).await;
     let served = hot_key_percentages(|call| clients[call % 3].lock("k").ttl(TTL - ms(call as u64))).await;
-    assert!(served.iter().all(|percent| *percent >= 90), "{served:?}");
+    assert!(served.iter().all(|percent| *percent >= 97), "{served:?}");
 }
 
 async fn a_hot_key_is_served_at_capacity_when_callers_cancel<G: Guard>(make: Make<G>) {

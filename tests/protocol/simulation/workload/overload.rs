@@ -131,12 +131,14 @@ impl World {
         self.demand(Invariant::AttemptsAreBounded, finding);
     }
 
-    /// While a client has a backlog, one of its requests attempts or is about to.
+    /// While a client has a backlog, one of its requests attempts or is about to, or the nodes are still undoing an attempt.
     pub fn see_backlogs(&mut self) {
         for client in 0..self.clients.len() {
             let admission = &self.clients[client].admission;
             let is_stopped = self.clients[client].dead || self.clients[client].paused_until >= self.now;
-            if admission.backlog() == 0 || is_stopped {
+            let is_on_time = self.clients[client].admission_timer >= self.now;
+            let awaits_wasted_turn = admission.has_wasted_turns() && is_on_time;
+            if admission.backlog() == 0 || is_stopped || awaits_wasted_turn {
                 continue;
             }
             let is_busy = |task: &Task| {
