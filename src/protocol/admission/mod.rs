@@ -32,7 +32,7 @@ const RETRIES_PER_PERIOD: u32 = 128;
 pub const OVERLOADED_AFTER: Duration = Duration::from_millis(100);
 
 /// Even then, one turn in this many goes to the oldest request, so that none starves.
-const TURNS_PER_OLDEST: u64 = 16;
+const TURNS_PER_OLDEST: u64 = 64;
 
 /// A request's place in the backlog. Later ones are greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -33,8 +33,8 @@ fn the_requests_for_one_key_keep_their_order() {
 
 #[test]
 fn the_oldest_request_does_not_starve() {
-    let keys: Vec<_> = (0..40).collect();
-    assert_eq!(order(&keys, at(100)).into_iter().step_by(16).collect::<Vec<_>>(), [0, 1, 2]);
+    let keys: Vec<_> = (0..140).collect();
+    assert_eq!(order(&keys, at(100)).into_iter().step_by(64).collect::<Vec<_>>(), [0, 1, 2]);
 }
 
 #[test]
