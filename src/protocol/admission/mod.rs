@@ -7,17 +7,18 @@
 //!
 //! Nothing here affects safety, since a lease starts only after its turn.
 
-mod key_order;
 mod limit;
 #[cfg(test)]
 mod tests;
+mod tickets;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use self::key_order::KeyOrder;
 use self::limit::{Limit, QUEUEING_ALLOWANCE};
 pub use self::limit::{MAX_ATTEMPTS, MIN_ATTEMPTS};
+use self::tickets::{Entry, State, Tickets};
+pub use self::tickets::{IDLE_CAPACITY, Ticket};
 use crate::protocol::time::Instant;
 
 /// Time is divided into periods of this length. A turn that is not returned lapses at the end of the next period, so that
@@ -33,10 +34,6 @@ pub const OVERLOADED_AFTER: Duration = Duration::from_millis(100);
 
 /// Even then, one turn in this many goes to the oldest request, so that none starves.
 const TURNS_PER_OLDEST: u64 = 64;
-
-/// A request's place in the backlog. Later ones are greater.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Ticket(u64);
 
 /// What a request needs a turn for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,19 +69,13 @@ pub enum Use {
     Other,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Waiting {
-    demand: Demand,
-    since: Instant,
-}
-
 /// One client's turns and backlog. The backlog is bounded by the open requests.
 ///
 /// # Contract
 ///
 /// After each call, wake the requests that [`Admission::poll_admitted`] names. Call [`Admission::handle_timeout`] at
 /// [`Admission::poll_timeout`].
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct Admission {
     limit: Limit,
     period: u64,
@@ -94,16 +85,10 @@ pub struct Admission {
     /// The turns of wasted attempts, and until when each still counts as in flight. If they were free at once, callers that
     /// cancel before the reply could flood the nodes.
     wasted: VecDeque<(Instant, Turn)>,
-    tickets: u64,
+    tickets: Tickets,
     turns_from_backlog: u64,
-    backlog: BTreeMap<Ticket, Waiting>,
-    by_key: KeyOrder,
-    /// Retries that wait for the end of an outage, or for the next period.
-    deferred: BTreeMap<Ticket, Demand>,
     retries_per_period: u32,
     retries_left: u32,
-    /// The turns that their requests have not taken yet.
-    admitted: BTreeMap<Ticket, Turn>,
     to_wake: VecDeque<Ticket>,
 }
 
@@ -115,14 +100,10 @@ impl Default for Admission {
             in_flight: 0,
             earlier_in_flight: 0,
             wasted: VecDeque::new(),
-            tickets: 0,
+            tickets: Tickets::default(),
             turns_from_backlog: 0,
-            backlog: BTreeMap::new(),
-            by_key: KeyOrder::default(),
-            deferred: BTreeMap::new(),
             retries_per_period: RETRIES_PER_PERIOD,
             retries_left: RETRIES_PER_PERIOD,
-            admitted: BTreeMap::new(),
             to_wake: VecDeque::new(),
         }
     }
@@ -149,30 +130,25 @@ impl Admission {
         if !is_deferred && self.has_room() {
             return Ok(self.turn(demand));
         }
-        self.tickets += 1;
-        let ticket = Ticket(self.tickets);
-        if is_deferred {
-            self.deferred.insert(ticket, demand);
-        } else {
-            self.push(ticket, demand, now);
-        }
-        Err(ticket)
+        Err(self
+            .tickets
+            .add(demand, if is_deferred { State::Deferred } else { State::Waiting { since: now } }))
     }
 
     /// The ticket's turn, once it has come.
     pub fn take(&mut self, ticket: Ticket) -> Option<Turn> {
-        self.admitted.remove(&ticket)
+        let State::Admitted(turn) = self.tickets.get(ticket)?.state else { return None };
+        self.tickets.remove(ticket);
+        Some(turn)
     }
 
     pub fn is_admitted(&self, ticket: Ticket) -> bool {
-        self.admitted.contains_key(&ticket)
+        matches!(self.tickets.get(ticket), Some(Entry { state: State::Admitted(_), .. }))
     }
 
     /// Gives up a ticket, and its turn if that has come.
     pub fn leave(&mut self, ticket: Ticket, now: Instant) {
-        self.remove(ticket);
-        self.deferred.remove(&ticket);
-        if let Some(turn) = self.take(ticket) {
+        if let Some(State::Admitted(turn)) = self.tickets.remove(ticket) {
             self.finish(turn, Use::Other, now);
         }
     }
@@ -191,8 +167,8 @@ impl Admission {
             Use::Recovered | Use::Other => self.free(turn),
         }
         if matches!(used, Use::Answered(_) | Use::Recovered) {
-            while let Some((ticket, demand)) = self.deferred.pop_first() {
-                self.push(ticket, demand, now);
+            while let Some(retry) = self.tickets.oldest_deferred() {
+                self.tickets.set_state(retry.ticket, State::Waiting { since: now });
             }
         }
         self.handle_timeout(now);
@@ -207,10 +183,10 @@ impl Admission {
             self.period = period;
             self.retries_left = self.retries_per_period;
             while self.retries_left > 0
-                && let Some((ticket, demand)) = self.deferred.pop_first()
+                && let Some(retry) = self.tickets.oldest_deferred()
             {
                 self.retries_left -= 1;
-                self.push(ticket, demand, now);
+                self.tickets.set_state(retry.ticket, State::Waiting { since: now });
             }
         }
         while let Some(&(until, turn)) = self.wasted.front()
@@ -220,12 +196,11 @@ impl Admission {
             self.free(turn);
         }
         while self.has_room()
-            && let Some(ticket) = self.next(now)
-            && let Some(demand) = self.remove(ticket)
+            && let Some(Entry { ticket, demand, .. }) = self.next(now)
         {
             let turn = self.turn(demand);
             self.turns_from_backlog += 1;
-            self.admitted.insert(ticket, turn);
+            self.tickets.set_state(ticket, State::Admitted(turn));
             self.to_wake.push_back(ticket);
         }
     }
@@ -234,7 +209,7 @@ impl Admission {
     pub fn poll_timeout(&self) -> Option<Instant> {
         let end = Instant::from_nanos(self.period.saturating_add(1).saturating_mul(PERIOD.as_nanos() as u64));
         let due = self.wasted.front().map_or(end, |(until, _)| end.min(*until));
-        (!self.backlog.is_empty() || !self.deferred.is_empty()).then_some(due)
+        (self.backlog() > 0 || self.tickets.oldest_deferred().is_some()).then_some(due)
     }
 
     /// The next ticket whose turn has come.
@@ -244,7 +219,7 @@ impl Admission {
 
     /// The requests that wait for a turn, other than those that wait for the end of an outage.
     pub fn backlog(&self) -> usize {
-        self.backlog.len()
+        self.tickets.waiting_count()
     }
 
     /// Whether a [wasted](Use::Wasted) attempt still has its turn.
@@ -259,7 +234,8 @@ impl Admission {
 
     /// See [`OVERLOADED_AFTER`].
     pub fn is_overloaded(&self, now: Instant) -> bool {
-        self.backlog.first_key_value().is_some_and(|(_, oldest)| now.since(oldest.since) >= OVERLOADED_AFTER)
+        let oldest = self.tickets.oldest_waiting().map(|oldest| oldest.state);
+        matches!(oldest, Some(State::Waiting { since }) if now.since(since) >= OVERLOADED_AFTER)
     }
 
     fn load(&self) -> u32 {
@@ -286,22 +262,11 @@ impl Admission {
     }
 
     /// The request that gets the next turn.
-    fn next(&self, now: Instant) -> Option<Ticket> {
-        if !self.is_overloaded(now) || self.turns_from_backlog.is_multiple_of(TURNS_PER_OLDEST) {
-            return self.backlog.keys().next().copied();
+    fn next(&self, now: Instant) -> Option<Entry> {
+        if self.is_overloaded(now) && !self.turns_from_backlog.is_multiple_of(TURNS_PER_OLDEST) {
+            self.tickets.first_for_newest_key()
+        } else {
+            self.tickets.oldest_waiting()
         }
-        let (_, newest) = self.backlog.last_key_value()?;
-        self.by_key.first(newest.demand.key)
-    }
-
-    fn push(&mut self, ticket: Ticket, demand: Demand, now: Instant) {
-        self.backlog.insert(ticket, Waiting { demand, since: now });
-        self.by_key.insert(demand.key, ticket);
-    }
-
-    fn remove(&mut self, ticket: Ticket) -> Option<Demand> {
-        let Waiting { demand, .. } = self.backlog.remove(&ticket)?;
-        self.by_key.remove(demand.key, ticket);
-        Some(demand)
     }
 }

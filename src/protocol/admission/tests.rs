@@ -1,3 +1,6 @@
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
 use super::*;
 use crate::protocol::fixtures::{at, ms};
 
@@ -35,6 +38,40 @@ fn the_requests_for_one_key_keep_their_order() {
 fn the_oldest_request_does_not_starve() {
     let keys: Vec<_> = (0..140).collect();
     assert_eq!(order(&keys, at(100)).into_iter().step_by(64).collect::<Vec<_>>(), [0, 1, 2]);
+}
+
+/// Slots are reused, and any request may leave at any time, also with a ticket that is no longer valid.
+#[test]
+fn the_linked_lists_agree_with_a_plain_one() {
+    let mut random = StdRng::seed_from_u64(0);
+    let (mut tickets, mut issued, mut model) = (Tickets::default(), Vec::new(), Vec::new());
+    let waiting = State::Waiting { since: at(0) };
+    for _ in 0..20_000 {
+        let state = if random.random_bool(0.7) { waiting } else { State::Deferred };
+        if model.len() < random.random_range(1..12) {
+            let key = random.random_range(0..3);
+            issued.push(tickets.add(demand(key), state));
+            model.push((*issued.last().unwrap(), key, state));
+        } else {
+            let (ticket, key, earlier) = model.remove(random.random_range(0..model.len()));
+            if random.random_bool(0.5) {
+                tickets.set_state(ticket, state);
+                model.push((ticket, key, state));
+            } else {
+                assert_eq!(tickets.remove(ticket), Some(earlier));
+            }
+        }
+        let old = issued[random.random_range(0..issued.len())];
+        assert_eq!(tickets.get(old).is_some(), model.iter().any(|entry| entry.0 == old));
+
+        let all = |state| model.iter().filter(move |entry| entry.2 == state);
+        let for_newest =
+            all(waiting).next_back().and_then(|newest| all(waiting).find(|entry| entry.1 == newest.1));
+        let expected = [all(State::Deferred).next(), all(waiting).next(), for_newest];
+        let found = [tickets.oldest_deferred(), tickets.oldest_waiting(), tickets.first_for_newest_key()];
+        assert_eq!(found.map(|entry| Some(entry?.ticket)), expected.map(|entry| Some(entry?.0)));
+        assert_eq!(tickets.waiting_count(), all(waiting).count());
+    }
 }
 
 #[test]

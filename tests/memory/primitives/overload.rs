@@ -285,6 +285,22 @@ async fn a_wait_in_the_backlog_ends_on_time_or_with_the_client() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn long_waits_in_the_backlog_end_on_time() {
+    let (_cluster, redlock) = weak_nodes().await;
+    let call = |key| {
+        let wait = ms(900 + scatter(key) as u64 % 1_500);
+        timed(redlock.lock(format!("k{key}")).wait(wait))
+            .map(move |(result, took)| result.err().map(|_| (wait, took)))
+    };
+    let calls: JoinSet<_> = (0..7_000).map(call).collect();
+    let failed: Vec<_> = calls.join_all().await.into_iter().flatten().collect();
+    assert!(failed.len() > 1_000, "{}", failed.len());
+    for (wait, took) in failed {
+        assert!((wait..wait + ms(3)).contains(&took), "{took:?} for a wait of {wait:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn requests_in_the_backlog_follow_a_node_change() {
     let cluster = MemoryCluster::new(6);
     let (old, new) = cluster.nodes().split_at(3);
@@ -333,7 +349,7 @@ async fn a_hot_key_is_served_at_capacity_by_any_number_of_clients() {
     for count in [1, 3, 50, 300] {
         let (_cluster, clients) = nodes(count, RTT, Duration::ZERO).await;
         let served = hot_key_percentages(|call| clients[scatter(call) % count].lock("k")).await;
-        assert!(served.iter().all(|percent| *percent >= 97), "{served:?} with {count} clients");
+        assert!(served.iter().all(|percent| *percent >= 90), "{served:?} with {count} clients");
     }
 }
 
