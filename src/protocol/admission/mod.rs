@@ -33,7 +33,7 @@ const RETRIES_PER_PERIOD: u32 = 128;
 pub const OVERLOADED_AFTER: Duration = Duration::from_millis(100);
 
 /// Even then, one turn in this many goes to the oldest request, so that none starves.
-const TURNS_PER_OLDEST: u64 = 64;
+const TURNS_PER_OLDEST: u32 = 64;
 
 /// What a request needs a turn for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,6 +53,8 @@ pub struct Turn {
     attempts: u32,
     /// The attempts that were in flight before it.
     load: u32,
+    /// Whether it went to the newest request, ahead of older ones.
+    has_overtaken: bool,
 }
 
 /// What a request did with its turn.
@@ -86,7 +88,8 @@ pub struct Admission {
     /// cancel before the reply could flood the nodes.
     wasted: VecDeque<(Instant, Turn)>,
     tickets: Tickets,
-    turns_from_backlog: u64,
+    /// How many turns may still go to the newest request before the oldest gets one.
+    overtakes_left: u32,
     retries_per_period: u32,
     retries_left: u32,
     to_wake: VecDeque<Ticket>,
@@ -101,7 +104,7 @@ impl Default for Admission {
             earlier_in_flight: 0,
             wasted: VecDeque::new(),
             tickets: Tickets::default(),
-            turns_from_backlog: 0,
+            overtakes_left: 0,
             retries_per_period: RETRIES_PER_PERIOD,
             retries_left: RETRIES_PER_PERIOD,
             to_wake: VecDeque::new(),
@@ -162,6 +165,10 @@ impl Admission {
             }
             Use::Wasted { round_trip } => {
                 self.limit.handle_wasted(turn.attempts);
+                if turn.has_overtaken {
+                    // The newest callers leave too soon, while the oldest has shown that it waits.
+                    self.overtakes_left = 0;
+                }
                 self.wasted.push_back((now.after(round_trip.min(2 * PERIOD) + QUEUEING_ALLOWANCE), turn));
             }
             Use::Recovered | Use::Other => self.free(turn),
@@ -195,11 +202,16 @@ impl Admission {
             self.wasted.pop_front();
             self.free(turn);
         }
-        while self.has_room()
-            && let Some(Entry { ticket, demand, .. }) = self.next(now)
-        {
-            let turn = self.turn(demand);
-            self.turns_from_backlog += 1;
+        while self.has_room() {
+            let has_overtaken = self.overtakes_left > 0 && self.is_overloaded(now);
+            let next = if has_overtaken {
+                self.tickets.first_for_newest_key()
+            } else {
+                self.tickets.oldest_waiting()
+            };
+            let Some(Entry { ticket, demand, .. }) = next else { break };
+            let turn = Turn { has_overtaken, ..self.turn(demand) };
+            self.overtakes_left = if has_overtaken { self.overtakes_left } else { TURNS_PER_OLDEST } - 1;
             self.tickets.set_state(ticket, State::Admitted(turn));
             self.to_wake.push_back(ticket);
         }
@@ -247,7 +259,8 @@ impl Admission {
     }
 
     fn turn(&mut self, demand: Demand) -> Turn {
-        let turn = Turn { period: self.period, attempts: demand.attempts, load: self.load() };
+        let turn =
+            Turn { period: self.period, attempts: demand.attempts, load: self.load(), has_overtaken: false };
         self.in_flight += demand.attempts;
         turn
     }
@@ -258,15 +271,6 @@ impl Admission {
             self.in_flight = self.in_flight.saturating_sub(turn.attempts);
         } else if turn.period + 1 == self.period {
             self.earlier_in_flight = self.earlier_in_flight.saturating_sub(turn.attempts);
-        }
-    }
-
-    /// The request that gets the next turn.
-    fn next(&self, now: Instant) -> Option<Entry> {
-        if self.is_overloaded(now) && !self.turns_from_backlog.is_multiple_of(TURNS_PER_OLDEST) {
-            self.tickets.first_for_newest_key()
-        } else {
-            self.tickets.oldest_waiting()
         }
     }
 }
