@@ -46,7 +46,7 @@ mod on {
         describe_counter!("redquorum_node_answers_total", Unit::Count, "Replies of a node, by outcome");
         describe_counter!("redquorum_node_too_young_total", Unit::Count, "Suspected data losses of a node");
         describe_gauge!("redquorum_locks_held", Unit::Count, "Locks currently held");
-        describe_gauge!("redquorum_backlog", Unit::Count, "Acquires waiting for the client to admit them");
+        describe_gauge!("redquorum_backlog", Unit::Count, "Requests waiting for the client to admit them");
         describe_gauge!("redquorum_waiters", Unit::Count, "Acquires waiting in a queue");
         describe_gauge!("redquorum_pending_cleanups", Unit::Count, "Deletions still being retried");
         describe_gauge!("redquorum_node_up", Unit::Count, "1 while a node is connected and in use");
