@@ -37,6 +37,7 @@ macro_rules! document {
         /// [design.md#2-rules]: crate::docs::design#2-rules
         /// [design/admission.md]: crate::docs::design::admission
         /// [design/admission.md#the-backlogs-order]: crate::docs::design::admission#the-backlogs-order
+        /// [design/admission.md#the-brake]: crate::docs::design::admission#the-brake
         /// [design/connections.md]: crate::docs::design::connections
         /// [design/data-loss.md]: crate::docs::design::data_loss
         /// [design/fencing.md]: crate::docs::design::fencing

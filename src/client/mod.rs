@@ -35,7 +35,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::runtime::query::admitted;
+use crate::runtime::query::admitted_eventually;
 use crate::runtime::shared::Shared;
 
 use self::epochs::Epochs;
@@ -133,8 +133,7 @@ impl Redlock {
     pub async fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, InvalidRequest> {
         let shared = self.connected().await;
         let key = shared.config.key(key.as_ref())?;
-        let inspected = admitted(&shared, 2, || inspect::inspection(&shared, &key)).await;
-        Ok(inspected.unwrap_or_else(|replies| Inspection::new(&key, replies, &shared.nodes, shared.quorum)))
+        Ok(admitted_eventually(&shared, 2, || inspect::inspection(&shared, &key)).await)
     }
 
     /// Whether a majority of the nodes is connected and eligible to vote. Always `false` after [`close`](Self::close).

@@ -82,8 +82,8 @@ struct Admission {
     /// Whether a newer configuration epoch has taken over reporting this node's metrics.
     replaced: AtomicBool,
     open_calls: OpenCalls,
-    /// In microseconds; 0 before the first reply.
-    latest_round_trip: AtomicU64,
+    latest_round_trip: Sample,
+    shortest_round_trip: Sample,
     /// Set while a [`Cork`] holds calls in the queue. `uncorked` wakes the node's task afterwards.
     corked: AtomicBool,
     uncorked: AtomicWaker,
@@ -102,6 +102,25 @@ struct Admission {
 #[derive(Debug)]
 #[repr(align(64))]
 struct OpenCalls(AtomicUsize);
+
+/// A duration that only the node's task writes, in microseconds; `u64::MAX` before the first.
+#[derive(Debug)]
+struct Sample(AtomicU64);
+
+impl Sample {
+    fn new() -> Self {
+        Self(AtomicU64::new(u64::MAX))
+    }
+
+    fn get(&self) -> Option<Duration> {
+        let micros = self.0.load(Ordering::Relaxed);
+        (micros != u64::MAX).then(|| Duration::from_micros(micros))
+    }
+
+    fn set(&self, duration: Duration) {
+        self.0.store(duration.as_micros() as u64, Ordering::Relaxed);
+    }
+}
 
 /// Keeps calls in the nodes' queues until it is dropped, like `TCP_CORK`, so that they reach the pipeline together. Otherwise
 /// a node's task on another thread would write them as they come, and batch sizes would depend on scheduling.
@@ -164,7 +183,8 @@ pub(crate) fn node(
         missed_lock: AtomicBool::new(false),
         replaced: AtomicBool::new(false),
         open_calls: OpenCalls(AtomicUsize::new(0)),
-        latest_round_trip: AtomicU64::new(0),
+        latest_round_trip: Sample::new(),
+        shortest_round_trip: Sample::new(),
         corked: AtomicBool::new(false),
         uncorked: AtomicWaker::new(),
         state: watch::Sender::new(State::Connecting),
@@ -252,8 +272,12 @@ impl Node {
     }
 
     /// How long the latest reply took. Unlike the smoothed estimate, this shows at once that calls are piling up.
-    pub(crate) fn latest_round_trip(&self) -> Duration {
-        Duration::from_micros(self.admission.latest_round_trip.load(Ordering::Relaxed))
+    pub(crate) fn latest_round_trip(&self) -> Option<Duration> {
+        self.admission.latest_round_trip.get()
+    }
+
+    pub(crate) fn shortest_round_trip(&self) -> Option<Duration> {
+        self.admission.shortest_round_trip.get()
     }
 
     /// The node's name, which is the same for all clients; `None` before the first connection.
@@ -364,7 +388,10 @@ impl Inbox {
             self.sampled = now;
             self.admission.node_table.note_round_trip(self.admission.id, round_trip);
         }
-        self.admission.latest_round_trip.store(round_trip.as_micros() as u64, Ordering::Relaxed);
+        self.admission.latest_round_trip.set(round_trip);
+        if self.admission.shortest_round_trip.get().is_none_or(|shortest| round_trip < shortest) {
+            self.admission.shortest_round_trip.set(round_trip);
+        }
         metrics::round_trip(&self.admission.address, round_trip);
     }
 

@@ -40,6 +40,8 @@ struct ServerState {
     late: Vec<Operation>,
     /// How many operations were executed.
     executed: u64,
+    /// When [`Faults::spacing`] allows the latest call of any connection to be executed.
+    busy_until: Instant,
     /// The connections of clients that listen for wake-ups.
     listeners: Vec<Listener>,
     /// Whether new connections get no wake-ups.
@@ -65,7 +67,7 @@ pub(crate) struct Faults {
     pub(crate) crashed: bool,
     /// The time between a call and its execution.
     pub(crate) delay: Duration,
-    /// The shortest time between two executions on one connection.
+    /// The shortest time between two executions.
     pub(crate) spacing: Duration,
 }
 
@@ -117,6 +119,14 @@ impl Server {
         delay.map_or(Eligibility::COUNTS, |delay| {
             Eligibility::CountsFrom(at.after(delay.min_age().saturating_sub(age)))
         })
+    }
+
+    /// The earliest time to execute a call that arrives `now`.
+    fn schedule(&self, now: Instant) -> Instant {
+        let spacing = self.faults().spacing;
+        let mut state = self.lock();
+        state.busy_until = state.busy_until.max(now).after(spacing);
+        state.busy_until
     }
 
     /// How many operations the server has executed.
@@ -347,8 +357,7 @@ impl Session<'_> {
 
     fn admit(&mut self, call: Call) {
         let since = self.clock.now();
-        let previous = self.waiting.back().map_or(since, |previous| previous.not_before);
-        let not_before = previous.after(self.server.faults().spacing);
+        let not_before = self.server.schedule(since);
         self.waiting.push_back(Waiting { call, since, not_before, executed: false });
     }
 

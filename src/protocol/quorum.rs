@@ -186,12 +186,20 @@ impl Quorum {
     /// adds one node at the given time.
     pub fn reached_at<T: Ord + Copy>(
         self,
-        mut nodes: NodeSet,
+        nodes: NodeSet,
         moments: impl IntoIterator<Item = (T, NodeId)>,
     ) -> Option<T> {
-        let mut moments: Vec<_> = moments.into_iter().collect();
-        sort_few_by(&mut moments, Ord::cmp);
-        let moment = moments.into_iter().find(|(_, node)| {
+        self.reached_at_in_place(nodes, &mut moments.into_iter().collect::<Vec<_>>())
+    }
+
+    /// Like [`Quorum::reached_at`], but sorts `moments` instead of allocating.
+    pub fn reached_at_in_place<T: Ord + Copy>(
+        self,
+        mut nodes: NodeSet,
+        moments: &mut [(T, NodeId)],
+    ) -> Option<T> {
+        sort_few_by(moments, Ord::cmp);
+        let moment = moments.iter().copied().find(|(_, node)| {
             nodes.insert(*node);
             self.is_reached_by(nodes)
         });

@@ -16,7 +16,7 @@ use super::shared::{Counted, Shared};
 use super::timer::Timer;
 use crate::metrics;
 use crate::node::{Node, Outgoing, State};
-use crate::protocol::admission::{Admission, Ticket};
+use crate::protocol::admission::{Admission, QuorumDelay, Ticket};
 use crate::protocol::fencing::Fence;
 use crate::protocol::lease::{Event, Lease, Options};
 use crate::protocol::message::{Auxiliary, ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
@@ -301,8 +301,8 @@ impl Host for RequestHost {
         self.shared.slowest()
     }
 
-    fn quorum_round_trip(&self) -> Duration {
-        self.shared.quorum_round_trip().unwrap_or_default()
+    fn quorum_delay(&self) -> Option<QuorumDelay> {
+        self.shared.quorum_delay()
     }
 
     fn slow_nodes(&self) -> NodeSet {

@@ -5,12 +5,13 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use super::broadcast::Broadcast;
-use super::query::admitted;
+use super::query::{admitted_by, unasked};
 use super::shared::Shared;
 use crate::node::State;
 use crate::protocol::message::Reply;
 use crate::protocol::primitives::once::{Batch, Context, Job, Step, Until, is_recorded};
 use crate::protocol::quorum::NodeId;
+use crate::protocol::time::Instant;
 
 /// The current time and quorum, for a job whose lock has this `validity` left.
 pub(crate) fn context(shared: &Shared, validity: Duration) -> Context {
@@ -33,15 +34,20 @@ pub(crate) fn has_volatile_records(shared: &Shared) -> bool {
     shared.quorum.all().any(|node| is_volatile(node) && !is_replicated(shared, node))
 }
 
-/// Carries out [`Step::Connect`], and the read that may save the job its lock. No attempt's turn covers that read.
-pub(crate) async fn begin(shared: &Shared, job: &mut Job) -> Step {
+/// Carries out [`Step::Connect`], and the read that may save the job its lock. The job does without that read if it gets
+/// no turn by `deadline`, or the client is overloaded with attempts.
+pub(crate) async fn begin(shared: &Shared, job: &mut Job, deadline: Instant) -> Step {
     first_connections(shared).await;
     let step = job.handle_connected(context(shared, Duration::ZERO));
     let Step::Send(batch) = step else { return step };
     let calls = batch.calls.len();
-    let replies = admitted(shared, calls as u32, || exchange(shared, batch))
-        .await
-        .unwrap_or_else(|unasked| vec![unasked; calls]);
+    // Reads for jobs that then get no lock would take the capacity from those that do.
+    let read = if shared.turns.change(None, |attempts| attempts.is_overloaded(shared.clock.now())) {
+        Err(unasked(shared))
+    } else {
+        admitted_by(shared, deadline, calls as u32, || exchange(shared, batch)).await
+    };
+    let replies = read.unwrap_or_else(|unasked| vec![unasked; calls]);
     job.handle_replies(&replies, context(shared, Duration::ZERO))
 }
 

@@ -277,7 +277,7 @@ impl MemoryNode {
         self.server.switch(|faults| faults.delay = delay);
     }
 
-    /// Makes the node take this long for each request of a client, which limits its capacity. Not part of the stable API.
+    /// Makes the node take this long for each request, which limits its capacity. Not part of the stable API.
     #[doc(hidden)]
     pub fn space_requests(&self, spacing: Duration) {
         self.server.switch(|faults| faults.spacing = spacing);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::client::report::Report;
 use crate::node::Node;
-use crate::protocol::message::Reply;
+use crate::protocol::message::{NotSent, Reply};
 use crate::protocol::quorum::{NodeId, NodeSet};
 
 mod acquire;
@@ -43,16 +43,24 @@ pub struct NodeTroubles {
     text: Arc<str>,
     /// Whether `build` has waited out its default time, so that its error should say how to start without the nodes.
     pub(super) outlasted_startup: bool,
+    /// Whether no node was asked, because the client is overloaded.
+    is_overload: bool,
 }
 
 impl NodeTroubles {
     pub(crate) fn new(text: String) -> Self {
-        Self { text: text.into(), outlasted_startup: false }
+        Self { text: text.into(), outlasted_startup: false, is_overload: false }
     }
 
     /// Describes each node's reply to a broadcast.
     pub(crate) fn of(replies: &[Reply], nodes: &[Node]) -> Self {
-        Self::except(NodeSet::default(), replies, nodes)
+        let is_overload = replies.iter().all(|reply| *reply == Reply::NotSent(NotSent::Backlog));
+        Self { is_overload, ..Self::except(NodeSet::default(), replies, nodes) }
+    }
+
+    /// Why these replies are no quorum, in a few words.
+    fn summary(&self) -> &'static str {
+        if self.is_overload { "this client is overloaded" } else { "too few nodes replied" }
     }
 
     /// Describes the replies of the nodes that are not in `succeeded`.

@@ -147,7 +147,7 @@ fn with_replies(f: &mut Formatter<'_>, sentence: fmt::Arguments<'_>, nodes: &Nod
 }
 
 fn no_leader(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
-    with_replies(f, format_args!("cannot determine the leader of \"{key}\": too few nodes replied"), nodes)
+    with_replies(f, format_args!("cannot determine the leader of \"{key}\": {}", nodes.summary()), nodes)
 }
 
 fn unscanned(nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
@@ -171,5 +171,5 @@ fn unconfirmed(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::R
 }
 
 fn unreadable(key: &Key, nodes: &NodeTroubles, f: &mut Formatter<'_>) -> fmt::Result {
-    with_replies(f, format_args!("cannot read the state of \"{key}\": too few nodes replied"), nodes)
+    with_replies(f, format_args!("cannot read the state of \"{key}\": {}", nodes.summary()), nodes)
 }

@@ -18,7 +18,7 @@ use crate::protocol::validity::Ttl;
 use crate::protocol::wait_strategy::Wait;
 use crate::runtime::broadcast::Broadcast;
 use crate::runtime::job::{begin, context, exchange, has_volatile_records};
-use crate::runtime::query::admitted;
+use crate::runtime::query::admitted_eventually;
 use crate::runtime::shared::Shared;
 
 /// The outcome of [`OnceRequest::run`] and [`LockRequest::once`].
@@ -288,7 +288,7 @@ impl OnceRequest {
             let shared = lock.as_ref().map_or(&*client, LockGuard::shared);
             let validity = || lock.as_ref().map(LockGuard::remaining).unwrap_or_default();
             step = match step {
-                Step::Connect => begin(shared, &mut job).await,
+                Step::Connect => begin(shared, &mut job, wait.deadline(began)).await,
                 Step::Lock => {
                     let mut wait = wait;
                     if let Some(earlier) = lock.take() {
@@ -341,7 +341,7 @@ impl OnceRequest {
             Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadRecord)
                 .until(|replies| success(replies).is_some())
         };
-        success(&admitted(&shared, 1, read).await.ok()?).map(JobRun::of)
+        success(&admitted_eventually(&shared, 1, read).await).map(JobRun::of)
     }
 
     fn params(&self) -> Result<Params, InvalidRequest> {

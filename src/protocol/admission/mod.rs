@@ -7,6 +7,7 @@
 //!
 //! Nothing here affects safety, since a lease starts only after its turn.
 
+mod brake;
 mod limit;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,8 @@ mod tickets;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use self::brake::Brake;
+pub use self::brake::QuorumDelay;
 use self::limit::{Limit, QUEUEING_ALLOWANCE};
 pub use self::limit::{MAX_ATTEMPTS, MIN_ATTEMPTS};
 use self::tickets::{Entry, State, Tickets};
@@ -64,9 +67,8 @@ pub enum Use {
     Answered(Duration),
     /// It found that the outage is over, and entered a queue.
     Recovered,
-    /// Its attempt timed out, or its caller left. The nodes must still execute and undo it, and a quorum takes this long
-    /// to reply.
-    Wasted { round_trip: Duration },
+    /// Its attempt timed out, or its caller left.
+    Wasted,
     /// Anything else, which says nothing about the load.
     Other,
 }
@@ -80,13 +82,14 @@ pub enum Use {
 #[derive(Clone, Debug)]
 pub struct Admission {
     limit: Limit,
+    brake: Brake,
     period: u64,
     /// The attempts in flight that were admitted in this period, and in the one before.
     in_flight: u32,
     earlier_in_flight: u32,
-    /// The turns of wasted attempts, and until when each still counts as in flight. If they were free at once, callers that
-    /// cancel before the reply could flood the nodes.
-    wasted: VecDeque<(Instant, Turn)>,
+    /// The turns that were returned before their replies, and until when each still counts as in flight. If they were free
+    /// at once, callers that cancel could flood the nodes.
+    unanswered: VecDeque<(Instant, Turn)>,
     tickets: Tickets,
     /// How many turns may still go to the newest request before the oldest gets one.
     overtakes_left: u32,
@@ -99,10 +102,11 @@ impl Default for Admission {
     fn default() -> Self {
         Self {
             limit: Limit::default(),
+            brake: Brake::default(),
             period: 0,
             in_flight: 0,
             earlier_in_flight: 0,
-            wasted: VecDeque::new(),
+            unanswered: VecDeque::new(),
             tickets: Tickets::default(),
             overtakes_left: 0,
             retries_per_period: RETRIES_PER_PERIOD,
@@ -152,25 +156,33 @@ impl Admission {
     /// Gives up a ticket, and its turn if that has come.
     pub fn leave(&mut self, ticket: Ticket, now: Instant) {
         if let Some(State::Admitted(turn)) = self.tickets.remove(ticket) {
-            self.finish(turn, Use::Other, now);
+            self.free(turn);
+            self.handle_timeout(now);
         }
     }
 
-    /// Returns a turn.
-    pub fn finish(&mut self, turn: Turn, used: Use, now: Instant) {
+    /// Returns a turn. `delay` is `None` while no quorum replies.
+    pub fn finish(&mut self, turn: Turn, used: Use, delay: Option<QuorumDelay>, now: Instant) {
+        if let Some(delay) = delay {
+            // The first turns of a burst began alone, but the delay is that of the whole burst.
+            let load = turn.load.max(self.load().saturating_sub(turn.attempts));
+            self.brake.handle_delay(delay, Turn { load, ..turn }, matches!(used, Use::Answered(_)), now);
+        }
         match used {
             Use::Answered(took) => {
                 self.limit.handle_answered(turn.attempts, turn.load, took);
                 self.free(turn);
             }
-            Use::Wasted { round_trip } => {
+            Use::Wasted => {
                 self.limit.handle_wasted(turn.attempts);
                 if turn.has_overtaken {
                     // The newest callers leave too soon, while the oldest has shown that it waits.
                     self.overtakes_left = 0;
                 }
-                self.wasted.push_back((now.after(round_trip.min(2 * PERIOD) + QUEUEING_ALLOWANCE), turn));
+                self.free_after(delay, turn, now);
             }
+            // Entering a queue adds to the congestion too.
+            Use::Recovered | Use::Other if self.is_braking() => self.free_after(delay, turn, now),
             Use::Recovered | Use::Other => self.free(turn),
         }
         if matches!(used, Use::Answered(_) | Use::Recovered) {
@@ -183,6 +195,7 @@ impl Admission {
 
     /// Starts a new period if one is due, and admits the requests for which there is room.
     pub fn handle_timeout(&mut self, now: Instant) {
+        self.brake.handle_timeout(now);
         let period = now.as_nanos() / PERIOD.as_nanos() as u64;
         if period > self.period {
             let in_flight = std::mem::take(&mut self.in_flight);
@@ -196,10 +209,10 @@ impl Admission {
                 self.tickets.set_state(retry.ticket, State::Waiting { since: now });
             }
         }
-        while let Some(&(until, turn)) = self.wasted.front()
+        while let Some(&(until, turn)) = self.unanswered.front()
             && until <= now
         {
-            self.wasted.pop_front();
+            self.unanswered.pop_front();
             self.free(turn);
         }
         while self.has_room() {
@@ -211,7 +224,7 @@ impl Admission {
             };
             let Some(Entry { ticket, demand, .. }) = next else { break };
             let turn = Turn { has_overtaken, ..self.turn(demand) };
-            self.overtakes_left = if has_overtaken { self.overtakes_left } else { TURNS_PER_OLDEST } - 1;
+            self.overtakes_left = if has_overtaken { self.overtakes_left - 1 } else { TURNS_PER_OLDEST - 1 };
             self.tickets.set_state(ticket, State::Admitted(turn));
             self.to_wake.push_back(ticket);
         }
@@ -220,7 +233,7 @@ impl Admission {
     /// When a turn can next become free by itself, if any request waits.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let end = Instant::from_nanos(self.period.saturating_add(1).saturating_mul(PERIOD.as_nanos() as u64));
-        let due = self.wasted.front().map_or(end, |(until, _)| end.min(*until));
+        let due = self.unanswered.front().map_or(end, |(until, _)| end.min(*until));
         (self.backlog() > 0 || self.tickets.oldest_deferred().is_some()).then_some(due)
     }
 
@@ -234,14 +247,19 @@ impl Admission {
         self.tickets.waiting_count()
     }
 
-    /// Whether a [wasted](Use::Wasted) attempt still has its turn.
-    pub fn has_wasted_turns(&self) -> bool {
-        !self.wasted.is_empty()
+    /// Whether the nodes were congested a moment ago.
+    pub fn is_braking(&self) -> bool {
+        self.brake.limit().is_some()
+    }
+
+    /// Whether a turn that was returned before its replies still counts as in flight.
+    pub fn has_unanswered_turns(&self) -> bool {
+        !self.unanswered.is_empty()
     }
 
     /// The most attempts in flight, at present.
     pub fn limit(&self) -> u32 {
-        self.limit.get()
+        self.limit.get().min(self.brake.limit().unwrap_or(u32::MAX))
     }
 
     /// See [`OVERLOADED_AFTER`].
@@ -255,7 +273,7 @@ impl Admission {
     }
 
     fn has_room(&self) -> bool {
-        self.load() < self.limit.get()
+        self.load() < self.limit()
     }
 
     fn turn(&mut self, demand: Demand) -> Turn {
@@ -263,6 +281,11 @@ impl Admission {
             Turn { period: self.period, attempts: demand.attempts, load: self.load(), has_overtaken: false };
         self.in_flight += demand.attempts;
         turn
+    }
+
+    fn free_after(&mut self, delay: Option<QuorumDelay>, turn: Turn, now: Instant) {
+        let round_trip = delay.map_or(Duration::ZERO, |delay| delay.latest.min(2 * PERIOD));
+        self.unanswered.push_back((now.after(round_trip + QUEUEING_ALLOWANCE), turn));
     }
 
     /// Ends a turn, unless it has lapsed.

@@ -14,7 +14,7 @@ fn order(keys: &[u64], now: Instant) -> Vec<usize> {
     let mut turn = admission.enter(demand(u64::MAX), at(0)).unwrap();
     let tickets: Vec<_> = keys.iter().map(|key| admission.enter(demand(*key), at(0)).unwrap_err()).collect();
     let next = |_| {
-        admission.finish(turn, Use::Other, now);
+        admission.finish(turn, Use::Other, None, now);
         let ticket = admission.poll_admitted().unwrap();
         assert_eq!(admission.poll_admitted(), None);
         turn = admission.take(ticket).unwrap();
@@ -85,7 +85,7 @@ fn a_turn_that_is_not_returned_lapses() {
     }
     assert!(admission.take(ticket).is_some() && admission.poll_timeout().is_none());
 
-    admission.finish(leaked, Use::Other, at(501));
+    admission.finish(leaked, Use::Other, None, at(501));
     assert!(admission.enter(demand(2), at(501)).is_err(), "a lapsed turn frees no second one");
 }
 
@@ -93,12 +93,12 @@ fn a_turn_that_is_not_returned_lapses() {
 fn a_wasted_attempt_keeps_its_turn_while_the_nodes_undo_it() {
     let mut admission = Admission::with_limit(1);
     let turn = admission.enter(demand(0), at(0)).unwrap();
-    admission.finish(turn, Use::Wasted { round_trip: ms(40) }, at(1));
+    admission.finish(turn, Use::Wasted, Some(QuorumDelay { latest: ms(40), shortest: ms(1) }), at(1));
     let ticket = admission.enter(demand(1), at(65)).unwrap_err();
     assert_eq!(admission.poll_timeout(), Some(at(66)));
 
     admission.handle_timeout(at(66));
-    assert!(admission.is_admitted(ticket) && !admission.has_wasted_turns());
+    assert!(admission.is_admitted(ticket) && !admission.has_unanswered_turns());
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_request_that_leaves_passes_its_turn_on() {
     let mut admission = Admission::with_limit(1);
     let turn = admission.enter(demand(0), at(0)).unwrap();
     let [first, second, third] = [1, 2, 3].map(|key| admission.enter(demand(key), at(0)).unwrap_err());
-    admission.finish(turn, Use::Other, at(1));
+    admission.finish(turn, Use::Other, None, at(1));
     admission.leave(second, at(1));
     admission.leave(first, at(1));
     assert!(admission.is_admitted(third) && admission.backlog() == 0);
@@ -119,7 +119,7 @@ fn retries_in_an_outage_are_rationed_until_a_quorum_answers() {
     let mut deferred = 0;
     for _ in 0..500 {
         match admission.enter(retry, at(0)) {
-            Ok(turn) => admission.finish(turn, Use::Other, at(0)),
+            Ok(turn) => admission.finish(turn, Use::Other, None, at(0)),
             Err(_) => deferred += 1,
         }
     }
@@ -128,8 +128,24 @@ fn retries_in_an_outage_are_rationed_until_a_quorum_answers() {
     admission.handle_timeout(at(250));
     assert_eq!(std::iter::from_fn(|| admission.poll_admitted()).count(), 128);
     let first_attempt = admission.enter(demand(1), at(251)).unwrap();
-    admission.finish(first_attempt, Use::Answered(ms(1)), at(252));
+    admission.finish(first_attempt, Use::Answered(ms(1)), None, at(252));
     assert_eq!(std::iter::from_fn(|| admission.poll_admitted()).count(), 500 - 256);
+}
+
+#[test]
+fn congestion_brakes_a_burst_in_proportion_and_only_for_a_while() {
+    let mut admission = Admission::default();
+    let turns: Vec<_> = (0..401).map(|key| admission.enter(demand(key), at(0)).unwrap()).collect();
+    let mut finish = |turn: usize, latest| {
+        let delay = QuorumDelay { latest: ms(latest), shortest: ms(100) };
+        admission.finish(turns[turn], Use::Answered(ms(100)), Some(delay), at(200));
+        admission.limit()
+    };
+    assert_eq!([finish(0, 100), finish(1, 500), finish(2, 100_000)], [512, 100, 1]);
+    assert_eq!([3, 4, 5, 6].map(|turn| finish(turn, 250)), [1, 1, 1, 2]);
+
+    admission.handle_timeout(at(2_200));
+    assert_eq!(admission.limit(), 512);
 }
 
 /// Runs a saturated client for twenty round trips, on nodes at this distance that serve `per_second` attempts.

@@ -1,8 +1,6 @@
 //! What a request needs from the client that runs it.
 
-use std::time::Duration;
-
-use crate::protocol::admission::Admission;
+use crate::protocol::admission::{Admission, QuorumDelay};
 use crate::protocol::lease::{Lease, Options};
 use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
@@ -52,9 +50,9 @@ pub trait Host: NodeStates {
     /// The round-trip estimate of the slowest usable node.
     fn slowest(&self) -> RoundTrip;
 
-    /// How long a quorum takes to reply at present; zero if that is unknown.
-    fn quorum_round_trip(&self) -> Duration {
-        self.slowest().smoothed().unwrap_or_default()
+    /// `None` while no quorum replies.
+    fn quorum_delay(&self) -> Option<QuorumDelay> {
+        None
     }
 
     /// The nodes that are [much slower](crate::protocol::wait_queue::slow_nodes) than a quorum.

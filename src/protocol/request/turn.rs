@@ -61,10 +61,6 @@ fn demand(spec: &Spec) -> Demand {
     Demand { key, attempts: spec.target.leases() as u32, follows_outage: false }
 }
 
-fn wasted(host: &impl Host) -> Use {
-    Use::Wasted { round_trip: host.quorum_round_trip() }
-}
-
 impl Request {
     /// The request's ticket, while it waits for a turn.
     pub fn ticket(&self) -> Option<Ticket> {
@@ -108,7 +104,8 @@ impl Request {
     }
 
     /// Ends a wait in the backlog whose time is up. During an outage or a restart delay, the request makes its last
-    /// attempt without a turn, so that its error names the real cause. Returns whether it goes on.
+    /// attempt without a turn, so that its error names the real cause, unless the nodes are congested. Returns whether it
+    /// goes on.
     pub(super) fn stop_waiting_for_turn(&mut self, ticket: Ticket, host: &mut impl Host) -> bool {
         if let Some(turn) = host.admission(|admission| admission.take(ticket)) {
             self.hold_turn(turn);
@@ -119,7 +116,9 @@ impl Request {
         let now = host.now();
         let usable = quorum.all().filter(|node| host.is_usable(*node));
         let may_vote = |node: &NodeId| host.eligibility(*node).is_some_and(|it| it.remaining(now).is_none());
-        if self.follows_outage() || !quorum.is_reached_by(usable.filter(may_vote).collect()) {
+        let is_outage = self.follows_outage() || !quorum.is_reached_by(usable.filter(may_vote).collect());
+        // Congested nodes look like an outage, which such attempts would keep going.
+        if is_outage && !host.admission(|admission| admission.is_braking()) {
             return true;
         }
         let mut round = Round::new(quorum, now);
@@ -139,8 +138,8 @@ impl Request {
                 // Without the time that the caller's task waited to run. A busy runtime needs more turns, not fewer.
                 Use::Answered(host.decided_at(index).since(lease.round().started()))
             }
-            Event::Failed(Failure::Exhausted { .. }) => wasted(host),
-            Event::Failed(_) if !lease.round().timed_out().is_empty() => wasted(host),
+            Event::Failed(Failure::Exhausted { .. }) => Use::Wasted,
+            Event::Failed(_) if !lease.round().timed_out().is_empty() => Use::Wasted,
             _ => Use::Other,
         };
     }
@@ -156,7 +155,8 @@ impl Request {
         }
         let now = host.now();
         self.turn = TurnState::None;
-        host.admission(|admission| admission.finish(turn, used, now));
+        let delay = host.quorum_delay();
+        host.admission(|admission| admission.finish(turn, used, delay, now));
     }
 
     /// Leaves the backlog, or returns the turn of an attempt that is abandoned.
@@ -169,8 +169,8 @@ impl Request {
             }
             TurnState::Held { turn, .. } => {
                 let now = host.now();
-                let used = wasted(host);
-                host.admission(|admission| admission.finish(turn, used, now));
+                let delay = host.quorum_delay();
+                host.admission(|admission| admission.finish(turn, Use::Wasted, delay, now));
             }
         }
     }

@@ -171,11 +171,6 @@ async fn queries_do_not_flood_the_nodes() {
     survives_a_flood(ms(200), async |redlock, key| drop(redlock.inspect_permits(key).await)).await;
     survives_a_flood(ms(200), async |redlock, _| drop(redlock.election("e").leader().await)).await;
     survives_a_flood(ms(200), async |redlock, key| drop(redlock.history(key).await)).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn jobs_do_not_flood_the_nodes() {
-    survives_a_flood(ms(200), async |redlock, key| drop(redlock.lock(key).begin_once("p", TTL).await)).await;
     survives_a_flood(ms(200), async |redlock, key| {
         drop(redlock.lock(key).once_per("p", TTL).success().await)
     })
@@ -207,7 +202,7 @@ async fn a_query_that_gets_no_turn_says_so_and_does_not_call_the_key_free() {
     assert!(answered.len() > 1_000 && answered.iter().all(|leader| matches!(leader, Ok(Some(_)))));
     assert!(!refused.is_empty());
     for error in refused.into_iter().filter_map(Result::err) {
-        assert!(format!("{error:#}").contains("too many requests waiting"), "{error:#}");
+        assert!(error.to_string().contains("overloaded"), "{error:#}");
     }
 }
 
@@ -217,6 +212,79 @@ async fn callers_that_cancel_before_the_reply_do_not_cap_a_distant_client() {
     let patience = |key| if scatter(key).is_multiple_of(2) { ms(50) } else { SECOND };
     let served = offer(2_000, 4, |key| cycle(clients[0].lock(format!("k{key}")), patience(key))).await;
     assert!(served[1..].iter().all(|count| *count >= 900), "{served:?}");
+}
+
+/// These have no error for it, so a refusal would look like a free key or a job that never ran.
+#[tokio::test(start_paused = true)]
+async fn inspect_and_success_wait_for_their_turn() {
+    let (_cluster, redlock) = weak_nodes().await;
+    let _held = redlock.lock("k").keep_alive().await.unwrap();
+    assert!(redlock.lock("job").once("p", 100 * TTL, async |_| Ok::<_, ()>(())).await.is_ok());
+    let ask = |call: usize, redlock: Redlock| async move {
+        if call.is_multiple_of(2) {
+            redlock.inspect("k").await.unwrap().holder().is_some()
+        } else {
+            redlock.lock("job").once_per("p", 100 * TTL).success().await.is_some()
+        }
+    };
+    let queries: JoinSet<_> = (0..4_000).map(|call| ask(call, redlock.clone())).collect();
+    assert!(queries.join_all().await.iter().all(|is_found| *is_found));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fleet_is_served_at_capacity_and_keeps_its_locks() {
+    for (wait, patience) in [(TTL, ms(500)), (ms(500), TTL), (TTL, TTL)] {
+        let (_cluster, clients) = nodes(20, ms(1), ms(1)).await;
+        let held = clients[0].lock("held").ttl(2 * SECOND).keep_alive().await.unwrap();
+        let call =
+            |key: usize| cycle(clients[scatter(key) % 20].lock(format!("k{key}")).wait(wait), patience);
+        let served = offer(1_000, 8, call).await;
+        assert!(held.is_valid() && served[2..].iter().all(|count| *count >= 450), "{served:?} of 500");
+    }
+}
+
+/// A job that is done needs no lock, so only its first read can be limited.
+#[tokio::test(start_paused = true)]
+async fn a_job_that_is_done_does_not_flood_the_nodes() {
+    survives_a_flood(TTL, async |redlock, key| {
+        if key != "f0" {
+            sleep(ms(100)).await;
+        }
+        drop(timeout(ms(200), redlock.lock("job").once("p", TTL, async |_| Ok::<_, ()>(()))).await);
+    })
+    .await;
+}
+
+/// Most of a job's commands follow its attempt.
+#[tokio::test(start_paused = true)]
+async fn too_many_jobs_cost_no_held_lock_and_no_record() {
+    let (_cluster, clients) = nodes(1, ms(1), ms(2)).await;
+    let held = clients[0].lock("held").ttl(4 * SECOND).keep_alive().await.unwrap();
+    let job = |key| {
+        let ran =
+            clients[0].lock(format!("k{key}")).wait(ms(500)).once("p", 100 * TTL, async |_| Ok::<_, ()>(()));
+        ran.map(|ran| matches!(ran, Ok(redquorum::Once::Ran { recorded: true, .. })))
+    };
+    let served = offer(400, 15, job).await;
+    assert!(held.is_valid() && served[5..].iter().sum::<u32>() >= 200, "{served:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quorum_that_needs_a_distant_node_is_not_mistaken_for_congestion() {
+    let (cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
+    cluster.node(2).delay(ms(180));
+    let load = offer(100, 4, |key| cycle(clients[0].lock(format!("k{key}")), ms(300)));
+    let (served, ()) = tokio::join!(load, sleep(SECOND).map(|()| cluster.node(0).crash()));
+    assert!(served[2..].iter().all(|count| *count >= 98), "{served:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rate_returns_after_all_nodes_have_become_distant() {
+    let (cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
+    let load = offer(200, 9, |key| cycle(clients[0].lock(format!("k{key}")), SECOND));
+    let move_away = |()| cluster.nodes().iter().for_each(|node| node.delay(ms(180)));
+    let (served, ()) = tokio::join!(load, sleep(SECOND).map(move_away));
+    assert!(served[7..].iter().all(|count| *count >= 195), "{served:?}");
 }
 
 #[tokio::test(start_paused = true)]

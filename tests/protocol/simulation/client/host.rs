@@ -1,6 +1,8 @@
 //! A simulated client as the `Host` of a task's `Request`. It decides nothing, and records what the invariants need.
 
-use redquorum::protocol::admission::Admission;
+use std::time::Duration;
+
+use redquorum::protocol::admission::{Admission, QuorumDelay};
 use redquorum::protocol::lease::{Lease, Options};
 use redquorum::protocol::message::{
     ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Place,
@@ -242,6 +244,15 @@ impl Host for Actor<'_> {
 
     fn slowest(&self) -> RoundTrip {
         RoundTrip::default()
+    }
+
+    /// Simulated nodes never saturate, so a history with overload reports congestion in every fourth second.
+    fn quorum_delay(&self) -> Option<QuorumDelay> {
+        self.world.plan.attempt_limit?;
+        let shortest = Duration::from_nanos(2 * self.world.plan.latency);
+        let is_congested = !self.world.healed && Duration::from_nanos(self.world.now).as_secs() % 4 == 1;
+        let latest = if is_congested { 2 * shortest + Duration::from_millis(100) } else { shortest };
+        Some(QuorumDelay { latest, shortest })
     }
 
     fn slow_nodes(&self) -> NodeSet {

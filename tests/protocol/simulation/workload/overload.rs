@@ -137,8 +137,8 @@ impl World {
             let admission = &self.clients[client].admission;
             let is_stopped = self.clients[client].dead || self.clients[client].paused_until >= self.now;
             let is_on_time = self.clients[client].admission_timer >= self.now;
-            let awaits_wasted_turn = admission.has_wasted_turns() && is_on_time;
-            if admission.backlog() == 0 || is_stopped || awaits_wasted_turn {
+            let awaits_replies = admission.has_unanswered_turns() && is_on_time;
+            if admission.backlog() == 0 || is_stopped || awaits_replies {
                 continue;
             }
             let is_busy = |task: &Task| {
