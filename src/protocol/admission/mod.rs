@@ -137,9 +137,8 @@ impl Admission {
         if !is_deferred && self.has_room() {
             return Ok(self.turn(demand));
         }
-        Err(self
-            .tickets
-            .add(demand, if is_deferred { State::Deferred } else { State::Waiting { since: now } }))
+        let state = if is_deferred { State::Deferred } else { State::Waiting { since: now } };
+        Err(self.tickets.add(demand, state))
     }
 
     /// The ticket's turn, once it has come.
@@ -166,7 +165,7 @@ impl Admission {
         if let Some(delay) = delay {
             // The first turns of a burst began alone, but the delay is that of the whole burst.
             let load = turn.load.max(self.load().saturating_sub(turn.attempts));
-            self.brake.handle_delay(delay, Turn { load, ..turn }, matches!(used, Use::Answered(_)), now);
+            self.brake.handle_delay(delay, Turn { load, ..turn }, self.backlog() > 0, now);
         }
         match used {
             Use::Answered(took) => {
@@ -182,7 +181,9 @@ impl Admission {
                 self.free_after(delay, turn, now);
             }
             // Entering a queue adds to the congestion too.
-            Use::Recovered | Use::Other if self.is_braking() => self.free_after(delay, turn, now),
+            Use::Recovered | Use::Other if delay.is_some() && self.brake.limit().is_some() => {
+                self.free_after(delay, turn, now)
+            }
             Use::Recovered | Use::Other => self.free(turn),
         }
         if matches!(used, Use::Answered(_) | Use::Recovered) {
@@ -233,7 +234,8 @@ impl Admission {
     /// When a turn can next become free by itself, if any request waits.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let end = Instant::from_nanos(self.period.saturating_add(1).saturating_mul(PERIOD.as_nanos() as u64));
-        let due = self.unanswered.front().map_or(end, |(until, _)| end.min(*until));
+        let answered = self.unanswered.front().map_or(end, |(until, _)| *until);
+        let due = end.min(answered).min(self.brake.paused_until.unwrap_or(end));
         (self.backlog() > 0 || self.tickets.oldest_deferred().is_some()).then_some(due)
     }
 
@@ -248,8 +250,8 @@ impl Admission {
     }
 
     /// Whether the nodes were congested a moment ago.
-    pub fn is_braking(&self) -> bool {
-        self.brake.limit().is_some()
+    pub fn has_seen_congestion(&self, now: Instant) -> bool {
+        self.brake.has_seen_congestion(now)
     }
 
     /// Whether a turn that was returned before its replies still counts as in flight.

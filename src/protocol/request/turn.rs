@@ -118,7 +118,7 @@ impl Request {
         let may_vote = |node: &NodeId| host.eligibility(*node).is_some_and(|it| it.remaining(now).is_none());
         let is_outage = self.follows_outage() || !quorum.is_reached_by(usable.filter(may_vote).collect());
         // Congested nodes look like an outage, which such attempts would keep going.
-        if is_outage && !host.admission(|admission| admission.is_braking()) {
+        if is_outage && !host.admission(|admission| admission.has_seen_congestion(now)) {
             return true;
         }
         let mut round = Round::new(quorum, now);

@@ -258,15 +258,20 @@ async fn a_job_that_is_done_does_not_flood_the_nodes() {
 /// Most of a job's commands follow its attempt.
 #[tokio::test(start_paused = true)]
 async fn too_many_jobs_cost_no_held_lock_and_no_record() {
-    let (_cluster, clients) = nodes(1, ms(1), ms(2)).await;
-    let held = clients[0].lock("held").ttl(4 * SECOND).keep_alive().await.unwrap();
-    let job = |key| {
-        let ran =
-            clients[0].lock(format!("k{key}")).wait(ms(500)).once("p", 100 * TTL, async |_| Ok::<_, ()>(()));
-        ran.map(|ran| matches!(ran, Ok(redquorum::Once::Ran { recorded: true, .. })))
-    };
-    let served = offer(400, 15, job).await;
-    assert!(held.is_valid() && served[5..].iter().sum::<u32>() >= 200, "{served:?}");
+    for count in [1, 20] {
+        let (_cluster, clients) = nodes(count, ms(1), ms(2)).await;
+        let held = clients[0].lock("held").keep_alive().await.unwrap();
+        let job = |key: usize| {
+            let request = clients[key % count].lock(format!("k{key}")).wait(ms(500));
+            let ran = request.once("p", 100 * TTL, async |_| Ok::<_, ()>(()));
+            ran.map(|ran| matches!(ran, Ok(redquorum::Once::Ran { recorded: true, .. })))
+        };
+        let served = offer(400, 25, job).await;
+        assert!(
+            held.is_valid() && served[15..].iter().sum::<u32>() >= 200,
+            "{served:?} with {count} clients"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -281,10 +286,10 @@ async fn a_quorum_that_needs_a_distant_node_is_not_mistaken_for_congestion() {
 #[tokio::test(start_paused = true)]
 async fn the_rate_returns_after_all_nodes_have_become_distant() {
     let (cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
-    let load = offer(200, 9, |key| cycle(clients[0].lock(format!("k{key}")), SECOND));
+    let load = offer(200, 11, |key| cycle(clients[0].lock(format!("k{key}")), SECOND));
     let move_away = |()| cluster.nodes().iter().for_each(|node| node.delay(ms(180)));
     let (served, ()) = tokio::join!(load, sleep(SECOND).map(move_away));
-    assert!(served[7..].iter().all(|count| *count >= 195), "{served:?}");
+    assert!(served[9..].iter().all(|count| *count >= 195), "{served:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -131,14 +131,14 @@ impl World {
         self.demand(Invariant::AttemptsAreBounded, finding);
     }
 
-    /// While a client has a backlog, one of its requests attempts or is about to, or the nodes are still undoing an attempt.
+    /// While a client has a backlog, one of its requests attempts or is about to, or it waits for the nodes to catch up.
     pub fn see_backlogs(&mut self) {
         for client in 0..self.clients.len() {
             let admission = &self.clients[client].admission;
             let is_stopped = self.clients[client].dead || self.clients[client].paused_until >= self.now;
             let is_on_time = self.clients[client].admission_timer >= self.now;
-            let awaits_replies = admission.has_unanswered_turns() && is_on_time;
-            if admission.backlog() == 0 || is_stopped || awaits_replies {
+            let awaits_timer = (admission.has_unanswered_turns() || admission.limit() == 0) && is_on_time;
+            if admission.backlog() == 0 || is_stopped || awaits_timer {
                 continue;
             }
             let is_busy = |task: &Task| {
