@@ -64,10 +64,6 @@ impl Brake {
         let tolerated = at_best.saturating_add(at_best / 2).saturating_add(CONGESTION);
         let previous = std::mem::replace(&mut self.latest, delay.latest);
         if delay.latest <= tolerated {
-            // Ending it beside a backlog would flood the nodes again.
-            self.applied.take_if(|applied| {
-                applied.until <= now && (!has_backlog || applied.quarters >= 4 * MAX_ATTEMPTS)
-            });
             if let Some(applied) = &mut self.applied {
                 applied.quarters = applied.quarters.saturating_add(turn.attempts);
                 applied.in_vain_since = None;
@@ -96,7 +92,10 @@ impl Brake {
         }
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Instant) {
+    pub(super) fn handle_timeout(&mut self, has_backlog: bool, now: Instant) {
+        // Ending it beside a backlog would flood the nodes again.
+        let is_needed = |applied: &Applied| has_backlog && applied.quarters < 4 * MAX_ATTEMPTS;
+        self.applied.take_if(|applied| applied.until <= now && !is_needed(applied));
         self.paused_until.take_if(|until| *until <= now);
     }
 }

@@ -196,7 +196,7 @@ impl Admission {
 
     /// Starts a new period if one is due, and admits the requests for which there is room.
     pub fn handle_timeout(&mut self, now: Instant) {
-        self.brake.handle_timeout(now);
+        self.brake.handle_timeout(self.backlog() > 0, now);
         let period = now.as_nanos() / PERIOD.as_nanos() as u64;
         if period > self.period {
             let in_flight = std::mem::take(&mut self.in_flight);

@@ -144,14 +144,15 @@ fn congestion_brakes_a_burst_in_proportion_and_only_for_a_while() {
     assert_eq!([finish(0, 100), finish(1, 500), finish(2, 100_000)], [512, 100, 1]);
     assert_eq!([3, 4, 5, 6].map(|turn| finish(turn, 250)), [1, 1, 1, 2]);
 
-    let quick = Some(QuorumDelay { latest: ms(100), shortest: ms(100) });
-    let entries: Vec<_> = (0..4).map(|key| admission.enter(demand(key), at(2_200))).collect();
-    admission.finish(entries[0].unwrap(), Use::Answered(ms(100)), quick, at(2_300));
+    let waiting = [0, 1].map(|key| admission.enter(demand(key), at(200)).unwrap_err());
+    admission.handle_timeout(at(2_200));
     assert_eq!(admission.limit(), 2, "it stays while requests wait");
+    assert!(waiting.iter().all(|ticket| admission.is_admitted(*ticket)));
 
-    admission.leave(entries[3].unwrap_err(), at(2_300));
-    admission.finish(entries[1].unwrap(), Use::Answered(ms(100)), quick, at(2_300));
-    assert_eq!(admission.limit(), 512);
+    assert!(
+        (0..512).all(|key| admission.enter(demand(key), at(60_000)).is_ok()),
+        "a later burst is not braked"
+    );
 }
 
 /// Runs a saturated client for twenty round trips, on nodes at this distance that serve `per_second` attempts.
