@@ -105,9 +105,16 @@ pub mod fixed_timeout {
     }
 }
 
+/// Waits for the nodes that `build` did not wait for. A node's vote may be known before its handshake has ended.
+pub async fn all_connected(redlock: &Redlock) {
+    let are_up = || redlock.nodes().iter().all(|node| node.health == redquorum::Health::Up);
+    eventually(SOON, "every node is connected", are_up).await;
+}
+
 /// A lock that every node has. A lock may be held while its request is still on the way to some nodes. Such a node would
 /// give its vote to the next client that asks, and that client would not wait in the queue.
 pub async fn held_on_all(redlock: &Redlock, key: &str) -> LockGuard {
+    all_connected(redlock).await;
     let guard = redlock.acquire(key).await.expect("free");
     let carried = || guard.report().granted() == guard.report().nodes().len();
     eventually(SOON, "every node carries the lock", carried).await;

@@ -106,6 +106,7 @@ async fn acquire_sleeps_until_the_restart_delay_ends() {
     let started = Instant::now();
     let cluster = ServerSet::just_started(3);
     let redlock = client(&cluster).await;
+    clients::all_connected(&redlock).await;
 
     let (once, took) = timed(redlock.try_acquire("k")).await;
     let (short, short_took) = timed(redlock.lock("k").wait(ms(100))).await;
