@@ -602,6 +602,12 @@ pub fn script_command(operations: &[Operation]) -> Vec<Vec<u8>> {
     crate::node::redis::script_command(operations)
 }
 
+/// A Lua file as it appears in a [`script_command`]. Not part of the stable API.
+#[doc(hidden)]
+pub fn script_text(file: &str) -> String {
+    crate::node::redis::compact(file)
+}
+
 /// Decodes one operation's reply to a [`script_command`]. Not part of the stable API.
 #[doc(hidden)]
 pub fn script_reply(operation: &Operation, answer: redis::Value) -> Reply {

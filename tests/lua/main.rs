@@ -29,6 +29,7 @@ use equivalent::EQUIVALENT;
 use harness::Server;
 use history::History;
 use mutants::{Change, changes};
+use redquorum::testing::script_text;
 use runner::{Bench, Digests};
 
 /// Enough histories to notice every change that can be noticed.
@@ -88,7 +89,7 @@ fn scripts_match_the_in_memory_store() {
     let histories = histories(&server, harness::repeats(300, HISTORIES));
     let scripts = scripts(&histories);
     for File { name, text } in files() {
-        let used = scripts.iter().any(|script| String::from_utf8_lossy(script).contains(&text));
+        let used = scripts.iter().any(|script| String::from_utf8_lossy(script).contains(&script_text(&text)));
         assert!(used, "{name} is in no script that a history runs");
     }
     let digests = load(&mut bench, &scripts);
@@ -210,7 +211,13 @@ fn fates(
             let index = next.fetch_add(1, Ordering::SeqCst);
             let Some((name, change)) = all.get(index) else { return };
             let file = files.iter().find(|file| file.name == *name).expect("the file of a change");
-            let fate = fate(&mut bench, histories, &as_they_are, &file.text, &change.text);
+            let fate = fate(
+                &mut bench,
+                histories,
+                &as_they_are,
+                &script_text(&file.text),
+                &script_text(&change.text),
+            );
             found.lock().expect("no panic of another thread").push((index, fate));
         }
     };

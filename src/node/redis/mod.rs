@@ -44,6 +44,8 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::command::batch::MAX_BATCH;
 #[cfg(feature = "testing")]
+pub(crate) use self::command::compact;
+#[cfg(feature = "testing")]
 use self::command::{Form, batch::Batch};
 pub(crate) use self::connect::diagnostic_connection;
 pub(crate) use self::failure::REJECTED;

@@ -47,7 +47,7 @@ impl Batch {
             Self::Extensions => &EXTEND,
         };
         let mut cmd = Cmd::with_capacity(3 * operations.len() + 5, 96 * (operations.len() + 1));
-        cmd.arg(if is_loaded { ("EVALSHA", source.digest.as_str()) } else { ("EVAL", source.code) });
+        cmd.arg(if is_loaded { ("EVALSHA", source.digest.as_str()) } else { ("EVAL", source.code.as_str()) });
         if matches!(self, Self::Extensions | Self::PlainExtensions) {
             extension_arguments(&mut cmd, operations, prefix);
             return cmd;

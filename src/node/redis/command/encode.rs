@@ -56,7 +56,7 @@ pub(crate) fn encode(cmd: &mut Cmd, operation: &Operation, form: Form, prefix: &
             if let Some(source) = source(operation) {
                 match form {
                     Form::Digest => cmd.arg("EVALSHA").arg(source.digest.as_str()),
-                    _ => cmd.arg("EVAL").arg(source.code),
+                    _ => cmd.arg("EVAL").arg(&source.code),
                 };
             }
             script_arguments(cmd, operation, &owner, prefix);
@@ -116,7 +116,7 @@ fn encode_delete(cmd: &mut Cmd, native: NativeDelete, key: &[u8], value: &[u8]) 
 
 /// Encodes a compare-and-delete as an `EVAL` of the release script.
 fn encode_script_delete(cmd: &mut Cmd, key: &[u8], value: &[u8]) {
-    cmd.arg("EVAL").arg(RELEASE.code).arg(1).arg(key).arg(value);
+    cmd.arg("EVAL").arg(&RELEASE.code).arg(1).arg(key).arg(value);
 }
 
 /// The command that deletes `key` if it has `value`: native for [`Form::Delete`], and by script

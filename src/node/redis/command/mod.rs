@@ -21,4 +21,6 @@ pub(super) use self::encode::{
     add_rest, delete_if, digest, encode, expire_new_counter, holder_probe, script_probes, with_room_for,
 };
 pub(super) use self::form::{Form, form, other_form, release_alone, without_scripts};
+#[cfg(feature = "testing")]
+pub(crate) use self::scripts::compact;
 pub(super) use self::scripts::{release_probes, sources};

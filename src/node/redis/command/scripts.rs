@@ -59,14 +59,21 @@ pub(super) static SCAN: LazyLock<Source> = script!("primitives/scan");
 
 /// A script and its digest.
 pub(super) struct Source {
-    pub(super) code: &'static str,
+    pub(super) code: String,
     pub(super) digest: String,
 }
 
 impl Source {
-    pub(super) fn new(code: &'static str) -> Self {
-        Self { code, digest: Script::new(code).get_hash().to_owned() }
+    pub(super) fn new(text: &str) -> Self {
+        let code = compact(text);
+        Self { digest: Script::new(&code).get_hash().to_owned(), code }
     }
+}
+
+/// Removes indentation and comment lines, which halves what each client uploads to a new server. Line numbers stay.
+pub(crate) fn compact(text: &str) -> String {
+    let lines = text.lines().map(str::trim_start);
+    lines.flat_map(|line| [if line.starts_with("--") { "" } else { line }, "\n"]).collect()
 }
 
 /// The scripts of all releases except [`RELEASE`], which the permission check sends as text.
@@ -79,7 +86,7 @@ fn releases() -> [&'static Source; 4] {
 /// guard cannot resend one after `NOSCRIPT`.
 pub(crate) fn sources() -> impl Iterator<Item = &'static str> {
     let others: [&Source; 7] = [&RELEASE, &CLAIM, &FENCED_CLAIM, &RAISE, &EXTEND, &QUEUE, &INSPECT];
-    releases().into_iter().chain(others).map(|source| source.code)
+    releases().into_iter().chain(others).map(|source| source.code.as_str())
 }
 
 /// Commands that fail with `NOSCRIPT` if a release script is not cached. They do nothing, since the

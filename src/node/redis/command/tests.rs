@@ -406,3 +406,14 @@ fn server_messages_are_one_short_line() {
     assert!(message.len() < 300 && !message.chars().any(char::is_control), "{message}");
     assert!(message.starts_with("ERR \\u{1b}[31m\\r\\nsecond line"), "{message}");
 }
+
+/// Every client uploads these to a new server, all at once after a failover.
+#[test]
+fn the_preloaded_scripts_are_small_and_keep_their_line_numbers() {
+    assert_eq!(
+        scripts::compact("-- Why.\nif a then\n    -- Why.\n    b('--')\n"),
+        "\nif a then\n\nb('--')\n"
+    );
+    let bytes: usize = sources().map(str::len).sum();
+    assert!(bytes < 40_000, "{bytes}");
+}
