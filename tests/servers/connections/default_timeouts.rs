@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clients::{SOON, held_on_all, keys_left, ms};
+use clients::{SOON, all_connected, held_on_all, keys_left, ms};
 use harness::{Mode, Proxy, ServerSet, eventually};
 use redquorum::{AcquireError, BuildError, Health, Redlock, RedlockBuilder};
 
@@ -21,8 +21,7 @@ fn distant(cluster: &ServerSet, round_trips: &[u64]) -> Vec<Proxy> {
 
 async fn all_up(builder: RedlockBuilder) -> Redlock {
     let redlock = builder.build().await.expect("connected");
-    let up = || redlock.nodes().iter().all(|node| node.health == Health::Up);
-    eventually(SOON, "all nodes are connected", up).await;
+    all_connected(&redlock).await;
     redlock
 }
 
