@@ -37,7 +37,8 @@ macro_rules! document {
         /// [design.md#2-rules]: crate::docs::design#2-rules
         /// [design/admission.md]: crate::docs::design::admission
         /// [design/admission.md#the-backlogs-order]: crate::docs::design::admission#the-backlogs-order
-        /// [design/admission.md#the-brake]: crate::docs::design::admission#the-brake
+        /// [design/admission.md#congestion]: crate::docs::design::admission#congestion
+        /// [design/admission.md#the-proven-rate]: crate::docs::design::admission#the-proven-rate
         /// [design/connections.md]: crate::docs::design::connections
         /// [design/data-loss.md]: crate::docs::design::data_loss
         /// [design/fencing.md]: crate::docs::design::fencing
@@ -49,6 +50,7 @@ macro_rules! document {
         /// [design/primitives.md]: crate::docs::design::primitives
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
         /// [design/waiting.md]: crate::docs::design::waiting
+        /// [design/waiting.md#bursts]: crate::docs::design::waiting#bursts
         /// [design/waiting.md#callers-that-give-up]: crate::docs::design::waiting#callers-that-give-up
         /// [design/wire.md]: crate::docs::design::wire
         /// [errors.md]: crate::docs::errors

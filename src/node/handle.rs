@@ -15,6 +15,7 @@ use futures::task::AtomicWaker;
 
 use crate::metrics;
 use crate::protocol::answer::Answer;
+use crate::protocol::delay::{Delay, ShortestDelay};
 use crate::protocol::in_doubt::Cleanup;
 use crate::protocol::message::{CallId, ConnectionId, NotSent, Operation, Reply, ServerMessage, Unknown};
 use crate::protocol::quorum::NodeId;
@@ -152,6 +153,7 @@ pub(crate) struct Inbox {
     connections: u64,
     /// When the round-trip time was last sampled.
     sampled: Instant,
+    shortest: ShortestDelay,
 }
 
 /// An admitted call, which gets exactly one reply. Dropping it replies [`Reply::Unknown`].
@@ -197,7 +199,16 @@ pub(crate) fn node(
     });
     let (sender, queue) = mpsc::unbounded_channel();
     let node = Node { admission: admission.clone(), queue: sender };
-    (node, Inbox { admission, queue, connections: 0, sampled: Instant::default() })
+    (
+        node,
+        Inbox {
+            admission,
+            queue,
+            connections: 0,
+            sampled: Instant::default(),
+            shortest: ShortestDelay::default(),
+        },
+    )
 }
 
 impl Node {
@@ -271,13 +282,16 @@ impl Node {
         self.admission.open_calls.0.load(Ordering::SeqCst) == 0
     }
 
-    /// How long the latest reply took. Unlike the smoothed estimate, this shows at once that calls are piling up.
-    pub(crate) fn latest_round_trip(&self) -> Option<Duration> {
-        self.admission.latest_round_trip.get()
+    /// Unlike the smoothed round trip, this shows at once that calls are piling up. `None` before the first reply.
+    pub(crate) fn delay(&self) -> Option<Delay> {
+        let Admission { latest_round_trip, shortest_round_trip, .. } = &*self.admission;
+        Some(Delay { latest: latest_round_trip.get()?, shortest: shortest_round_trip.get()? })
     }
 
-    pub(crate) fn shortest_round_trip(&self) -> Option<Duration> {
-        self.admission.shortest_round_trip.get()
+    /// See [`Delay::lags`].
+    pub(crate) fn lags(&self, quorum: impl FnOnce() -> Option<Delay>) -> bool {
+        let open_calls = self.admission.open_calls.0.load(Ordering::Relaxed);
+        self.delay().is_some_and(|delay| delay.lags(open_calls, quorum))
     }
 
     /// The node's name, which is the same for all clients; `None` before the first connection.
@@ -388,11 +402,14 @@ impl Inbox {
             self.sampled = now;
             self.admission.node_table.note_round_trip(self.admission.id, round_trip);
         }
-        self.admission.latest_round_trip.set(round_trip);
-        if self.admission.shortest_round_trip.get().is_none_or(|shortest| round_trip < shortest) {
-            self.admission.shortest_round_trip.set(round_trip);
-        }
+        self.note_delay(round_trip, now);
         metrics::round_trip(&self.admission.address, round_trip);
+    }
+
+    /// Records how long a call took for [`Node::delay`] only.
+    pub(crate) fn note_delay(&mut self, took: Duration, now: Instant) {
+        self.admission.latest_round_trip.set(took);
+        self.admission.shortest_round_trip.set(self.shortest.handle_reply(took, now));
     }
 
     /// The node's round-trip estimate.

@@ -9,6 +9,7 @@
 pub mod admission;
 pub mod answer;
 pub mod backoff;
+pub mod delay;
 pub mod fencing;
 #[cfg(test)]
 pub(crate) mod fixtures;

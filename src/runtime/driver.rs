@@ -21,7 +21,7 @@ use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
 use crate::protocol::lease::{End, Event, Lease, NotExtended};
-use crate::protocol::message::Operation;
+use crate::protocol::message::{NotSent, Operation};
 use crate::protocol::obstacle::Obstacle;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::round::{Round, Verdict};
@@ -323,7 +323,11 @@ impl Driver {
                 self.listening.get_or_insert_with(listen);
             }
             let cleanup = send.cleanup.map(Box::new);
-            let admitted = node.send(Outgoing { operation, cleanup, mailbox, call: send.call });
+            let admitted = if self.lease.is_attempt(&operation) && node.lags(|| self.shared.quorum_delay()) {
+                Err(NotSent::Backlog)
+            } else {
+                node.send(Outgoing { operation, cleanup, mailbox, call: send.call })
+            };
             self.open_calls += u32::from(admitted.is_ok());
             let now = *now.get_or_insert_with(|| self.shared.clock.now());
             self.lease.handle_sent(send.node, send.call, admitted, now);

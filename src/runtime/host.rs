@@ -16,7 +16,8 @@ use super::shared::{Counted, Shared};
 use super::timer::Timer;
 use crate::metrics;
 use crate::node::{Node, Outgoing, State};
-use crate::protocol::admission::{Admission, QuorumDelay, Ticket};
+use crate::protocol::admission::{Admission, Ticket};
+use crate::protocol::delay::Delay;
 use crate::protocol::fencing::Fence;
 use crate::protocol::lease::{Event, Lease, Options};
 use crate::protocol::message::{Auxiliary, ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
@@ -301,7 +302,11 @@ impl Host for RequestHost {
         self.shared.slowest()
     }
 
-    fn quorum_delay(&self) -> Option<QuorumDelay> {
+    fn delay(&self, node: NodeId) -> Option<Delay> {
+        self.node(node)?.delay()
+    }
+
+    fn quorum_delay(&self) -> Option<Delay> {
         self.shared.quorum_delay()
     }
 

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
+use crate::protocol::delay::Delay;
 use crate::protocol::in_doubt::{CleanupCounts, CleanupId, CleanupQueue};
 use crate::protocol::message::{CallId, ConnectionId, Reply};
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
@@ -104,6 +105,11 @@ fn take(queue: &mut CleanupQueue, wakeups: &Wakeups, notice: Notice, now: Instan
 }
 
 fn settle(queue: &mut CleanupQueue, nodes: &[Node], mailbox: &Arc<Mailbox>, now: Instant) {
+    for (index, node) in nodes.iter().enumerate() {
+        if node.delay().is_some_and(Delay::is_congested) {
+            queue.handle_congestion(NodeId::new(index));
+        }
+    }
     while let Some(settlement) = queue.poll_send(now) {
         let Some(node) = nodes.get(settlement.node.index()) else { continue };
         let request = Outgoing {

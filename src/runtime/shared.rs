@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::node::{Node, State};
-use crate::protocol::admission::QuorumDelay;
+use crate::protocol::delay::Delay;
 use crate::protocol::fencing;
 use crate::protocol::holder_view::HolderView;
 use crate::protocol::in_doubt::CleanupCounts;
@@ -104,20 +104,18 @@ impl Shared {
     }
 
     /// The delay of the quickest usable quorum. Failing that, suspect nodes count too, since they may only be congested.
-    pub(crate) fn quorum_delay(&self) -> Option<QuorumDelay> {
+    pub(crate) fn quorum_delay(&self) -> Option<Delay> {
         let mut nodes: NodeSet = self.quorum.all().filter(|node| self.is_usable(*node)).collect();
         if !self.quorum.is_reached_by(nodes) {
             nodes = nodes | self.quorum.all().filter(|node| self.is_suspect(*node)).collect();
         }
-        let of_quorum = |round_trip: fn(&Node) -> Option<Duration>| {
-            let mut trips: SmallVec<[_; 8]> =
-                nodes.filter_map(|node| Some((round_trip(self.nodes.get(node.index())?)?, node))).collect();
+        let of_quorum = |round_trip: fn(Delay) -> Duration| {
+            let mut trips: SmallVec<[_; 8]> = nodes
+                .filter_map(|node| Some((round_trip(self.nodes.get(node.index())?.delay()?), node)))
+                .collect();
             self.quorum.reached_at_in_place(NodeSet::EMPTY, &mut trips)
         };
-        Some(QuorumDelay {
-            latest: of_quorum(Node::latest_round_trip)?,
-            shortest: of_quorum(Node::shortest_round_trip)?,
-        })
+        Some(Delay { latest: of_quorum(|delay| delay.latest)?, shortest: of_quorum(|delay| delay.shortest)? })
     }
 
     /// The timeouts of a request that has no TTL of its own.

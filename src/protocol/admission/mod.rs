@@ -7,8 +7,8 @@
 //!
 //! Nothing here affects safety, since a lease starts only after its turn.
 
-mod brake;
 mod limit;
+mod proven_rate;
 #[cfg(test)]
 mod tests;
 mod tickets;
@@ -16,17 +16,17 @@ mod tickets;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use self::brake::Brake;
-pub use self::brake::QuorumDelay;
-use self::limit::{Limit, QUEUEING_ALLOWANCE};
+use self::limit::Limit;
 pub use self::limit::{MAX_ATTEMPTS, MIN_ATTEMPTS};
 use self::tickets::{Entry, State, Tickets};
 pub use self::tickets::{IDLE_CAPACITY, Ticket};
+use crate::protocol::delay::{Delay, QUEUEING_ALLOWANCE};
 use crate::protocol::time::Instant;
 
-/// Time is divided into periods of this length. A turn that is not returned lapses at the end of the next period, so that
-/// futures which are no longer polled cannot block the client.
+/// Time is divided into periods of this length, or of a longer round trip up to [`MAX_PERIOD`]. A turn that is not returned
+/// lapses at the end of the next period, so that futures which are no longer polled cannot block the client.
 pub const PERIOD: Duration = Duration::from_millis(250);
+const MAX_PERIOD: Duration = Duration::from_secs(1);
 
 /// How many retries after an outage may start in one period, while no attempt reaches a quorum.
 const RETRIES_PER_PERIOD: u32 = 128;
@@ -82,8 +82,9 @@ pub enum Use {
 #[derive(Clone, Debug)]
 pub struct Admission {
     limit: Limit,
-    brake: Brake,
     period: u64,
+    period_began: Instant,
+    period_length: Duration,
     /// The attempts in flight that were admitted in this period, and in the one before.
     in_flight: u32,
     earlier_in_flight: u32,
@@ -102,8 +103,9 @@ impl Default for Admission {
     fn default() -> Self {
         Self {
             limit: Limit::default(),
-            brake: Brake::default(),
             period: 0,
+            period_began: Instant::default(),
+            period_length: PERIOD,
             in_flight: 0,
             earlier_in_flight: 0,
             unanswered: VecDeque::new(),
@@ -161,19 +163,19 @@ impl Admission {
     }
 
     /// Returns a turn. `delay` is `None` while no quorum replies.
-    pub fn finish(&mut self, turn: Turn, used: Use, delay: Option<QuorumDelay>, now: Instant) {
-        if let Some(delay) = delay {
-            // The first turns of a burst began alone, but the delay is that of the whole burst.
-            let load = turn.load.max(self.load().saturating_sub(turn.attempts));
-            self.brake.handle_delay(delay, Turn { load, ..turn }, self.backlog() > 0, now);
-        }
-        match used {
-            Use::Answered(took) => {
-                self.limit.handle_answered(turn.attempts, turn.load, took);
-                self.free(turn);
+    pub fn finish(&mut self, turn: Turn, used: Use, delay: Option<Delay>, now: Instant) {
+        // The first turns of a burst began alone, but the delay is that of the whole burst.
+        let load = turn.load.max(self.load().saturating_sub(turn.attempts));
+        match delay {
+            Some(delay) => {
+                self.limit.handle_turn(Turn { load, ..turn }, used, delay, self.is_overloaded(now), now)
             }
+            None => self.limit.handle_turn_without_quorum(now),
+        }
+        self.period_length = delay.map_or(PERIOD, |delay| delay.latest.clamp(PERIOD, MAX_PERIOD));
+        match used {
+            Use::Answered(_) => self.free(turn),
             Use::Wasted => {
-                self.limit.handle_wasted(turn.attempts);
                 if turn.has_overtaken {
                     // The newest callers leave too soon, while the oldest has shown that it waits.
                     self.overtakes_left = 0;
@@ -181,7 +183,7 @@ impl Admission {
                 self.free_after(delay, turn, now);
             }
             // Entering a queue adds to the congestion too.
-            Use::Recovered | Use::Other if delay.is_some() && self.brake.limit().is_some() => {
+            Use::Recovered | Use::Other if delay.is_some() && self.limit.has_seen_congestion(now) => {
                 self.free_after(delay, turn, now)
             }
             Use::Recovered | Use::Other => self.free(turn),
@@ -196,12 +198,14 @@ impl Admission {
 
     /// Starts a new period if one is due, and admits the requests for which there is room.
     pub fn handle_timeout(&mut self, now: Instant) {
-        self.brake.handle_timeout(self.backlog() > 0, now);
-        let period = now.as_nanos() / PERIOD.as_nanos() as u64;
-        if period > self.period {
+        self.limit.handle_timeout(now);
+        let passed = now.since(self.period_began);
+        if passed >= self.period_length {
             let in_flight = std::mem::take(&mut self.in_flight);
-            self.earlier_in_flight = if period == self.period + 1 { in_flight } else { 0 };
-            self.period = period;
+            let is_next = passed < 2 * self.period_length;
+            self.earlier_in_flight = if is_next { in_flight } else { 0 };
+            self.period += if is_next { 1 } else { 2 };
+            self.period_began = now;
             self.retries_left = self.retries_per_period;
             while self.retries_left > 0
                 && let Some(retry) = self.tickets.oldest_deferred()
@@ -233,9 +237,9 @@ impl Admission {
 
     /// When a turn can next become free by itself, if any request waits.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let end = Instant::from_nanos(self.period.saturating_add(1).saturating_mul(PERIOD.as_nanos() as u64));
+        let end = self.period_began.after(self.period_length);
         let answered = self.unanswered.front().map_or(end, |(until, _)| *until);
-        let due = end.min(answered).min(self.brake.paused_until.unwrap_or(end));
+        let due = end.min(answered).min(self.limit.paused_until.unwrap_or(end));
         (self.backlog() > 0 || self.tickets.oldest_deferred().is_some()).then_some(due)
     }
 
@@ -251,7 +255,7 @@ impl Admission {
 
     /// Whether the nodes were congested a moment ago.
     pub fn has_seen_congestion(&self, now: Instant) -> bool {
-        self.brake.has_seen_congestion(now)
+        self.limit.has_seen_congestion(now)
     }
 
     /// Whether a turn that was returned before its replies still counts as in flight.
@@ -261,7 +265,7 @@ impl Admission {
 
     /// The most attempts in flight, at present.
     pub fn limit(&self) -> u32 {
-        self.limit.get().min(self.brake.limit().unwrap_or(u32::MAX))
+        self.limit.get()
     }
 
     /// See [`OVERLOADED_AFTER`].
@@ -285,8 +289,8 @@ impl Admission {
         turn
     }
 
-    fn free_after(&mut self, delay: Option<QuorumDelay>, turn: Turn, now: Instant) {
-        let round_trip = delay.map_or(Duration::ZERO, |delay| delay.latest.min(2 * PERIOD));
+    fn free_after(&mut self, delay: Option<Delay>, turn: Turn, now: Instant) {
+        let round_trip = delay.map_or(Duration::ZERO, |delay| delay.latest.min(MAX_PERIOD));
         self.unanswered.push_back((now.after(round_trip + QUEUEING_ALLOWANCE), turn));
     }
 

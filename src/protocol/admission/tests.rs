@@ -93,7 +93,7 @@ fn a_turn_that_is_not_returned_lapses() {
 fn a_wasted_attempt_keeps_its_turn_while_the_nodes_undo_it() {
     let mut admission = Admission::with_limit(1);
     let turn = admission.enter(demand(0), at(0)).unwrap();
-    admission.finish(turn, Use::Wasted, Some(QuorumDelay { latest: ms(40), shortest: ms(1) }), at(1));
+    admission.finish(turn, Use::Wasted, Some(Delay { latest: ms(40), shortest: ms(1) }), at(1));
     let ticket = admission.enter(demand(1), at(65)).unwrap_err();
     assert_eq!(admission.poll_timeout(), Some(at(66)));
 
@@ -133,35 +133,48 @@ fn retries_in_an_outage_are_rationed_until_a_quorum_answers() {
 }
 
 #[test]
-fn congestion_brakes_a_burst_in_proportion_and_only_for_a_while() {
+fn congestion_lowers_the_limit_in_proportion_and_only_for_a_while() {
     let mut admission = Admission::default();
     let turns: Vec<_> = (0..401).map(|key| admission.enter(demand(key), at(0)).unwrap()).collect();
     let mut finish = |turn: usize, latest| {
-        let delay = QuorumDelay { latest: ms(latest), shortest: ms(100) };
+        let delay = Delay { latest: ms(latest), shortest: ms(100) };
         admission.finish(turns[turn], Use::Answered(ms(100)), Some(delay), at(200));
         admission.limit()
     };
     assert_eq!([finish(0, 100), finish(1, 500), finish(2, 100_000)], [512, 100, 1]);
-    assert_eq!([3, 4, 5, 6].map(|turn| finish(turn, 250)), [1, 1, 1, 2]);
+    assert_eq!([3, 4, 5, 6].map(|turn| finish(turn, 100)), [1, 2, 2, 3]);
 
-    let waiting = [0, 1].map(|key| admission.enter(demand(key), at(200)).unwrap_err());
-    admission.handle_timeout(at(2_200));
-    assert_eq!(admission.limit(), 2, "it stays while requests wait");
-    assert!(waiting.iter().all(|ticket| admission.is_admitted(*ticket)));
+    admission.handle_timeout(at(10_000));
+    assert_eq!(admission.limit(), 3, "a silence may be an outage");
+    admission.handle_timeout(at(60_000));
+    assert_eq!(admission.limit(), 512);
+}
 
-    assert!(
-        (0..512).all(|key| admission.enter(demand(key), at(60_000)).is_ok()),
-        "a later burst is not braked"
-    );
+#[test]
+fn the_limit_starts_low_after_an_outage_but_not_in_a_new_client() {
+    let mut admission = Admission::default();
+    let mut finish = |used, delay| {
+        let turn = admission.enter(demand(0), at(0)).unwrap();
+        admission.finish(turn, used, delay, at(0));
+        admission.limit()
+    };
+    assert_eq!(finish(Use::Other, None), 512);
+    assert_eq!(finish(Use::Answered(ms(1)), Some(Delay { latest: ms(1), shortest: ms(1) })), 512);
+    assert_eq!(finish(Use::Other, None), 4);
+}
+
+/// Ends a turn beside so many others.
+fn end_turn(limit: &mut Limit, load: u32, used: Use, delay: Delay) {
+    limit.handle_turn(Turn { period: 0, attempts: 1, load, has_overtaken: false }, used, delay, true, at(0));
 }
 
 /// Runs a saturated client for twenty round trips, on nodes at this distance that serve `per_second` attempts.
-fn saturate(limit: &mut Limit, round_trip: Duration, per_second: u32) {
-    limit.handle_answered(1, 0, round_trip);
+fn saturate(limit: &mut Limit, shortest: Duration, per_second: u32) {
+    end_turn(limit, 0, Use::Answered(shortest), Delay { latest: shortest, shortest });
     for _ in 0..20 {
         let load = limit.get();
-        let took = round_trip.max(Duration::from_secs(1) * load / per_second);
-        (0..load).for_each(|_| limit.handle_answered(1, load - 1, took));
+        let latest = shortest.max(Duration::from_secs(1) * load / per_second);
+        (0..load).for_each(|_| end_turn(limit, load - 1, Use::Answered(latest), Delay { latest, shortest }));
     }
 }
 
@@ -174,6 +187,7 @@ fn the_limit_fills_a_long_round_trip_and_keeps_a_saturated_node_quick() {
     saturate(&mut limit, ms(100), 1_000_000);
     assert_eq!(limit.get(), MAX_ATTEMPTS);
 
-    limit.handle_wasted(MAX_ATTEMPTS);
+    (0..MAX_ATTEMPTS)
+        .for_each(|_| end_turn(&mut limit, 0, Use::Wasted, Delay { latest: ms(100), shortest: ms(100) }));
     assert_eq!(limit.get(), MIN_ATTEMPTS);
 }

@@ -13,9 +13,11 @@ use super::Cleanup;
 /// The most cleanups pending for one node. At about 100 bytes each, an unreachable node costs a client some 10 MB.
 pub const MAX_CLEANUPS_PER_NODE: usize = 65_536;
 
-/// The most retries in flight to one node: enough to clear a full queue in seconds, without flooding a node that has
-/// just returned.
+/// The most retries in flight to one node: enough to clear a full queue in seconds.
 pub const MAX_IN_FLIGHT: usize = 64;
+
+/// The limit after an outage or congestion, when every client has cleanups to send. It then grows by one with each reply.
+const FEW_IN_FLIGHT: usize = 2;
 
 /// The pause before a cleanup's second attempt. It doubles up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -84,6 +86,8 @@ struct NodeCleanups {
     due: BTreeSet<(Instant, CleanupId)>,
     ends: BTreeSet<(Instant, CleanupId)>,
     in_flight: usize,
+    /// How far the limit is below [`MAX_IN_FLIGHT`].
+    throttle: usize,
     /// Set while the node rejects calls: when to try it again with a single cleanup.
     blocked_until: Option<Instant>,
     /// The server is known to have closed all of this client's connections with an ID below this one. The time is when
@@ -95,6 +99,16 @@ struct NodeCleanups {
     last_activity: Instant,
     /// The longest [`Cleanup::key_lifetime`] among the cleanups added since this node's queue was last empty.
     longest_key_lifetime: Duration,
+}
+
+impl NodeCleanups {
+    fn has_room(&self) -> bool {
+        self.in_flight + self.throttle < MAX_IN_FLIGHT
+    }
+
+    fn slow_down(&mut self) {
+        self.throttle = MAX_IN_FLIGHT - FEW_IN_FLIGHT;
+    }
 }
 
 impl CleanupQueue {
@@ -130,6 +144,9 @@ impl CleanupQueue {
         }
         if reply.is_an_answer() {
             node.last_activity = now;
+            node.throttle = node.throttle.saturating_sub(1);
+        } else {
+            node.slow_down();
         }
         let blocked = match reply {
             // The node's send backlog is full. It drains within a few round trips, but no event signals that, so retry
@@ -165,6 +182,13 @@ impl CleanupQueue {
             node.due.remove(&(before, id));
         }
         node.due.insert((due, id));
+    }
+
+    /// The node is [congested](crate::protocol::delay::Delay::is_congested), so retries would delay its renewals.
+    pub fn handle_congestion(&mut self, node: NodeId) {
+        if let Some(cleanups) = self.nodes.get_mut(&node) {
+            cleanups.slow_down();
+        }
     }
 
     /// The node accepts calls again, so all its cleanups are due immediately.
@@ -220,7 +244,7 @@ impl CleanupQueue {
     pub fn poll_send(&mut self, now: Instant) -> Option<Settlement> {
         self.expire(now);
         let (id, node) = self.nodes.iter_mut().find_map(|(id, node)| {
-            if node.blocked_until.is_some_and(|until| now < until) || node.in_flight >= MAX_IN_FLIGHT {
+            if node.blocked_until.is_some_and(|until| now < until) || !node.has_room() {
                 return None;
             }
             let (due, cleanup) = *node.due.first()?;
@@ -240,7 +264,7 @@ impl CleanupQueue {
     /// When the next attempt is due or a cleanup expires.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let moments = self.nodes.values().filter_map(|node| {
-            let due = node.due.first().filter(|_| node.in_flight < MAX_IN_FLIGHT);
+            let due = node.due.first().filter(|_| node.has_room());
             let due = due.map(|(due, _)| node.blocked_until.unwrap_or_default().max(*due));
             let ends = node.ends.first().map(|(ends, _)| *ends);
             due.into_iter().chain(ends).min()

@@ -475,6 +475,24 @@ fn pending_and_in_flight_cleanups_are_bounded() {
 }
 
 #[test]
+fn cleanups_start_slowly_after_an_outage_and_stay_slow_on_a_congested_node() {
+    let (mut queue, node) = (CleanupQueue::default(), NodeId::new(0));
+    (0..100).for_each(|_| queue.push(cleanup(unanswered_set(), 0), at(0)));
+    let first = queue.poll_send(at(0)).unwrap();
+    queue.handle_reply(first.cleanup, C1, &Reply::NotSent(NotSent::Suspect), at(0));
+    queue.handle_usable(node, at(0));
+    let round_trip = |queue: &mut CleanupQueue| {
+        let sent: Vec<_> = std::iter::from_fn(|| queue.poll_send(at(0))).collect();
+        sent.iter().for_each(|settlement| queue.handle_reply(settlement.cleanup, C1, &Reply::Absent, at(0)));
+        sent.len()
+    };
+    assert_eq!([(); 3].map(|()| round_trip(&mut queue)), [2, 4, 8]);
+
+    queue.handle_congestion(node);
+    assert_eq!(round_trip(&mut queue), 2);
+}
+
+#[test]
 fn unknown_cleanups_and_nodes_are_ignored() {
     let mut queue = CleanupQueue::default();
     queue.handle_reply(CleanupId(7), C1, &Reply::Granted, at(0));

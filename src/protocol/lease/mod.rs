@@ -740,6 +740,11 @@ impl Lease {
         }
     }
 
+    /// Whether this operation of the lease asks for a new lock, and so is not needed to keep or release one.
+    pub fn is_attempt(&self, operation: &Operation) -> bool {
+        matches!(self.request, Purpose::Acquire(_)) && operation.creates()
+    }
+
     /// See [`Options::skipped`].
     fn waits_only_for_skipped_nodes(&self) -> bool {
         matches!(self.request, Purpose::Acquire(_))

@@ -1,6 +1,7 @@
 //! What a request needs from the client that runs it.
 
-use crate::protocol::admission::{Admission, QuorumDelay};
+use crate::protocol::admission::Admission;
+use crate::protocol::delay::Delay;
 use crate::protocol::lease::{Lease, Options};
 use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
@@ -50,8 +51,13 @@ pub trait Host: NodeStates {
     /// The round-trip estimate of the slowest usable node.
     fn slowest(&self) -> RoundTrip;
 
+    /// `None` before the node's first reply.
+    fn delay(&self, _node: NodeId) -> Option<Delay> {
+        None
+    }
+
     /// `None` while no quorum replies.
-    fn quorum_delay(&self) -> Option<QuorumDelay> {
+    fn quorum_delay(&self) -> Option<Delay> {
         None
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::spec::{Role, Spec};
 use super::{Host, Observation};
 use crate::protocol::answer::Answer;
+use crate::protocol::delay::Delay;
 use crate::protocol::lease::{Asking, Lease};
 use crate::protocol::message::{Key, Operation, Place};
 use crate::protocol::primitives::owner::OwnerKind;
@@ -79,8 +80,11 @@ impl Queued {
             let now = host.now();
             host.cohorts(|cohorts| cohorts.move_on(earlier, node, now));
             host.listen(owner, self.waiter.key(), node);
-            let at_once =
-                !self.waiter.wants_turn() || host.cohorts(|cohorts| cohorts.enter(owner, node, now));
+            let is_new = self.waiter.wants_turn() && self.waiter.is_new();
+            let at_once = host.cohorts(|cohorts| {
+                let is_deferred = cohorts.add_waiter(owner, node, is_new, now);
+                !is_deferred && (!self.waiter.wants_turn() || cohorts.enter(owner, node, now))
+            });
             self.waiter.supply(owner, !host.hears_wake_ups(node), at_once, now);
             self.send(host);
         }
@@ -125,6 +129,10 @@ impl Queued {
 
     pub(super) fn handle_reply(&mut self, answer: Answer, spec: &Spec, role: Role<'_>, host: &mut impl Host) {
         self.is_releasing &= answer.creates;
+        if host.delay(answer.node).is_some_and(Delay::is_slow) {
+            let now = host.now();
+            host.cohorts(|cohorts| cohorts.handle_slow_reply(now));
+        }
         self.refresh(spec, role, host);
         if let Some(took) = self.waiter.handle_reply(answer.call, answer.connection, answer.reply, host.now())
         {
@@ -221,10 +229,11 @@ impl Queued {
     /// Takes the waiter out of the queue. Returns whether the release of a reservation still awaits its reply.
     pub(super) fn give_up(&mut self, host: &mut impl Host) -> bool {
         let had_reservation = self.waiter.keeps_reservation();
-        self.waiter.give_up();
-        self.is_releasing |= self.send(host) && had_reservation;
         let owner = self.waiter.owner();
         let now = host.now();
+        host.cohorts(|cohorts| cohorts.make_room(&self.waiter, now));
+        self.waiter.give_up();
+        self.is_releasing |= self.send(host) && had_reservation;
         host.cohorts(|cohorts| cohorts.leave(owner, now));
         self.is_releasing
     }

@@ -6,6 +6,7 @@
 
 pub mod cohort;
 pub mod contended_keys;
+pub mod deferral;
 pub mod pacer;
 pub mod places;
 pub mod rank;

@@ -166,6 +166,11 @@ impl Waiter {
         self.score
     }
 
+    /// Whether the waiter has no position, and has not asked any node for one.
+    pub fn is_new(&self) -> bool {
+        self.score.is_none() && self.polls.latest == CallId::default()
+    }
+
     /// Declares that this waiter queues under a different key than it locks. That applies to a semaphore's waiter, and
     /// to a reader that queues at a read-write lock's gate. Such a waiter acquires its lock with a separate owner, so
     /// it must leave the queue explicitly even after it succeeds.

@@ -2,9 +2,11 @@
 
 mod blocking;
 mod common;
+mod congestion;
 mod election;
 mod holders;
 mod jobs;
+mod load;
 mod minority;
 mod multi;
 mod once;

@@ -1,6 +1,5 @@
 //! More requests than the nodes or a key can serve. Load is offered at a fixed rate, by callers that give up.
 
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
@@ -10,6 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::common::{Make, for_each_primitive};
+use super::load::{SECOND, cycle, nodes, offer, scatter, weak_nodes, work};
 use super::*;
 
 for_each_primitive!(
@@ -17,67 +17,6 @@ for_each_primitive!(
     a_hot_key_is_served_when_each_client_has_one_caller
     callers_with_different_waits_end_in_time_and_leave_no_place_asleep
 );
-
-const SECOND: Duration = ms(1_000);
-
-/// Three nodes at this distance that take this long for each request, and clients with default settings.
-async fn nodes(clients: usize, distance: Duration, spacing: Duration) -> (MemoryCluster, Vec<Redlock>) {
-    let cluster = MemoryCluster::new(3);
-    let clients =
-        futures::future::try_join_all((0..clients).map(|_| cluster.builder().build())).await.unwrap();
-    for node in cluster.nodes() {
-        node.delay(distance);
-        node.space_requests(spacing);
-    }
-    (cluster, clients)
-}
-
-/// Nodes that serve 1,000 locks a second.
-async fn weak_nodes() -> (MemoryCluster, Redlock) {
-    let (cluster, mut clients) = nodes(1, ms(1), Duration::from_micros(500)).await;
-    (cluster, clients.remove(0))
-}
-
-/// Starts `rate` calls a second. Returns how many succeeded in each second.
-async fn offer<F>(rate: u32, seconds: u32, call: impl Fn(usize) -> F) -> Vec<u32>
-where
-    F: Future<Output = bool> + Send + 'static,
-{
-    let (began, mut calls) = (Instant::now(), JoinSet::new());
-    let served: Arc<Vec<_>> = Arc::new((0..=seconds).map(|_| AtomicU32::new(0)).collect());
-    for number in 0..rate * seconds {
-        let due = began + SECOND * number / rate;
-        if due > Instant::now() {
-            tokio::time::sleep_until(due).await;
-        }
-        let (call, served) = (call(number as usize), served.clone());
-        calls.spawn(async move {
-            if call.await {
-                served[began.elapsed().as_secs() as usize].fetch_add(1, Ordering::Relaxed);
-            }
-        });
-    }
-    calls.shutdown().await;
-    served[..seconds as usize].iter().map(|count| count.load(Ordering::Relaxed)).collect()
-}
-
-/// A number that looks random, and is the same in every run.
-fn scatter(number: usize) -> usize {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(number) as usize
-}
-
-/// Acquires and releases. Returns whether the lock was granted.
-async fn cycle<G: Guard>(request: LockRequest<G>, patience: Duration) -> bool {
-    let Ok(Ok(guard)) = timeout(patience, request).await else { return false };
-    guard.release().await.is_ok()
-}
-
-/// The same, with 10 ms of work under the lock.
-async fn work<G: Guard>(request: LockRequest<G>, patience: Duration) -> bool {
-    let Ok(Ok(guard)) = timeout(patience, request).await else { return false };
-    sleep(ms(10)).await;
-    guard.release().await.is_ok()
-}
 
 /// The locks a second that so many patient callers get.
 async fn closed_loop<G: Guard>(
@@ -257,7 +196,7 @@ async fn a_job_that_is_done_does_not_flood_the_nodes() {
 
 /// Most of a job's commands follow its attempt.
 #[tokio::test(start_paused = true)]
-async fn too_many_jobs_cost_no_held_lock_and_no_record() {
+async fn too_many_jobs_cost_no_held_lock_and_some_are_recorded() {
     for count in [1, 20] {
         let (_cluster, clients) = nodes(count, ms(1), ms(2)).await;
         let held = clients[0].lock("held").keep_alive().await.unwrap();
@@ -281,15 +220,6 @@ async fn a_quorum_that_needs_a_distant_node_is_not_mistaken_for_congestion() {
     let load = offer(100, 4, |key| cycle(clients[0].lock(format!("k{key}")), ms(300)));
     let (served, ()) = tokio::join!(load, sleep(SECOND).map(|()| cluster.node(0).crash()));
     assert!(served[2..].iter().all(|count| *count >= 98), "{served:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_rate_returns_after_all_nodes_have_become_distant() {
-    let (cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
-    let load = offer(200, 11, |key| cycle(clients[0].lock(format!("k{key}")), SECOND));
-    let move_away = |()| cluster.nodes().iter().for_each(|node| node.delay(ms(180)));
-    let (served, ()) = tokio::join!(load, sleep(SECOND).map(move_away));
-    assert!(served[9..].iter().all(|count| *count >= 195), "{served:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -265,6 +265,9 @@ impl<'a> Session<'a> {
             self.liveness.handle_reply(now);
             if self.unblocked(sent) == sent {
                 self.inbox.note_round_trip(now - sent, self.settings.clock.now());
+            } else {
+                // A congested group always has a `WAIT` in flight, so admission would otherwise never learn of it.
+                self.inbox.note_delay(now - sent, self.settings.clock.now());
             }
             self.inbox.set_suspect(false);
             self.pipeline.handle_replies(replies, &self.link.address).map_err(|OutOfSync| {

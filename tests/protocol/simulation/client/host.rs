@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::admission::{Admission, QuorumDelay};
+use redquorum::protocol::admission::Admission;
+use redquorum::protocol::delay::Delay;
 use redquorum::protocol::lease::{Lease, Options};
 use redquorum::protocol::message::{
     ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Place,
@@ -246,13 +247,17 @@ impl Host for Actor<'_> {
         RoundTrip::default()
     }
 
+    fn delay(&self, _node: NodeId) -> Option<Delay> {
+        self.quorum_delay()
+    }
+
     /// Simulated nodes never saturate, so a history with overload reports congestion in every fourth second.
-    fn quorum_delay(&self) -> Option<QuorumDelay> {
+    fn quorum_delay(&self) -> Option<Delay> {
         self.world.plan.attempt_limit?;
         let shortest = Duration::from_nanos(2 * self.world.plan.latency);
         let is_congested = !self.world.healed && Duration::from_nanos(self.world.now).as_secs() % 4 == 1;
         let latest = if is_congested { 2 * shortest + Duration::from_millis(100) } else { shortest };
-        Some(QuorumDelay { latest, shortest })
+        Some(Delay { latest, shortest })
     }
 
     fn slow_nodes(&self) -> NodeSet {

@@ -194,3 +194,30 @@ async fn a_slow_confirmation_starts_a_search_and_a_demoted_primary_is_left_uncon
     let eligibility = settings.node_table.eligibility(settings.node, settings.clock.now());
     assert_eq!(eligibility, Eligibility::Unconfirmed);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_reply_behind_a_confirmation_counts_as_delay_but_not_as_a_round_trip() {
+    let mut fixture = Fixture::new();
+    fixture.settings.address = Address::parse("redis://192.0.2.1?confirm=1").unwrap();
+    let Fixture { node, inbox, history, settings, shutdown, mailbox } = &mut fixture;
+    let (mut link, server) = link().await;
+    let confirming = Confirming::new(&link.connected.connection, settings, 1);
+    link.negotiated.confirmation = Some((confirming, Ok(Confirmation::default())));
+    let session = Session::new(inbox, link, history, settings);
+    tokio::time::sleep(CONFIRMATION_VALIDITY).await;
+
+    set(node, mailbox).unwrap();
+    tokio::spawn(async {
+        tokio::time::sleep(ms(300)).await;
+        serve(server, |command| match command.split(' ').next() {
+            Some("WAIT") => ":0\r\n".to_owned(),
+            Some("INFO") => bulk("role:master\nmaster_replid:a\nsync_full:1\nsync_partial_ok:0") + "\r\n",
+            _ => "+OK\r\n".to_owned(),
+        })
+        .await
+    });
+    let _ = tokio::time::timeout(ms(301), session.run(shutdown)).await;
+
+    assert_eq!(node.delay().map(|delay| delay.latest), Some(ms(300)));
+    assert_eq!(settings.node_table.round_trip(settings.node).smoothed(), None);
+}

@@ -1,0 +1,75 @@
+//! Offers load at a fixed rate to nodes of a given capacity.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::*;
+
+pub(super) const SECOND: Duration = ms(1_000);
+
+/// Three nodes at this distance that take this long for each request, and clients with default settings.
+pub(super) async fn nodes(
+    clients: usize,
+    distance: Duration,
+    spacing: Duration,
+) -> (MemoryCluster, Vec<Redlock>) {
+    let cluster = MemoryCluster::new(3);
+    let clients =
+        futures::future::try_join_all((0..clients).map(|_| cluster.builder().build())).await.unwrap();
+    for node in cluster.nodes() {
+        node.delay(distance);
+        node.space_requests(spacing);
+    }
+    (cluster, clients)
+}
+
+/// Nodes that serve 1,000 locks a second.
+pub(super) async fn weak_nodes() -> (MemoryCluster, Redlock) {
+    let (cluster, mut clients) = nodes(1, ms(1), Duration::from_micros(500)).await;
+    (cluster, clients.remove(0))
+}
+
+/// Starts `rate` calls a second. Returns how many succeeded in each second.
+pub(super) async fn offer<F>(rate: u32, seconds: u32, call: impl Fn(usize) -> F) -> Vec<u32>
+where
+    F: Future<Output = bool> + Send + 'static,
+{
+    let (began, mut calls) = (Instant::now(), JoinSet::new());
+    let served: Arc<Vec<_>> = Arc::new((0..=seconds).map(|_| AtomicU32::new(0)).collect());
+    for number in 0..rate * seconds {
+        let due = began + SECOND * number / rate;
+        if due > Instant::now() {
+            tokio::time::sleep_until(due).await;
+        }
+        let (call, served) = (call(number as usize), served.clone());
+        calls.spawn(async move {
+            if call.await {
+                served[began.elapsed().as_secs() as usize].fetch_add(1, Ordering::Relaxed);
+            }
+        });
+    }
+    calls.shutdown().await;
+    served[..seconds as usize].iter().map(|count| count.load(Ordering::Relaxed)).collect()
+}
+
+/// A number that looks random, and is the same in every run.
+pub(super) fn scatter(number: usize) -> usize {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(number) as usize
+}
+
+/// Acquires and releases. Returns whether the lock was granted.
+pub(super) async fn cycle<G: Guard>(request: LockRequest<G>, patience: Duration) -> bool {
+    let Ok(Ok(guard)) = timeout(patience, request).await else { return false };
+    guard.release().await.is_ok()
+}
+
+/// The same, with 10 ms of work under the lock.
+pub(super) async fn work<G: Guard>(request: LockRequest<G>, patience: Duration) -> bool {
+    let Ok(Ok(guard)) = timeout(patience, request).await else { return false };
+    sleep(ms(10)).await;
+    guard.release().await.is_ok()
+}
