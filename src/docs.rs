@@ -37,6 +37,7 @@ macro_rules! document {
         /// [design.md#2-rules]: crate::docs::design#2-rules
         /// [design/admission.md]: crate::docs::design::admission
         /// [design/admission.md#the-backlogs-order]: crate::docs::design::admission#the-backlogs-order
+        /// [design/admission.md#one-saturated-node]: crate::docs::design::admission#one-saturated-node
         /// [design/admission.md#congestion]: crate::docs::design::admission#congestion
         /// [design/admission.md#the-proven-rate]: crate::docs::design::admission#the-proven-rate
         /// [design/connections.md]: crate::docs::design::connections

@@ -25,6 +25,7 @@ use crate::protocol::time::Instant;
 #[cfg(feature = "testing")]
 use crate::protocol::timeout::RoundTrip;
 use crate::protocol::wait_queue::contended_keys::as_hint;
+use crate::protocol::wait_queue::poll_window;
 use crate::protocol::wait_queue::rank::NodeName;
 use crate::registry::{CleanupChannel, ContendedKeys, Mailbox, NodeTable, Notice};
 use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex, mpsc, watch, yield_now};
@@ -83,6 +84,9 @@ struct Admission {
     /// Whether a newer configuration epoch has taken over reporting this node's metrics.
     replaced: AtomicBool,
     open_calls: OpenCalls,
+    /// The cost of the open calls in the [`poll_window`], and its size.
+    open_polls: AtomicUsize,
+    poll_window: AtomicUsize,
     latest_round_trip: Sample,
     shortest_round_trip: Sample,
     /// Set while a [`Cork`] holds calls in the queue. `uncorked` wakes the node's task afterwards.
@@ -185,6 +189,8 @@ pub(crate) fn node(
         missed_lock: AtomicBool::new(false),
         replaced: AtomicBool::new(false),
         open_calls: OpenCalls(AtomicUsize::new(0)),
+        open_polls: AtomicUsize::new(0),
+        poll_window: AtomicUsize::new(poll_window::OPEN),
         latest_round_trip: Sample::new(),
         shortest_round_trip: Sample::new(),
         corked: AtomicBool::new(false),
@@ -231,6 +237,9 @@ impl Node {
                 return Err(reason);
             }
         };
+        if let cost @ 1.. = poll_window::cost(&request.operation) {
+            self.admission.open_polls.fetch_add(cost, Ordering::Relaxed);
+        }
         let call = Call { request: Some(request), connection, admission: self.admission.clone() };
         self.queue.send(call).map(|()| connection).map_err(|mut refused| {
             // The task has ended. The call must not report to its mailbox, because the caller is told here.
@@ -239,6 +248,21 @@ impl Node {
             self.admission.open_calls.0.fetch_sub(1, Ordering::SeqCst);
             NotSent::Closed
         })
+    }
+
+    /// Like [`Node::send`], but refuses a poll that does not fit into the [`poll_window`].
+    pub(crate) fn send_for_waiter(
+        &self,
+        request: Outgoing,
+        quorum: impl FnOnce() -> Option<Delay>,
+    ) -> Result<ConnectionId, NotSent> {
+        let Admission { open_polls, poll_window: window, .. } = &*self.admission;
+        let is_full = open_polls.load(Ordering::Relaxed) >= window.load(Ordering::Relaxed);
+        if is_full && poll_window::cost(&request.operation) > 0 && self.is_usable() {
+            // After `Backlog` the waiter tries again here, and after any other refusal it moves to the next node.
+            return Err(if self.lags(quorum) { NotSent::Suspect } else { NotSent::Backlog });
+        }
+        self.send(request)
     }
 
     /// Reserves a place in the backlog. Calls that cannot create a key have twice the limit, so
@@ -406,10 +430,13 @@ impl Inbox {
         metrics::round_trip(&self.admission.address, round_trip);
     }
 
-    /// Records how long a call took for [`Node::delay`] only.
+    /// Records how long a call took as a sign of load, but not for the timeouts.
     pub(crate) fn note_delay(&mut self, took: Duration, now: Instant) {
-        self.admission.latest_round_trip.set(took);
-        self.admission.shortest_round_trip.set(self.shortest.handle_reply(took, now));
+        let Admission { latest_round_trip, shortest_round_trip, poll_window: window, .. } = &*self.admission;
+        let delay = Delay { latest: took, shortest: self.shortest.handle_reply(took, now) };
+        latest_round_trip.set(delay.latest);
+        shortest_round_trip.set(delay.shortest);
+        window.store(poll_window::after_reply(window.load(Ordering::Relaxed), delay), Ordering::Relaxed);
     }
 
     /// The node's round-trip estimate.
@@ -583,6 +610,9 @@ impl Call {
     /// Like [`Call::finish`], but by reference. Afterwards [`Call::request`] is `None`.
     pub(crate) fn answer(&mut self, reply: Reply, at: Instant) {
         let Some(request) = self.request.take() else { return };
+        if let cost @ 1.. = poll_window::cost(&request.operation) {
+            self.admission.open_polls.fetch_sub(cost, Ordering::Relaxed);
+        }
         self.admission
             .add_cleanup(request.cleanup.and_then(|cleanup| cleanup.after(self.connection, &reply, at)));
         if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } =

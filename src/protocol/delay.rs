@@ -13,11 +13,16 @@ const CONGESTION_ALLOWANCE: Duration = Duration::from_millis(100);
 /// A node with no more open calls than this does not lag, however slow it is.
 const FEW_CALLS: usize = 16;
 
-/// Clients drain a queue sooner than this, so a delay that never lets up for this long is distance.
-const DISTANCE_AFTER: Duration = Duration::from_secs(10);
+/// A queue changes when the clients hold back. So a delay that stays within an eighth for this long, and for so many round
+/// trips, is distance.
+const STEADY_FOR: Duration = Duration::from_secs(3);
+const STEADY_ROUND_TRIPS: u32 = 5;
+const MAX_STEADY_DISTANCE: Duration = Duration::from_millis(1_500);
 
-/// No more than this is taken for a new distance. Otherwise lasting congestion would become the norm step by step.
-const MAX_DISTANCE: Duration = Duration::from_millis(1_500);
+/// So is the part of any delay that never lets up for this long. Its bound is lower, or lasting congestion would become the
+/// norm step by step.
+const LASTING_FOR: Duration = Duration::from_secs(10);
+const MAX_LASTING_DISTANCE: Duration = Duration::from_millis(400);
 
 /// How long a node or a quorum takes to reply, to calls of any kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +41,7 @@ impl Delay {
         self.latest > congested_after(self.shortest)
     }
 
-    /// Whether this node has fallen behind a quorum that does not need it. It then gets no attempts. Nothing else would limit
+    /// Whether this node has fallen behind a quorum that does not need it. It then gets no new work. Nothing else would limit
     /// its backlog, and renewals would wait behind that as soon as another node fails.
     pub fn lags(self, open_calls: usize, quorum: impl FnOnce() -> Option<Self>) -> bool {
         let is_behind = |normal| self.latest > congested_after(normal).saturating_add(CONGESTION_ALLOWANCE);
@@ -50,30 +55,58 @@ impl Delay {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShortestDelay {
     shortest: Option<Duration>,
-    congestion: Option<Congestion>,
+    /// The latest replies, as far as all were congested.
+    lasting: Option<Span>,
+    /// The same, as far as they were also alike.
+    steady: Option<Span>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Congestion {
+struct Span {
     since: Instant,
     shortest: Duration,
+    longest: Duration,
+}
+
+impl Span {
+    fn and(self, later: Self) -> Self {
+        Self {
+            since: self.since,
+            shortest: self.shortest.min(later.shortest),
+            longest: self.longest.max(later.longest),
+        }
+    }
 }
 
 impl ShortestDelay {
     /// Takes a round trip, and returns the shortest.
     pub fn handle_reply(&mut self, latest: Duration, now: Instant) -> Duration {
-        let mut shortest = self.shortest.unwrap_or(latest).min(latest);
-        let earlier = self.congestion.take();
-        if latest > congested_after(shortest) && latest <= MAX_DISTANCE {
-            let mut congestion = earlier.unwrap_or(Congestion { since: now, shortest: latest });
-            congestion.shortest = congestion.shortest.min(latest);
-            if now.since(congestion.since) >= DISTANCE_AFTER {
-                shortest = congestion.shortest;
-            } else {
-                self.congestion = Some(congestion);
-            }
+        let shortest = self.shortest.unwrap_or(latest).min(latest);
+        if latest <= congested_after(shortest) {
+            return self.restart(shortest);
         }
-        *self.shortest.insert(shortest)
+        let reply = Span { since: now, shortest: latest, longest: latest };
+        let lasting = self.lasting.unwrap_or(reply).and(reply);
+        let mut steady = self.steady.unwrap_or(reply).and(reply);
+        if steady.longest - steady.shortest > steady.shortest / 8 {
+            steady = reply;
+        }
+        if latest <= MAX_STEADY_DISTANCE
+            && now.since(steady.since) >= STEADY_FOR.max(STEADY_ROUND_TRIPS * latest)
+        {
+            return self.restart(steady.shortest);
+        }
+        if lasting.shortest <= MAX_LASTING_DISTANCE && now.since(lasting.since) >= LASTING_FOR {
+            return self.restart(lasting.shortest);
+        }
+        self.lasting = Some(lasting);
+        self.steady = Some(steady);
+        shortest
+    }
+
+    fn restart(&mut self, shortest: Duration) -> Duration {
+        *self = Self { shortest: Some(shortest), ..Self::default() };
+        shortest
     }
 }
 
@@ -102,6 +135,9 @@ mod tests {
 
     #[test]
     fn only_a_lasting_and_bounded_delay_becomes_the_shortest() {
+        assert_eq!(shortest_after(2, &[310, 300]), Some(ms(1)));
+        assert_eq!(shortest_after(3, &[310, 300]), Some(ms(300)));
+        assert_eq!(shortest_after(60, &[900, 500]), Some(ms(1)));
         assert_eq!(shortest_after(9, &[400, 300]), Some(ms(1)));
         assert_eq!(shortest_after(10, &[400, 300]), Some(ms(300)));
         assert_eq!(shortest_after(60, &[400, 400, 400, 90]), Some(ms(1)));

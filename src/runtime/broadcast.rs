@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 
 use crate::node::Outgoing;
-use crate::protocol::message::{Auxiliary, CallId, Key, Operation, Reply, Unknown};
+use crate::protocol::message::{Auxiliary, CallId, Key, NotSent, Operation, Reply, Unknown};
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::timeout::Timeouts;
 use crate::registry::Mailbox;
@@ -60,6 +60,10 @@ impl<'a> Broadcast<'a> {
         for (index, node) in
             shared.nodes.iter().enumerate().filter(|(index, _)| nodes.contains(NodeId::new(*index)))
         {
+            if operation.may_skip_a_node() && node.lags(|| shared.quorum_delay()) {
+                replies[index] = Reply::NotSent(NotSent::Backlog);
+                continue;
+            }
             let operation = operation.clone();
             let mailbox = mailbox.clone();
             match node.send(Outgoing { operation, cleanup: None, mailbox, call: CallId::default() }) {

@@ -398,7 +398,9 @@ impl Host for RequestHost {
             return Err(NotSent::Closed);
         };
         let cleanup = cleanup.map(Box::new);
-        node.send(Outgoing { operation, cleanup, mailbox: waiting.mailbox.clone(), call })
+        node.send_for_waiter(Outgoing { operation, cleanup, mailbox: waiting.mailbox.clone(), call }, || {
+            self.shared.quorum_delay()
+        })
     }
 
     fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T {

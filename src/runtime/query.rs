@@ -7,6 +7,7 @@ use super::backlog::Backlogged;
 use super::shared::Shared;
 use crate::protocol::admission::{Demand, Turn, Use};
 use crate::protocol::message::{NotSent, Reply};
+use crate::protocol::request::NodeStates;
 use crate::protocol::time::Instant;
 
 /// Runs `query` when its turn comes. It costs a node about as much as so many `attempts`.
@@ -88,7 +89,11 @@ impl Drop for HeldTurn<'_> {
     fn drop(&mut self) {
         // A query's own duration says little about the load: it may have several rounds, and waits for a slow minority.
         let delay = self.shared.quorum_delay();
+        let quorum = self.shared.quorum;
+        let is_served =
+            quorum.is_reached_by(quorum.all().filter(|node| self.shared.is_usable(*node)).collect());
         let used = match delay {
+            _ if self.is_finished && !is_served => Use::Unserved,
             Some(delay) if self.is_finished => Use::Answered(delay.latest),
             Some(_) => Use::Wasted,
             None => Use::Other,

@@ -69,6 +69,8 @@ pub enum Use {
     Recovered,
     /// Its attempt timed out, or its caller left.
     Wasted,
+    /// It ended while too few nodes took requests.
+    Unserved,
     /// Anything else, which says nothing about the load.
     Other,
 }
@@ -167,6 +169,8 @@ impl Admission {
         // The first turns of a burst began alone, but the delay is that of the whole burst.
         let load = turn.load.max(self.load().saturating_sub(turn.attempts));
         match delay {
+            // Silent nodes still show their last delay, and such turns end at any rate.
+            Some(delay) if used == Use::Unserved && !delay.is_congested() => {}
             Some(delay) => {
                 self.limit.handle_turn(Turn { load, ..turn }, used, delay, self.is_overloaded(now), now)
             }
@@ -183,10 +187,12 @@ impl Admission {
                 self.free_after(delay, turn, now);
             }
             // Entering a queue adds to the congestion too.
-            Use::Recovered | Use::Other if delay.is_some() && self.limit.has_seen_congestion(now) => {
+            Use::Recovered | Use::Unserved | Use::Other
+                if delay.is_some() && self.limit.has_seen_congestion(now) =>
+            {
                 self.free_after(delay, turn, now)
             }
-            Use::Recovered | Use::Other => self.free(turn),
+            Use::Recovered | Use::Unserved | Use::Other => self.free(turn),
         }
         if matches!(used, Use::Answered(_) | Use::Recovered) {
             while let Some(retry) = self.tickets.oldest_deferred() {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::delay::Delay;
+use crate::protocol::delay::{Delay, congested_after};
 use crate::protocol::time::Instant;
 
 /// The rate is revised this often.
@@ -21,6 +21,9 @@ const PROVEN_SHARE: f64 = 0.8;
 const INTERVALS_TO_DRAIN: u32 = 3;
 const GROWTH: f64 = 1.5;
 
+/// If this much more is served, the proven rate is not what holds the client back.
+const SURPLUS: f64 = 1.05;
+
 /// Growth starts from at least this many attempts a second.
 const LEAST_RATE: f64 = 0.5;
 
@@ -35,6 +38,8 @@ pub(super) struct ProvenRate {
     credited_at: Instant,
     interval: Interval,
     previous: Interval,
+    /// Whether the client has been served far more than the rate that was last measured.
+    is_outgrown: bool,
     /// Rises with each congested interval, and falls with each other one.
     congested_intervals: u32,
 }
@@ -93,7 +98,7 @@ impl ProvenRate {
             interval.standing_delay = None;
         }
         if now.since(interval.began) >= INTERVAL {
-            self.revise(now);
+            self.revise(congested_after(delay.shortest), now);
         }
         is_within
     }
@@ -105,11 +110,12 @@ impl ProvenRate {
         self.congested_intervals = 0;
     }
 
-    fn revise(&mut self, now: Instant) {
+    fn revise(&mut self, tolerated: Duration, now: Instant) {
         let next = Interval { began: now, standing_delay: Some(Duration::MAX), ..Interval::default() };
         let interval = std::mem::replace(&mut self.interval, next);
         let length = now.since(interval.began);
-        let proven = PROVEN_SHARE * interval.attempts / length.as_secs_f64();
+        let served = interval.attempts / length.as_secs_f64();
+        let proven = PROVEN_SHARE * served;
         let is_congested = interval.congested_for > length / 3;
         self.congested_intervals = if is_congested {
             self.congested_intervals.min(INTERVALS_TO_DRAIN + 1) + 1
@@ -125,11 +131,16 @@ impl ProvenRate {
         } else if is_congested {
             let has_drained =
                 self.congested_intervals >= INTERVALS_TO_DRAIN && !previous.has_longer_queue_than(&interval);
-            if has_drained && interval.was_exceeded {
+            let hovers = interval.standing_delay.is_none() && interval.longest_delay / 2 < tolerated;
+            self.is_outgrown |= served > 2.0 * self.per_second;
+            // Near a measured rate, such a delay is a queue that the limit keeps in check. Growth would only lengthen it.
+            let is_in_check = hovers && !self.is_outgrown && served > self.per_second * SURPLUS;
+            if has_drained && interval.was_exceeded && !is_in_check {
                 self.per_second = GROWTH * self.per_second.max(LEAST_RATE);
             }
         } else if interval.congested_for.is_zero() && self.congested_intervals == 0 {
             self.per_second = proven;
+            self.is_outgrown = false;
         } else if interval.was_overloaded && self.congested_intervals == 0 {
             self.per_second *= DECAY;
         }

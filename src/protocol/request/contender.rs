@@ -101,9 +101,18 @@ impl Contender {
         matches!(self.activity, Activity::Attempting | Activity::Probing(_))
     }
 
-    /// Whether a pause between two attempts is over.
-    pub(super) fn ends_backoff(&self, now: Instant) -> bool {
-        matches!((&self.activity, self.acquisition.step()), (Activity::Idle, Step::Sleep(until)) if until <= now)
+    /// Whether a pause between two attempts is over, by its time or because silent nodes reply again.
+    pub(super) fn ends_backoff(&self, spec: &Spec, host: &impl Host, now: Instant) -> bool {
+        match (&self.activity, self.acquisition.step()) {
+            (Activity::Idle, Step::Sleep(until)) => until <= now,
+            (Activity::AwaitingNodes { failed, check_at }, _) => {
+                let mut retries = self.retries;
+                *check_at <= now
+                    && retries.after(&failed.round, spec.params.quorum, spec.params.timeouts, host, now)
+                        == Retry::Now
+            }
+            _ => false,
+        }
     }
 
     pub(super) fn follows_outage(&self) -> bool {

@@ -238,7 +238,7 @@ impl Request {
         let now = host.now();
         let ends_backoff = matches!(self.phase, Phase::Acquiring)
             && self.held == 0
-            && self.head().is_some_and(|head| head.ends_backoff(now));
+            && self.head().is_some_and(|head| head.ends_backoff(&self.spec, host, now));
         let goes_on = match self.turn {
             TurnState::Waiting { ticket, until } => until <= now && self.stop_waiting_for_turn(ticket, host),
             TurnState::None if ends_backoff => self.ask_for_turn(host),

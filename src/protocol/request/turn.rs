@@ -153,6 +153,12 @@ impl Request {
         if used == Use::Recovered && self.waiter().is_none() {
             used = Use::Other;
         }
+        let quorum = self.spec.params.quorum;
+        if used == Use::Other
+            && !quorum.is_reached_by(quorum.all().filter(|node| host.is_usable(*node)).collect())
+        {
+            used = Use::Unserved;
+        }
         let now = host.now();
         self.turn = TurnState::None;
         let delay = host.quorum_delay();

@@ -88,6 +88,54 @@ async fn a_weak_node_builds_no_backlog_and_can_replace_a_failed_one() {
     assert!(mean(&served[1..8]) >= 495 && mean(&served[10..]) >= 130, "{served:?}");
 }
 
+fn job(redlock: &Redlock, key: usize) -> impl Future<Output = bool> + use<> {
+    let ran = redlock.lock(format!("k{key}")).once("p", 100 * TTL, async |_| Ok::<_, ()>(()));
+    ran.map(|ran| matches!(ran, Ok(redquorum::Once::Ran { recorded: true, .. })))
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_build_no_backlog_on_a_weak_node() {
+    let (cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
+    cluster.node(0).space_requests(ms(3));
+    let served = offer(100, 6, |key| job(&clients[0], key)).await;
+    assert!(mean(&served[2..]) >= 90, "{served:?}");
+
+    cluster.node(1).crash();
+    let (guard, took) = timed(clients[0].acquire("other")).await;
+    assert!(guard.is_ok() && took < 2 * SECOND, "{took:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_that_waited_for_silent_nodes_do_not_return_all_at_once() {
+    let (cluster, clients) = nodes(1, ms(1), ms(1)).await;
+    let stall = async {
+        sleep(2 * SECOND).await;
+        cluster.nodes().iter().for_each(|node| node.hang());
+        sleep(ms(1_500)).await;
+        cluster.heal();
+        cluster.nodes().iter().for_each(|node| node.space_requests(ms(1)));
+    };
+    let load = offer(1_500, 7, |key| cycle(clients[0].lock(format!("k{key}")), TTL));
+    let (served, ()) = tokio::join!(load, stall);
+    assert!(served[4..].iter().all(|count| *count >= 450), "{served:?} of 500");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_polls_for_many_keys_leave_room_for_renewals() {
+    let (cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
+    let held = clients[0].lock("held").keep_alive().await.unwrap();
+    let mut waiters = JoinSet::new();
+    for key in 0..900 {
+        cluster.nodes().iter().for_each(|node| node.put(format!("k{key}"), &[b'A'; 32], Some(100 * TTL)));
+        waiters.spawn(clients[0].lock(format!("k{key}")).wait(100 * TTL).into_future());
+        sleep(ms(1)).await;
+    }
+
+    cluster.nodes().iter().for_each(|node| node.space_requests(ms(10)));
+    sleep(2 * TTL).await;
+    assert!(held.is_valid() && waiters.try_join_next().is_none());
+}
+
 #[tokio::test(start_paused = true)]
 async fn patient_waiters_do_not_saturate_their_queue_node() {
     let (_cluster, clients) = nodes(10, ms(1), ms(3)).await;

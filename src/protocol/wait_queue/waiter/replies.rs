@@ -62,8 +62,7 @@ impl Waiter {
                 }
             }
             Reply::NotSent(NotSent::Backlog) => {
-                // The node's send backlog is full, but drains within a few round trips. Only clients with thousands of
-                // waiters get here.
+                // The node's send backlog or poll window is full, but drains within a few round trips.
                 self.release_renamed(poll);
                 self.state = State::Queued { poll: now.after(self.poll_interval() / 8) };
             }

@@ -425,7 +425,8 @@ impl World {
         let Some(since) = self.waiters[waiter].enters.take() else { return };
         let client = self.waiters[waiter].client;
         let resumed = self.clients[client].clock.at(self.clients[client].paused_until);
-        let finding = queue_invariants::turn_comes(waiter, self.client_now(client).since(since.max(resumed)));
+        let waited = self.client_now(client).since(since.max(resumed));
+        let finding = queue_invariants::turn_comes(waiter, waited, self.plan.attempt_limit.is_some());
         self.demand(Invariant::TurnComes, finding);
     }
 
