@@ -21,8 +21,9 @@ const PROVEN_SHARE: f64 = 0.8;
 const INTERVALS_TO_DRAIN: u32 = 3;
 const GROWTH: f64 = 1.5;
 
-/// If this much more is served, the proven rate is not what holds the client back.
-const SURPLUS: f64 = 1.05;
+/// Near a measured rate, a delay that hovers around the tolerated one is probably a queue that the limit keeps in check. The
+/// rate then grows only by this factor, and only if it is what holds the client back.
+const CAUTIOUS_GROWTH: f64 = 1.05;
 
 /// Growth starts from at least this many attempts a second.
 const LEAST_RATE: f64 = 0.5;
@@ -131,12 +132,14 @@ impl ProvenRate {
         } else if is_congested {
             let has_drained =
                 self.congested_intervals >= INTERVALS_TO_DRAIN && !previous.has_longer_queue_than(&interval);
-            let hovers = interval.standing_delay.is_none() && interval.longest_delay / 2 < tolerated;
+            let hovers = interval.longest_delay / 2 < tolerated;
             self.is_outgrown |= served > 2.0 * self.per_second;
-            // Near a measured rate, such a delay is a queue that the limit keeps in check. Growth would only lengthen it.
-            let is_in_check = hovers && !self.is_outgrown && served > self.per_second * SURPLUS;
-            if has_drained && interval.was_exceeded && !is_in_check {
-                self.per_second = GROWTH * self.per_second.max(LEAST_RATE);
+            if has_drained && interval.was_exceeded {
+                if !hovers || self.is_outgrown {
+                    self.per_second = GROWTH * self.per_second.max(LEAST_RATE);
+                } else if served <= self.per_second * CAUTIOUS_GROWTH {
+                    self.per_second *= CAUTIOUS_GROWTH;
+                }
             }
         } else if interval.congested_for.is_zero() && self.congested_intervals == 0 {
             self.per_second = proven;
