@@ -89,11 +89,8 @@ impl Drop for HeldTurn<'_> {
     fn drop(&mut self) {
         // A query's own duration says little about the load: it may have several rounds, and waits for a slow minority.
         let delay = self.shared.quorum_delay();
-        let quorum = self.shared.quorum;
-        let is_served =
-            quorum.is_reached_by(quorum.all().filter(|node| self.shared.is_usable(*node)).collect());
         let used = match delay {
-            _ if self.is_finished && !is_served => Use::Unserved,
+            _ if self.is_finished && !self.shared.has_usable(self.shared.quorum) => Use::Unserved,
             Some(delay) if self.is_finished => Use::Answered(delay.latest),
             Some(_) => Use::Wasted,
             None => Use::Other,

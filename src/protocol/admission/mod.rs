@@ -23,7 +23,7 @@ pub use self::tickets::{IDLE_CAPACITY, Ticket};
 use crate::protocol::delay::{Delay, QUEUEING_ALLOWANCE};
 use crate::protocol::time::Instant;
 
-/// Time is divided into periods of this length, or of a longer round trip up to [`MAX_PERIOD`]. A turn that is not returned
+/// Time is divided into periods of this length, or of a longer round trip up to a second. A turn that is not returned
 /// lapses at the end of the next period, so that futures which are no longer polled cannot block the client.
 pub const PERIOD: Duration = Duration::from_millis(250);
 const MAX_PERIOD: Duration = Duration::from_secs(1);

@@ -5,7 +5,7 @@ use crate::protocol::delay::Delay;
 use crate::protocol::lease::{Lease, Options};
 use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::RoundTrip;
@@ -18,6 +18,10 @@ use crate::protocol::wait_strategy::Availability;
 pub trait NodeStates {
     /// Whether the node takes calls.
     fn is_usable(&self, node: NodeId) -> bool;
+
+    fn has_usable(&self, quorum: Quorum) -> bool {
+        quorum.is_reached_by(quorum.all().filter(|node| self.is_usable(*node)).collect())
+    }
 
     /// Whether the node is connected but has stopped replying.
     fn is_suspect(&self, node: NodeId) -> bool;

@@ -153,10 +153,7 @@ impl Request {
         if used == Use::Recovered && self.waiter().is_none() {
             used = Use::Other;
         }
-        let quorum = self.spec.params.quorum;
-        if used == Use::Other
-            && !quorum.is_reached_by(quorum.all().filter(|node| host.is_usable(*node)).collect())
-        {
+        if used == Use::Other && !host.has_usable(self.spec.params.quorum) {
             used = Use::Unserved;
         }
         let now = host.now();
