@@ -6,7 +6,7 @@ use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::load::{SECOND, cycle, nodes, offer, scatter, work};
+use super::load::{SECOND, cycle, job, nodes, offer, scatter, work};
 use super::*;
 
 /// What 200 calls a second get if, after 2 s, each node's delay changes every 200 ms to that for a random number.
@@ -88,16 +88,11 @@ async fn a_weak_node_builds_no_backlog_and_can_replace_a_failed_one() {
     assert!(mean(&served[1..8]) >= 495 && mean(&served[10..]) >= 130, "{served:?}");
 }
 
-fn job(redlock: &Redlock, key: usize) -> impl Future<Output = bool> + use<> {
-    let ran = redlock.lock(format!("k{key}")).once("p", 100 * TTL, async |_| Ok::<_, ()>(()));
-    ran.map(|ran| matches!(ran, Ok(redquorum::Once::Ran { recorded: true, .. })))
-}
-
 #[tokio::test(start_paused = true)]
 async fn jobs_build_no_backlog_on_a_weak_node() {
     let (cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
     cluster.node(0).space_requests(ms(3));
-    let served = offer(100, 6, |key| job(&clients[0], key)).await;
+    let served = offer(100, 6, |key| job(clients[0].lock(format!("k{key}")))).await;
     assert!(mean(&served[2..]) >= 90, "{served:?}");
 
     cluster.node(1).crash();

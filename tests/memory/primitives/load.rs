@@ -4,6 +4,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -72,4 +73,10 @@ pub(super) async fn work<G: Guard>(request: LockRequest<G>, patience: Duration) 
     let Ok(Ok(guard)) = timeout(patience, request).await else { return false };
     sleep(ms(10)).await;
     guard.release().await.is_ok()
+}
+
+/// Runs an empty job. Returns whether it ran and was recorded.
+pub(super) fn job(request: LockRequest) -> impl Future<Output = bool> {
+    let ran = request.once("p", 100 * TTL, async |_| Ok::<_, ()>(()));
+    ran.map(|ran| matches!(ran, Ok(redquorum::Once::Ran { recorded: true, .. })))
 }

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::common::{Make, for_each_primitive};
-use super::load::{SECOND, cycle, nodes, offer, scatter, weak_nodes, work};
+use super::load::{SECOND, cycle, job, nodes, offer, scatter, weak_nodes, work};
 use super::*;
 
 for_each_primitive!(
@@ -200,12 +200,8 @@ async fn too_many_jobs_cost_no_held_lock_and_some_are_recorded() {
     for count in [1, 20] {
         let (_cluster, clients) = nodes(count, ms(1), ms(2)).await;
         let held = clients[0].lock("held").keep_alive().await.unwrap();
-        let job = |key: usize| {
-            let request = clients[key % count].lock(format!("k{key}")).wait(ms(500));
-            let ran = request.once("p", 100 * TTL, async |_| Ok::<_, ()>(()));
-            ran.map(|ran| matches!(ran, Ok(redquorum::Once::Ran { recorded: true, .. })))
-        };
-        let served = offer(400, 25, job).await;
+        let call = |key: usize| job(clients[key % count].lock(format!("k{key}")).wait(ms(500)));
+        let served = offer(400, 25, call).await;
         assert!(
             held.is_valid() && served[15..].iter().sum::<u32>() >= 200,
             "{served:?} with {count} clients"
