@@ -228,11 +228,9 @@ impl Admission {
         }
         while self.has_room() {
             let has_overtaken = self.overtakes_left > 0 && self.is_overloaded(now);
-            let next = if has_overtaken {
-                self.tickets.first_for_newest_key()
-            } else {
-                self.tickets.oldest_waiting()
-            };
+            let chosen =
+                if has_overtaken { self.tickets.newest_waiting() } else { self.tickets.oldest_waiting() };
+            let next = chosen.and_then(|chosen| self.tickets.yield_to_first_for_key(chosen));
             let Some(Entry { ticket, demand, .. }) = next else { break };
             let turn = Turn { has_overtaken, ..self.turn(demand) };
             self.overtakes_left = if has_overtaken { self.overtakes_left - 1 } else { TURNS_PER_OLDEST - 1 };

@@ -30,8 +30,8 @@ fn the_newest_request_goes_first_only_under_overload() {
 }
 
 #[test]
-fn the_requests_for_one_key_keep_their_order() {
-    assert_eq!(order(&[0, 7, 1, 7, 7], at(100)), [0, 1, 3, 4, 2]);
+fn the_requests_for_one_key_keep_their_order_and_are_not_admitted_together() {
+    assert_eq!(order(&[0, 7, 1, 7, 7], at(100)), [0, 1, 3, 2, 4]);
 }
 
 #[test]
@@ -46,17 +46,26 @@ fn the_linked_lists_agree_with_a_plain_one() {
     let mut random = StdRng::seed_from_u64(0);
     let (mut tickets, mut issued, mut model) = (Tickets::default(), Vec::new(), Vec::new());
     let waiting = State::Waiting { since: at(0) };
-    for _ in 0..20_000 {
+    for step in 0..20_000 {
         let state = if random.random_bool(0.7) { waiting } else { State::Deferred };
         if model.len() < random.random_range(1..12) {
             let key = random.random_range(0..3);
             issued.push(tickets.add(demand(key), state));
-            model.push((*issued.last().unwrap(), key, state));
+            model.push((*issued.last().unwrap(), key, state, step));
         } else {
-            let (ticket, key, earlier) = model.remove(random.random_range(0..model.len()));
+            let chosen = random.random_range(0..model.len());
+            if model[chosen].2 == waiting && random.random_bool(0.5) {
+                let same_key =
+                    (0..model.len()).filter(|at| (model[*at].1, model[*at].2) == (model[chosen].1, waiting));
+                let first = same_key.min_by_key(|at| model[*at].3).unwrap();
+                let found = tickets.yield_to_first_for_key(tickets.get(model[chosen].0).unwrap());
+                assert_eq!(found.unwrap().ticket, model[first].0);
+                model.swap(chosen, first);
+            }
+            let (ticket, key, earlier, _) = model.remove(chosen);
             if random.random_bool(0.5) {
                 tickets.set_state(ticket, state);
-                model.push((ticket, key, state));
+                model.push((ticket, key, state, step));
             } else {
                 assert_eq!(tickets.remove(ticket), Some(earlier));
             }
@@ -65,10 +74,8 @@ fn the_linked_lists_agree_with_a_plain_one() {
         assert_eq!(tickets.get(old).is_some(), model.iter().any(|entry| entry.0 == old));
 
         let all = |state| model.iter().filter(move |entry| entry.2 == state);
-        let for_newest =
-            all(waiting).next_back().and_then(|newest| all(waiting).find(|entry| entry.1 == newest.1));
-        let expected = [all(State::Deferred).next(), all(waiting).next(), for_newest];
-        let found = [tickets.oldest_deferred(), tickets.oldest_waiting(), tickets.first_for_newest_key()];
+        let expected = [all(State::Deferred).next(), all(waiting).next(), all(waiting).next_back()];
+        let found = [tickets.oldest_deferred(), tickets.oldest_waiting(), tickets.newest_waiting()];
         assert_eq!(found.map(|entry| Some(entry?.ticket)), expected.map(|entry| Some(entry?.0)));
         assert_eq!(tickets.waiting_count(), all(waiting).count());
     }

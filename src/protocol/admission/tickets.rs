@@ -139,10 +139,22 @@ impl Tickets {
         self.at(self.waiting.first?)
     }
 
-    /// The oldest waiting request for the key of the newest.
-    pub(super) fn first_for_newest_key(&self) -> Option<Entry> {
-        let newest = self.at(self.waiting.last?)?;
-        self.at(self.waiting_by_key.get(&newest.demand.key)?.first?)
+    pub(super) fn newest_waiting(&self) -> Option<Entry> {
+        self.at(self.waiting.last?)
+    }
+
+    /// Returns the first waiting request for the key of `chosen`, which the caller must admit. `chosen` takes over its
+    /// position. Otherwise it would be chosen again, and all requests for its key would be admitted together and contend.
+    pub(super) fn yield_to_first_for_key(&mut self, chosen: Entry) -> Option<Entry> {
+        let first = self.at(self.waiting_by_key.get(&chosen.demand.key)?.first?)?;
+        if first.ticket != chosen.ticket {
+            self.waiting.remove(&mut self.entries, &chosen);
+            let behind = self.get(first.ticket)?.links[BY_ARRIVAL].next;
+            self.waiting.join(&mut self.entries, Some(first.ticket.slot), Some(chosen.ticket.slot));
+            self.waiting.join(&mut self.entries, Some(chosen.ticket.slot), behind);
+            self.entries[chosen.ticket.slot()].as_mut()?.state = first.state;
+        }
+        Some(first)
     }
 
     pub(super) fn waiting_count(&self) -> usize {
