@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::spec::{Role, Spec};
 use super::{Host, Observation};
 use crate::protocol::answer::Answer;
-use crate::protocol::delay::Delay;
 use crate::protocol::lease::{Asking, Lease};
 use crate::protocol::message::{Key, Operation, Place};
 use crate::protocol::primitives::owner::OwnerKind;
@@ -129,9 +128,9 @@ impl Queued {
 
     pub(super) fn handle_reply(&mut self, answer: Answer, spec: &Spec, role: Role<'_>, host: &mut impl Host) {
         self.is_releasing &= answer.creates;
-        if host.delay(answer.node).is_some_and(Delay::is_slow) {
+        if let Some(delay) = host.delay(answer.node) {
             let now = host.now();
-            host.cohorts(|cohorts| cohorts.handle_slow_reply(now));
+            host.cohorts(|cohorts| cohorts.handle_delay(answer.node, delay, now));
         }
         self.refresh(spec, role, host);
         if let Some(took) = self.waiter.handle_reply(answer.call, answer.connection, answer.reply, host.now())

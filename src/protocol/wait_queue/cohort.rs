@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::time::Duration;
 
+use crate::protocol::delay::Delay;
 use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::lease::{End, Lease};
 use crate::protocol::message::{self, ClientId, Key, Operation, Owner};
@@ -508,9 +509,12 @@ impl Cohorts {
         self.deferral.is_deferred(key, arrival)
     }
 
-    /// Records that a queue node's reply was [slow](crate::protocol::delay::Delay::is_slow).
-    pub fn handle_slow_reply(&mut self, now: Instant) {
-        self.deferral.handle_slow_reply(now);
+    /// Records a queue node's delay at the time of its reply.
+    pub fn handle_delay(&mut self, node: NodeId, delay: Delay, now: Instant) {
+        self.pacer(node).handle_delay(delay);
+        if delay.is_slow() {
+            self.deferral.handle_slow_reply(now);
+        }
     }
 
     /// Undoes [`Cohorts::add_waiter`], at most once.
@@ -542,7 +546,7 @@ impl Cohorts {
     pub fn enter(&mut self, owner: Owner, node: NodeId, now: Instant) -> bool {
         let Some(key) = self.owners.get(&owner).and_then(|state| state.listens.clone()) else { return true };
         let pacer = self.pacer(node);
-        let at_once = pacer.enter_at_once(now);
+        let at_once = pacer.enter_at_once(owner, now);
         if !at_once {
             pacer.push(&key, owner, QueueRequest::Enter);
         }
@@ -592,7 +596,7 @@ impl Cohorts {
                     QueueRequest::Poll => (cohort.is_some() && state.unconfirmed, Signal::Nudged),
                 };
                 if is_needed {
-                    pacer.gone(now);
+                    pacer.gone(owner, now);
                     self.signals.push_back((owner, signal));
                 }
             }

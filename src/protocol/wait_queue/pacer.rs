@@ -6,26 +6,33 @@
 //! The pacer starts requests a sixteenth of a round trip apart, which by Little's law keeps about sixteen in flight. It
 //! does not count the requests in flight, because a waiter whose future is no longer polled would never report that its
 //! request has ended.
+//!
+//! Requests on their way to a distant node do not burden it. So more may be in flight, as long as the delay shows that no
+//! more than sixteen wait at the node.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
+use crate::protocol::delay::Delay;
 use crate::protocol::message::{Key, Owner};
 use crate::protocol::time::Instant;
+use crate::protocol::wait_queue::poll_window;
 
-const TARGET_IN_FLIGHT: u32 = 16;
+const MIN_IN_FLIGHT: u32 = 16;
+const MAX_IN_FLIGHT: u32 = 1_024;
 
 /// After an idle period, `MAX_BURST` + 1 requests may be sent immediately, so a client with few waiters is never paced.
 pub const MAX_BURST: u32 = 32;
 
-/// After this many requests without any reply, requests are sent at the lowest rate. Either the node is stalled, or the
-/// client is too busy to read replies.
+/// After this many requests without any reply, each is followed by a pause. Either the node is stalled, or the client is
+/// too busy to read replies.
 const MAX_UNANSWERED: u32 = 2 * MAX_BURST;
+const UNANSWERED_PAUSE: Duration = Duration::from_millis(10);
 
 /// The initial interval between two requests, and its bounds.
 const INITIAL_INTERVAL: Duration = Duration::from_micros(60);
 const MIN_INTERVAL: Duration = Duration::from_micros(20);
-const MAX_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a waiter needs to send a request to the queue node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,23 +53,38 @@ pub struct EnqueuePacer {
     requests: HashMap<Key, VecDeque<(Owner, QueueRequest)>>,
     next: Instant,
     interval: Duration,
+    /// The number of requests to start in each round trip.
+    in_flight: u32,
     burst: u32,
     /// The number of requests sent since the last reply.
     unanswered: u32,
+    paused_until: Instant,
+    /// How many requests the latest one counted as. A semaphore's is larger, as it names all slots.
+    weight: u32,
 }
 
 impl EnqueuePacer {
     /// A pacer that allows `burst` + 1 requests immediately after an idle period.
     pub fn new(burst: u32) -> Self {
         let (keys, requests) = Default::default();
-        Self { keys, requests, next: Instant::default(), interval: INITIAL_INTERVAL, burst, unanswered: 0 }
+        Self {
+            keys,
+            requests,
+            next: Instant::default(),
+            interval: INITIAL_INTERVAL,
+            in_flight: MIN_IN_FLIGHT,
+            burst,
+            unanswered: 0,
+            paused_until: Instant::default(),
+            weight: 1,
+        }
     }
 
     /// Whether a request may be sent immediately. If so, it is counted as sent.
-    pub fn enter_at_once(&mut self, now: Instant) -> bool {
-        let free = self.keys.is_empty() && self.next <= now;
+    pub fn enter_at_once(&mut self, owner: Owner, now: Instant) -> bool {
+        let free = self.keys.is_empty() && self.allowed_from() <= now;
         if free {
-            self.gone(now);
+            self.gone(owner, now);
         }
         free
     }
@@ -79,7 +101,7 @@ impl EnqueuePacer {
     /// Takes the next queued request, if the rate limit allows one now. Call [`EnqueuePacer::gone`] if it is actually
     /// sent.
     pub fn pop(&mut self, now: Instant) -> Option<(Owner, QueueRequest)> {
-        if self.next > now {
+        if self.allowed_from() > now {
             return None;
         }
         let key = self.keys.pop_front()?;
@@ -94,32 +116,58 @@ impl EnqueuePacer {
     }
 
     /// Counts a request as sent, which postpones the time at which the next one is allowed.
-    pub fn gone(&mut self, now: Instant) {
-        self.unanswered = self.unanswered.saturating_add(1);
-        if self.unanswered >= MAX_UNANSWERED {
-            self.interval = MAX_INTERVAL;
+    pub fn gone(&mut self, owner: Owner, now: Instant) {
+        // Even the largest request may be sent once in each round trip.
+        self.weight = (poll_window::size(owner) as u32).min(MIN_IN_FLIGHT);
+        let growth = self.in_flight - MIN_IN_FLIGHT;
+        self.unanswered = self.unanswered.saturating_add(self.weight);
+        if self.unanswered >= MAX_UNANSWERED + growth {
+            self.paused_until = now.after(UNANSWERED_PAUSE * self.weight);
         }
-        self.next = self.next.max(now.before(self.interval * self.burst)).after(self.interval);
+        let credit = self.interval * (self.burst + growth / 2);
+        self.next = self.next.max(now.before(credit)).after(self.interval * self.weight);
     }
 
     /// When the rate limit allows the next queued request; `None` if none is queued.
     pub fn due(&self) -> Option<Instant> {
-        (!self.keys.is_empty()).then_some(self.next)
+        (!self.keys.is_empty()).then_some(self.allowed_from())
+    }
+
+    fn allowed_from(&self) -> Instant {
+        self.next.max(self.paused_until)
+    }
+
+    /// Adapts the number of requests in flight to the node's delay at a reply. It at most doubles in a round trip, and only
+    /// while requests are held back.
+    pub fn handle_delay(&mut self, delay: Delay) {
+        // A quick node may have as many large requests waiting as small ones.
+        let at_node = if delay.is_slow() { MIN_IN_FLIGHT } else { MIN_IN_FLIGHT * self.weight };
+        let queueing = delay.latest.saturating_sub(delay.shortest);
+        let mut fitting = MAX_IN_FLIGHT;
+        if !queueing.is_zero() {
+            fitting = (f64::from(at_node) * delay.latest.div_duration_f64(queueing)) as u32;
+        }
+        if !self.keys.is_empty() {
+            self.in_flight += self.weight;
+        }
+        self.in_flight = self.in_flight.min(fitting).clamp(MIN_IN_FLIGHT, MAX_IN_FLIGHT);
     }
 
     /// Adapts the interval between requests to a measured round trip. The interval grows immediately, but shrinks
     /// gradually.
     pub fn took(&mut self, took: Duration) {
         self.unanswered = 0;
-        self.interval =
-            (took / TARGET_IN_FLIGHT).max(self.interval / 8 * 7).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        self.paused_until = Instant::default();
+        let shrunk = self.interval / (7 + self.weight) * 7;
+        self.interval = (took / self.in_flight).max(shrunk).clamp(MIN_INTERVAL / self.weight, MAX_INTERVAL);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::fixtures::owner;
+    use crate::protocol::fixtures::{ms, owner};
+    use crate::protocol::primitives::owner::OwnerKind;
 
     fn at(micros: u64) -> Instant {
         Instant::default().after(Duration::from_secs(9) + Duration::from_micros(micros))
@@ -136,7 +184,7 @@ mod tests {
             pacer.took(took);
             std::iter::from_fn(|| {
                 let request = pacer.pop(now)?;
-                pacer.gone(now);
+                pacer.gone(request.0, now);
                 Some(request)
             })
             .count()
@@ -147,16 +195,18 @@ mod tests {
     /// An initial burst of requests is allowed immediately. The rest are spaced according to the node's round trip.
     #[test]
     fn the_request_rate_follows_the_nodes_reply_time() {
-        for (took, least, most) in [(800, 19_000, 20_100), (8_000, 1_900, 2_100), (900_000, 100, 140)] {
+        for (took, least, most) in
+            [(800, 19_000, 20_100), (8_000, 1_900, 2_100), (320_000, 50, 90), (2_000_000, 20, 60)]
+        {
             let mut pacer = EnqueuePacer::new(MAX_BURST);
             (0..30_000).for_each(|_| pacer.push(&key(b'k'), owner(1), QueueRequest::Enter));
             let gone = gone(&mut pacer, Duration::from_micros(took));
             assert!(gone >= least && gone <= most, "{gone} if each takes {took} µs");
         }
         let mut pacer = EnqueuePacer::new(MAX_BURST);
-        let free = (0..100).take_while(|_| pacer.enter_at_once(at(0))).count();
+        let free = (0..100).take_while(|_| pacer.enter_at_once(owner(1), at(0))).count();
         assert_eq!(free, MAX_BURST as usize + 1);
-        assert!(pacer.enter_at_once(at(60)) && !pacer.enter_at_once(at(60)));
+        assert!(pacer.enter_at_once(owner(1), at(60)) && !pacer.enter_at_once(owner(1), at(60)));
     }
 
     /// On a slow client, new waiters can arrive below the rate limit while no reply is read at all. The unanswered
@@ -164,8 +214,29 @@ mod tests {
     #[test]
     fn the_request_rate_drops_without_replies() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
-        let entered = (0..3_000).filter(|number| pacer.enter_at_once(at(number * 100))).count();
+        let entered = (0..3_000).filter(|number| pacer.enter_at_once(owner(1), at(number * 100))).count();
         assert!((64..100).contains(&entered), "{entered} in 300 ms");
+    }
+
+    /// Each is about 20 KB, and renewals wait behind them.
+    #[test]
+    fn few_requests_for_a_large_semaphore_are_sent_before_the_first_reply() {
+        let mut pacer = EnqueuePacer::new(MAX_BURST);
+        let waiter = OwnerKind::QueuedForPermit { last_slot: 255 }.owner([1; 16]);
+        let entered = (0..3_000).filter(|number| pacer.enter_at_once(waiter, at(number * 100))).count();
+        assert_eq!(entered, 5, "in 300 ms");
+    }
+
+    #[test]
+    fn more_requests_are_in_flight_only_if_needed_and_the_delay_is_distance() {
+        let mut pacer = EnqueuePacer::new(MAX_BURST);
+        let after_replies = |pacer: &mut EnqueuePacer, latest| {
+            (0..100).for_each(|_| pacer.handle_delay(Delay { latest: ms(latest), shortest: ms(100) }));
+            pacer.in_flight
+        };
+        assert_eq!(after_replies(&mut pacer, 100), 16);
+        pacer.push(&key(b'k'), owner(1), QueueRequest::Enter);
+        assert_eq!([100, 200, 2_000].map(|latest| after_replies(&mut pacer, latest)), [116, 32, 16]);
     }
 
     /// A new request is not sent ahead of requests that the rate limit holds back.
@@ -173,11 +244,11 @@ mod tests {
     fn a_new_request_does_not_overtake_delayed_ones() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
         pacer.push(&key(b'k'), owner(1), QueueRequest::Follow);
-        assert!(!pacer.enter_at_once(at(0)));
+        assert!(!pacer.enter_at_once(owner(1), at(0)));
         assert_eq!(pacer.due(), Some(Instant::default()));
         assert_eq!(pacer.pop(at(0)), Some((owner(1), QueueRequest::Follow)));
         assert_eq!((pacer.due(), pacer.pop(at(0))), (None, None));
-        assert!(pacer.enter_at_once(at(0)), "what was not sent cost no turn");
+        assert!(pacer.enter_at_once(owner(1), at(0)), "what was not sent cost no turn");
     }
 
     /// A key with few waiters does not wait for one with many.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::protocol::delay::{Delay, congested_after};
-use crate::protocol::message::Operation;
+use crate::protocol::message::{Operation, Owner};
 use crate::protocol::primitives::owner::OwnerKind;
 
 /// The window of a node that has never fallen behind.
@@ -34,7 +34,12 @@ pub fn after_reply(window: usize, delay: Delay) -> usize {
 /// How much of the window an operation takes. A rename takes none, since it keeps a reservation.
 pub fn cost(operation: &Operation) -> usize {
     let Operation::Queue { owner, rename_from: None, .. } = operation else { return 0 };
-    match OwnerKind::of(*owner) {
+    size(*owner)
+}
+
+/// The size of this owner's poll, in plain polls.
+pub fn size(owner: Owner) -> usize {
+    match OwnerKind::of(owner) {
         OwnerKind::QueuedForPermit { last_slot } => 1 + usize::from(last_slot) / SLOTS_PER_POLL,
         _ => 1,
     }

@@ -64,7 +64,11 @@ impl Waiter {
             Reply::NotSent(NotSent::Backlog) => {
                 // The node's send backlog or poll window is full, but drains within a few round trips.
                 self.release_renamed(poll);
-                self.state = State::Queued { poll: now.after(self.poll_interval() / 8) };
+                let until = now.after(self.poll_interval() / 8);
+                // An entry passes the rate limiter again. Thousands would otherwise return together.
+                let is_entry = poll == Poll::Plain && !self.own.doubt.is_written();
+                self.state =
+                    if is_entry { State::BackingOff { until } } else { State::Queued { poll: until } };
             }
             Reply::QueueFull | Reply::SlotQueuesInUse | Reply::Forbidden(_) => {
                 self.release_renamed(poll);

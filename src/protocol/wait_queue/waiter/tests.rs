@@ -823,6 +823,15 @@ fn a_poll_is_retried_soon_after_a_full_backlog() {
 }
 
 #[test]
+fn an_entry_that_met_a_full_backlog_is_paced_again() {
+    let mut waiter = asking();
+    let send = waiter.poll_send().expect("an entry");
+    waiter.handle_sent(send.call, Err(NotSent::Backlog), at(0));
+    waiter.handle_timeout(at(132));
+    assert!(waiter.poll_send().is_none() && waiter.wants_turn());
+}
+
+#[test]
 fn replies_for_a_waiters_previous_owners_are_ignored() {
     let mut waiter = asking();
     let (early, _) = drain(&mut waiter, C1, at(0)).remove(0);
