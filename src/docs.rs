@@ -53,6 +53,7 @@ macro_rules! document {
         /// [design/waiting.md]: crate::docs::design::waiting
         /// [design/waiting.md#bursts]: crate::docs::design::waiting#bursts
         /// [design/waiting.md#callers-that-give-up]: crate::docs::design::waiting#callers-that-give-up
+        /// [design/waiting.md#order-within-a-client]: crate::docs::design::waiting#order-within-a-client
         /// [design/wire.md]: crate::docs::design::wire
         /// [errors.md]: crate::docs::errors
         /// [failover.md]: crate::docs::failover

@@ -32,21 +32,30 @@ pub(crate) fn acquire(
         // Without a connected node a request fails immediately. Yield, so that a retry loop cannot starve the tasks
         // that reconnect.
         consume_budget().await;
+        // A lock that comes from the shared places has been offered to earlier callers already.
+        let mut was_shared = false;
         loop {
+            running.host.check()?;
+            let request = &running.request;
+            let shares = if request.has_won() {
+                !was_shared && places.has_callers_like(&running)
+            } else {
+                request.has_place() && request.waiter().is_some()
+            };
+            was_shared =
+                shares && shared.clock.now() < request.wait_end() && !shared.stop_waiting.is_cancelled();
+            if was_shared {
+                // Boxed, because most requests never queue.
+                running = Box::pin(places.wait(running, shared, metadata)).await;
+                continue;
+            }
             let Running { request, host } = &mut *running;
-            host.check()?;
             match request.poll_outcome() {
                 Some(Outcome::Acquired) => return Ok(host.take_leases()),
                 Some(Outcome::Failed { index, end }) => {
                     return Err(Box::pin(host.error(request.spec(), index, end)).await);
                 }
                 None => {}
-            }
-            let shares = request.has_place() && request.waiter().is_some();
-            if shares && shared.clock.now() < request.wait_end() && !shared.stop_waiting.is_cancelled() {
-                // Boxed, because most requests never queue.
-                running = Box::pin(places.wait(running, shared, metadata)).await;
-                continue;
             }
             let timer = running.prepare_to_wait(metadata);
             let Running { request, host } = &mut *running;

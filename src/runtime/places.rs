@@ -7,25 +7,39 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::poll_fn;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 
 use super::running::Running;
 use super::shared::Shared;
+use super::timer::Timer;
 use crate::metrics;
 use crate::protocol::request::Spec;
-use crate::protocol::wait_queue::places::{Id, Places, Removed};
+use crate::protocol::time::Instant;
+use crate::protocol::wait_queue::places::{Id, Places, Removed, offer_timeout};
 use crate::protocol::wait_strategy::Wait;
 
 /// All groups of one epoch.
 #[derive(Default)]
-pub(crate) struct SharedPlaces(Mutex<HashMap<Arc<GroupKey>, Arc<Group>>>);
+pub(crate) struct SharedPlaces {
+    groups: Mutex<HashMap<Arc<GroupKey>, Arc<Group>>>,
+    /// The number of groups, readable without the mutex.
+    count: AtomicUsize,
+}
 
 /// What requests must have in common to share places: everything but their wait.
 #[derive(PartialEq, Eq, Hash)]
 struct GroupKey {
     spec: Spec,
     metrics_kind: metrics::Kind,
+}
+
+impl GroupKey {
+    fn of(running: &Running) -> Self {
+        let spec = Spec { wait: Wait::Unlimited, ..running.request.spec().clone() };
+        Self { spec, metrics_kind: running.host.metrics_kind() }
+    }
 }
 
 struct Group {
@@ -47,6 +61,8 @@ struct Place {
     /// The caller whose wait the request has.
     caller: Id,
     has_news: bool,
+    /// Set while the request has won, and is offered to an earlier caller.
+    offered_until: Option<Instant>,
     waker: Waker,
 }
 
@@ -54,6 +70,8 @@ struct Borrowed {
     id: Id,
     running: Box<Running>,
     waker: Waker,
+    /// Whether it was offered to the borrower.
+    is_offer: bool,
 }
 
 struct PlaceWaker {
@@ -80,8 +98,13 @@ impl State {
 }
 
 impl SharedPlaces {
-    /// Waits with the others of its kind, for a request that [has a place](crate::protocol::request::Request::has_place).
-    /// Returns the request that the caller must finish alone: one whose turn has come or that has left its queue, or, at
+    /// Whether others wait with the same request.
+    pub(super) fn has_callers_like(&self, running: &Running) -> bool {
+        self.count.load(Ordering::Relaxed) > 0 && lock(&self.groups).contains_key(&GroupKey::of(running))
+    }
+
+    /// Waits with the others of its kind, for a request that [has a place](crate::protocol::request::Request::has_place)
+    /// or has won. Returns the request that the caller must finish alone: one that has won or has left its queue, or, at
     /// the end of the caller's wait, the one with the newest place.
     ///
     /// # Cancellation safety
@@ -99,20 +122,32 @@ impl SharedPlaces {
         loop {
             let mut place =
                 poll_fn(|cx| caller.poll_borrow(cx, |request| request.request.change_caller(wait))).await;
+            let had_won = place.running.request.has_won();
             let wait_end = place.running.request.wait_end();
-            if shared.clock.now() >= wait_end {
+            let now = shared.clock.now();
+            if now >= wait_end && !had_won {
                 // Any news that it had are left for its next caller.
                 place.waker.wake_by_ref();
                 caller.give_back(place);
                 let mut newest = poll_fn(|cx| caller.poll_leave(cx)).await;
                 newest.request.change_caller(wait);
+                newest.recheck_grant(shared);
                 return newest;
             }
-            if !place.step(is_due) || shared.stop_waiting.is_cancelled() {
-                return caller.finish(place);
-            }
+            let timer = if place.step(is_due) {
+                Some(place.running.prepare_to_wait(metadata))
+            } else {
+                caller.offer(&place, now).map(|until| Timer::new(Some(until), true))
+            };
+            let Some(timer) = timer.filter(|_| now < wait_end && !shared.stop_waiting.is_cancelled()) else {
+                let mut running = caller.finish(place);
+                if had_won {
+                    running.recheck_grant(shared);
+                }
+                return running;
+            };
             // The caller may move to a dormant place without being woken, so its timer must cover its own wait.
-            let timer = place.running.prepare_to_wait(metadata).at_most(wait_end);
+            let timer = timer.at_most(wait_end);
             caller.give_back(place);
             is_due = tokio::select! {
                 biased;
@@ -124,22 +159,24 @@ impl SharedPlaces {
     }
 
     fn join(&self, running: Box<Running>) -> Caller<'_> {
-        let spec = Spec { wait: Wait::Unlimited, ..running.request.spec().clone() };
-        let key = Arc::new(GroupKey { spec, metrics_kind: running.host.metrics_kind() });
-        let mut groups = lock(&self.0);
+        let key = Arc::new(GroupKey::of(&running));
+        let (_, started) = running.request.wait();
+        let mut groups = lock(&self.groups);
         let new_group = || Arc::new(Group { key: key.clone(), state: Mutex::default() });
         let group = groups.entry(key.clone()).or_insert_with(new_group).clone();
+        self.count.store(groups.len(), Ordering::Relaxed);
         let mut state = lock(&group.state);
-        let id = state.places.join(None, |id| Place {
+        let id = state.places.join(None, started, |id| Place {
             running: Some(running),
             caller: id,
             has_news: false,
+            offered_until: None,
             waker: Arc::new(PlaceWaker { group: Arc::downgrade(&group), place: id }).into(),
         });
         // Until its first step it has no waker, and it may pass to another caller before that.
         state.active.insert(id);
         drop(state);
-        Caller { groups: self, group, id }
+        Caller { places: self, group, id }
     }
 }
 
@@ -162,17 +199,22 @@ impl Borrowed {
 
 /// A member of a group. Dropping it gives up the newest place, unless it has left already.
 struct Caller<'a> {
-    groups: &'a SharedPlaces,
+    places: &'a SharedPlaces,
     group: Arc<Group>,
     id: Id,
 }
 
 impl Caller<'_> {
-    /// Borrows the caller's present place, and calls `adopt` if another caller had it last. If another thread still uses it,
-    /// tries again at once: a step is short, and the caller has no timer yet.
+    /// Borrows the place that is offered to the caller, or else its own, and calls `adopt` if another caller had it last. If
+    /// another thread still uses it, tries again at once: a step is short, and the caller has no timer yet.
     fn poll_borrow(&mut self, cx: &mut Context<'_>, adopt: impl FnOnce(&mut Running)) -> Poll<Borrowed> {
         let mut state = lock(&self.group.state);
-        let Some(pair) = state.places.of_caller(self.id) else { return Poll::Pending };
+        let offered = state.places.offer_to(self.id).filter(|place| state.places.of_place(*place).is_some());
+        let pair = match offered {
+            Some(place) => state.places.of_place(place),
+            None => state.places.of_caller(self.id),
+        };
+        let Some(pair) = pair else { return Poll::Pending };
         let Some(mut running) = pair.place.running.take() else {
             drop(state);
             cx.waker().wake_by_ref();
@@ -182,9 +224,32 @@ impl Caller<'_> {
             adopt(&mut running);
         }
         pair.place.has_news = false;
-        let borrowed = Borrowed { id: pair.place_id, running, waker: pair.place.waker.clone() };
+        let borrowed = Borrowed {
+            id: pair.place_id,
+            running,
+            waker: pair.place.waker.clone(),
+            is_offer: offered.is_some(),
+        };
+        state.places.clear_offer(self.id);
         state.active.insert(borrowed.id);
         Poll::Ready(borrowed)
+    }
+
+    /// Offers a place that has won to an earlier caller. Returns when that offer ends, or `None` if this caller keeps the place.
+    fn offer(&self, place: &Borrowed, now: Instant) -> Option<Instant> {
+        if !place.running.request.has_won() || place.is_offer {
+            return None;
+        }
+        let mut state = lock(&self.group.state);
+        if let Some(until) = state.places.of_place(place.id)?.place.offered_until {
+            return (now < until).then_some(until);
+        }
+        let until = now.after(offer_timeout(self.group.key.spec.params.ttl));
+        state.places.of_place(place.id)?.place.offered_until = Some(until);
+        let earlier = state.places.offer(self.id, place.id)?.take();
+        drop(state);
+        earlier.into_iter().for_each(Waker::wake);
+        Some(until)
     }
 
     /// Ends a borrow. Meanwhile the place may have passed to another caller, or have been given up.
@@ -205,11 +270,12 @@ impl Caller<'_> {
         }
     }
 
-    /// Ready if the caller's present place has news.
+    /// Ready if the caller's present place has news, or another is offered to it.
     fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = lock(&self.group.state);
+        let has_offer = state.places.offer_to(self.id).is_some();
         let Some(pair) = state.places.of_caller(self.id) else { return Poll::Pending };
-        if pair.place.has_news {
+        if pair.place.has_news || has_offer {
             return Poll::Ready(());
         }
         let earlier = pair.caller.replace(cx.waker().clone());
@@ -248,15 +314,23 @@ impl Caller<'_> {
         let mut state = lock(&self.group.state);
         let removed = remove(&mut state.places)?;
         state.active.remove(&removed.id);
-        let active = if removed.has_shifted { state.active.iter().copied().collect() } else { Vec::new() };
-        let new_callers: Vec<_> = active.into_iter().filter_map(|place| state.notify(place)).collect();
+        let mut changed = Vec::new();
+        if let Some(shifted) = removed.shifted {
+            changed.extend(state.active.range(shifted));
+        }
+        if let Some(declined) = removed.offer.and_then(|place| state.places.of_place(place)) {
+            declined.place.offered_until = None;
+            changed.push(declined.place_id);
+        }
+        let new_callers: Vec<_> = changed.into_iter().filter_map(|place| state.notify(place)).collect();
         let is_empty = state.places.is_empty();
         drop(state);
         if is_empty {
-            let mut groups = lock(&self.groups.0);
+            let mut groups = lock(&self.places.groups);
             let is_current = groups.get(&self.group.key).is_some_and(|group| Arc::ptr_eq(group, &self.group));
             if is_current && lock(&self.group.state).places.is_empty() {
                 groups.remove(&self.group.key);
+                self.places.count.store(groups.len(), Ordering::Relaxed);
             }
         }
         new_callers.into_iter().for_each(Waker::wake);

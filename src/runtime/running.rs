@@ -27,6 +27,15 @@ impl Running {
         Box::new(Self { request: Request::start_with(entry, spec, started, &mut host), host })
     }
 
+    /// Repeats the checks of a grant, for a request that may have won some time ago.
+    pub(super) fn recheck_grant(&mut self, shared: &Shared) {
+        if self.request.has_won() && shared.closes() {
+            self.host.interrupt();
+        } else {
+            self.request.recheck_validity(&mut self.host);
+        }
+    }
+
     /// Call it before each wait. Returns the timer for that wait.
     pub(super) fn prepare_to_wait(&mut self, metadata: Option<&str>) -> Timer {
         if self.request.holds_early_keys() {

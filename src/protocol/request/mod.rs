@@ -143,6 +143,23 @@ impl Request {
         }
     }
 
+    /// Whether [`Request::poll_outcome`] would return [`Outcome::Acquired`].
+    pub fn has_won(&self) -> bool {
+        matches!(self.phase, Phase::Acquired)
+    }
+
+    /// Call this before [`Request::poll_outcome`] if the request has won some time ago. With too little validity left, it
+    /// starts again or fails.
+    pub fn recheck_validity(&mut self, host: &mut impl Host) {
+        let needed = host.now().after(self.spec.params.min_validity);
+        if self.has_won()
+            && let Some(index) = self.guarded().find(|index| valid_until(*index, host) <= needed)
+        {
+            self.handle_loss(index, host);
+            self.advance(host);
+        }
+    }
+
     /// When to call [`Request::handle_timeout`]. The leases have timeouts of their own.
     pub fn poll_timeout(&self, host: &impl Host) -> Option<Instant> {
         if let TurnState::Waiting { until, .. } = self.turn {

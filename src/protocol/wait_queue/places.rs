@@ -4,10 +4,22 @@
 //! waiter to the next. Instead, a client's callers with the same request share their places: the oldest caller has the
 //! oldest place, and so on. A caller that leaves gives up the *newest* place, and the others move up.
 //!
-//! Each place still gets one turn, so no other client waits for more turns than there were places before its own. No
-//! caller ever moves back.
+//! Each place still gets one turn, so no other client waits for more turns than there were places before its own.
+//!
+//! Requests do not always win in order: an entry may be delayed or refused, and a newcomer may find the key free meanwhile.
+//! So a caller that has won *offers* its place to the caller that began first, and goes on waiting if that one takes it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::protocol::time::Instant;
+use crate::protocol::validity::Ttl;
+
+/// A caller keeps what it has won if its offer is not taken in this time. The other's future may no longer be polled.
+pub fn offer_timeout(ttl: Ttl) -> Duration {
+    (ttl.duration() / 50).min(Duration::from_millis(100))
+}
 
 /// Identifies a caller, and the place that it brought. Later ones are greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -16,9 +28,18 @@ pub struct Id(u64);
 /// The callers that wait with one request, and as many places.
 #[derive(Debug)]
 pub struct Places<C, P> {
-    callers: VecDeque<(Id, C)>,
+    callers: VecDeque<(Id, Caller<C>)>,
     places: VecDeque<(Id, P)>,
+    /// The callers without an offer, by the start of their wait. One that ignores an offer thus gets no second.
+    by_start: BTreeSet<(Instant, Id)>,
     next: u64,
+}
+
+#[derive(Debug)]
+struct Caller<C> {
+    value: C,
+    started: Instant,
+    offer: Option<Id>,
 }
 
 /// What is left of a caller that has gone.
@@ -27,22 +48,30 @@ pub struct Removed<C, P> {
     pub caller: C,
     pub id: Id,
     pub place: P,
-    /// Whether other callers now have other places than before.
-    pub has_shifted: bool,
+    /// The places that now have other callers than before.
+    pub shifted: Option<RangeInclusive<Id>>,
+    /// A place that was offered to the caller, and should be offered to the next.
+    pub offer: Option<Id>,
 }
 
 impl<C, P> Default for Places<C, P> {
     fn default() -> Self {
-        Self { callers: VecDeque::with_capacity(1), places: VecDeque::with_capacity(1), next: 0 }
+        Self {
+            callers: VecDeque::with_capacity(1),
+            places: VecDeque::with_capacity(1),
+            by_start: BTreeSet::new(),
+            next: 0,
+        }
     }
 }
 
 impl<C, P> Places<C, P> {
-    /// Adds a caller with its place, behind all others.
-    pub fn join(&mut self, caller: C, place: impl FnOnce(Id) -> P) -> Id {
+    /// Adds a caller whose wait began at `started`, with its place, behind all others.
+    pub fn join(&mut self, caller: C, started: Instant, place: impl FnOnce(Id) -> P) -> Id {
         let id = Id(self.next);
         self.next += 1;
-        self.callers.push_back((id, caller));
+        self.callers.push_back((id, Caller { value: caller, started, offer: None }));
+        self.by_start.insert((started, id));
         self.places.push_back((id, place(id)));
         id
     }
@@ -59,6 +88,30 @@ impl<C, P> Places<C, P> {
     /// The place, and the caller that has it now.
     pub fn of_place(&mut self, place: Id) -> Option<Pair<'_, C, P>> {
         self.pair(index_of(&self.places, place)?)
+    }
+
+    /// Offers a place that has won to the caller that began first, if that was before `winner`. Returns that caller.
+    pub fn offer(&mut self, winner: Id, place: Id) -> Option<&mut C> {
+        let (_, winner) = self.callers.get(index_of(&self.callers, winner)?)?;
+        self.by_start.first().filter(|(started, _)| *started < winner.started)?;
+        let (_, first) = self.by_start.pop_first()?;
+        let (_, first) = self.callers.get_mut(index_of(&self.callers, first)?)?;
+        first.offer = Some(place);
+        Some(&mut first.value)
+    }
+
+    /// The place that was offered to the caller. It may have gone since.
+    pub fn offer_to(&self, caller: Id) -> Option<Id> {
+        self.callers.get(index_of(&self.callers, caller)?)?.1.offer
+    }
+
+    /// Records that the caller has seen its offer, so that it can get another.
+    pub fn clear_offer(&mut self, id: Id) {
+        if let Some((_, caller)) = index_of(&self.callers, id).and_then(|index| self.callers.get_mut(index))
+            && caller.offer.take().is_some()
+        {
+            self.by_start.insert((caller.started, id));
+        }
     }
 
     /// The place that the next caller to leave gives up.
@@ -81,15 +134,18 @@ impl<C, P> Places<C, P> {
 
     fn remove(&mut self, caller: Id, place_index: usize) -> Option<Removed<C, P>> {
         let caller_index = index_of(&self.callers, caller)?;
-        let (_, caller) = self.callers.remove(caller_index)?;
+        let (own_place, _) = *self.places.get(caller_index)?;
+        let (caller_id, caller) = self.callers.remove(caller_index)?;
+        self.by_start.remove(&(caller.started, caller_id));
         let (id, place) = self.places.remove(place_index)?;
-        Some(Removed { caller, id, place, has_shifted: caller_index != place_index })
+        let shifted = (id != own_place).then(|| id.min(own_place)..=id.max(own_place));
+        Some(Removed { caller: caller.value, id, place, shifted, offer: caller.offer })
     }
 
     fn pair(&mut self, index: usize) -> Option<Pair<'_, C, P>> {
         let (caller_id, caller) = self.callers.get_mut(index)?;
         let (place_id, place) = self.places.get_mut(index)?;
-        Some(Pair { caller_id: *caller_id, caller, place_id: *place_id, place })
+        Some(Pair { caller_id: *caller_id, caller: &mut caller.value, place_id: *place_id, place })
     }
 }
 
@@ -109,21 +165,35 @@ fn index_of<T>(entries: &VecDeque<(Id, T)>, id: Id) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::fixtures::at;
 
     #[test]
     fn a_caller_that_leaves_gives_up_the_newest_place_and_the_others_move_up() {
         let mut places = Places::default();
-        let [a, b, c, d] =
-            [('a', 1), ('b', 2), ('c', 3), ('d', 4)].map(|(caller, place)| places.join(caller, |_| place));
+        let [a, b, c, d] = [('a', 1), ('b', 2), ('c', 3), ('d', 4)]
+            .map(|(caller, place)| places.join(caller, at(0), |_| place));
 
         let left = places.leave(b).unwrap();
-        assert_eq!((left.caller, left.place, left.has_shifted), ('b', 4, true));
+        assert_eq!((left.caller, left.place, left.shifted), ('b', 4, Some(b..=d)));
         assert_eq!([a, c, d].map(|caller| *places.of_caller(caller).unwrap().place), [1, 2, 3]);
         assert_eq!(*places.of_place(b).unwrap().caller, 'c');
 
         let served = places.finish(a, a).unwrap();
-        assert_eq!((served.place, served.has_shifted), (1, false));
+        assert_eq!((served.place, served.shifted), (1, None));
         assert_eq!(places.finish(c, d).unwrap().place, 3, "its place was given up meanwhile");
-        assert!(!places.leave(d).unwrap().has_shifted && places.is_empty());
+        assert!(places.leave(d).unwrap().shifted.is_none() && places.is_empty());
+    }
+
+    #[test]
+    fn a_place_is_offered_to_the_earliest_caller_that_has_no_offer() {
+        let mut places = Places::default();
+        let [a, b, c] =
+            [('a', 2), ('b', 1), ('c', 3)].map(|(caller, start)| places.join(caller, at(start), |_| ()));
+
+        assert_eq!(places.offer(b, b), None);
+        assert_eq!([(); 3].map(|()| places.offer(c, c).copied()), [Some('b'), Some('a'), None]);
+        places.clear_offer(b);
+        assert_eq!((places.offer_to(b), places.offer(c, c)), (None, Some(&mut 'b')));
+        assert_eq!(places.finish(a, a).unwrap().offer, Some(c));
     }
 }

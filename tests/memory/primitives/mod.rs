@@ -10,6 +10,7 @@ mod load;
 mod minority;
 mod multi;
 mod once;
+mod order;
 mod overload;
 mod rw_lock;
 mod semaphore;
