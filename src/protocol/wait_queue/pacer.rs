@@ -140,8 +140,8 @@ impl EnqueuePacer {
     /// Adapts the number of requests in flight to the node's delay at a reply. It at most doubles in a round trip, and only
     /// while requests are held back.
     pub fn handle_delay(&mut self, delay: Delay) {
-        // A quick node may have as many large requests waiting as small ones.
-        let at_node = if delay.is_slow() { MIN_IN_FLIGHT } else { MIN_IN_FLIGHT * self.weight };
+        // Short of congestion, the delay may be jitter, so as many large requests may wait as small ones.
+        let at_node = if delay.is_congested() { MIN_IN_FLIGHT } else { MIN_IN_FLIGHT * self.weight };
         let queueing = delay.latest.saturating_sub(delay.shortest);
         let mut fitting = MAX_IN_FLIGHT;
         if !queueing.is_zero() {
