@@ -87,7 +87,8 @@ impl Redlock {
     ///
     /// # Fairness
     ///
-    /// While clients wait in the queue, this call gets the lock only between a release and the next waiter's claim.
+    /// While clients wait in the queue, this call gets the lock only between a release and the next waiter's claim. Many
+    /// such calls in each round trip can starve the waiters, so prefer a short [`wait`](LockRequest::wait) on a hot key.
     pub async fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
         self.lock(key).without_waiting().await
     }
