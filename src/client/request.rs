@@ -88,7 +88,7 @@ impl Redlock {
     /// # Fairness
     ///
     /// While clients wait in the queue, this call gets the lock only between a release and the next waiter's claim. Many
-    /// such calls in each round trip can starve the waiters, so prefer a short [`wait`](LockRequest::wait) on a hot key.
+    /// such calls in each round trip can starve the waiters. On a hot key, [`wait`](LockRequest::wait) for a few round trips.
     pub async fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
         self.lock(key).without_waiting().await
     }
