@@ -37,7 +37,7 @@ const BATCH_WINDOW_DIVISOR: u32 = 100;
 /// retries.
 pub const RETRY_DIVISOR: u32 = 30;
 
-/// While a lease [is displaced](Lease::is_displaced) on a node, it is extended this many times as often, because the lock
+/// While a lease [is displaced](Lease::displaced_at) on a node, it is extended this many times as often, because the lock
 /// survives one failure fewer until it has healed that node.
 const DISPLACED_SPEEDUP: u32 = 10;
 
@@ -105,7 +105,7 @@ impl Renewal {
     /// The state for a lease without automatic renewal. It needs no action until [`Renewal::handle_data_loss`]
     /// schedules a check.
     pub fn checks_only(lease_ttl: Ttl) -> Self {
-        let schedule = Schedule { ttl: lease_ttl, due: Instant::default() };
+        let schedule = Schedule { ttl: lease_ttl, due: Instant::default(), random: 0 };
         Self { schedule, explicit: None, renews: false, check_from: None }
     }
 
@@ -126,15 +126,17 @@ impl Renewal {
     }
 
     fn renewal_due(&self, lease: &Lease) -> Instant {
-        if !lease.is_displaced() {
-            return self.schedule.due;
-        }
+        let Some(displaced_at) = lease.displaced_at() else { return self.schedule.due };
         // A new round would discard the pending replies, which may allow a heal or show a loss.
         let has_failed = lease.round().verdict() != Verdict::Reached && lease.round().pending().is_empty();
         let is_urgent = has_failed && !lease.can_queue_as_holder();
         let longest = if is_urgent { URGENT_INTERVAL } else { MAX_DISPLACED_INTERVAL };
         let pause = (interval(self.schedule.ttl) / DISPLACED_SPEEDUP).clamp(MIN_PAUSE, longest);
-        self.schedule.due.min(lease.round().started().after(pause))
+        // Without jitter, every retry could meet the next attempt of a rival on a timer. Distant nodes reply only after
+        // the pause, so the jitter then counts from the refusal.
+        let spread = pause / 2;
+        let latest = lease.round().started().after(pause).max(displaced_at.after(spread));
+        self.schedule.due.min(latest.before(share(spread, self.schedule.random)))
     }
 
     /// Whether an extension can still move the lease's deadline.
@@ -222,6 +224,8 @@ impl Renewal {
 struct Schedule {
     ttl: Ttl,
     due: Instant,
+    /// The uniform number that was drawn for the last round's jitter.
+    random: u32,
 }
 
 impl Schedule {
@@ -229,7 +233,7 @@ impl Schedule {
     fn new(ttl: Ttl, started: Instant, random: u32) -> Self {
         let interval = interval(ttl);
         let earlier = share(interval / JITTER_DIVISOR, random);
-        Self { ttl, due: started.after((interval - earlier).max(MIN_PAUSE)) }
+        Self { ttl, due: started.after((interval - earlier).max(MIN_PAUSE)), random }
     }
 
     /// Schedules the next extension after a confirmed one that started at `started` and is valid until `until`. After a
@@ -246,6 +250,7 @@ impl Schedule {
     fn unconfirmed(&mut self, now: Instant, random: u32) {
         let pause = self.ttl.duration() / RETRY_DIVISOR;
         self.due = now.after((pause / 2 + share(pause, random)).max(MIN_PAUSE));
+        self.random = random;
     }
 }
 

@@ -10,6 +10,7 @@ use crate::protocol::message::{Holder, HolderValue, Operation, Reply};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::round::Verdict;
+use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::rank::{HOLDER_SCORE, QueueNodes};
 
 /// The healing that follows one round.
@@ -19,17 +20,17 @@ pub(super) struct Healing {
     pub(super) due: NodeSet,
     /// The nodes that get no further heal in this round.
     pub(super) done: NodeSet,
-    /// Whether a node has another value under the key.
-    pub(super) is_displaced: bool,
+    /// See [`Lease::displaced_at`].
+    pub(super) displaced_at: Option<Instant>,
     /// See [`Lease::expect_renewal`].
     expects_renewal: bool,
 }
 
 impl Lease {
-    /// Whether another value kept the last extension or its healing off a node. That is usually a waiter's reservation or
-    /// a failing attempt, which is soon gone.
-    pub fn is_displaced(&self) -> bool {
-        self.healing.is_displaced
+    /// When another value first kept the last extension or its healing off a node, if one did. That is usually a waiter's
+    /// reservation or a failing attempt, which is soon gone.
+    pub fn displaced_at(&self) -> Option<Instant> {
+        self.healing.displaced_at
     }
 
     /// Declares that another extension will soon follow the one just started, if that finds the lease displaced.

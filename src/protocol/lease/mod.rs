@@ -492,10 +492,13 @@ impl Lease {
         if let Purpose::Extend { sent, .. } = self.request { sent } else { self.params.ttl }
     }
 
-    /// For the model checker: erases the measured latencies. They decide only reports and the TTL of a reservation.
+    /// For the model checker: erases the measured latencies. They decide only reports, pauses and the TTL of a reservation.
     pub fn erase_timings(&mut self) {
         self.round.erase_timings();
         self.round_trip = Duration::ZERO;
+        if let Some(displaced_at) = &mut self.healing.displaced_at {
+            *displaced_at = self.round.started();
+        }
     }
 
     /// Returns the node's reply as it counts in the current round: a grant from an ineligible node becomes
@@ -725,10 +728,9 @@ impl Lease {
     }
 
     fn count(&mut self, node: NodeId, reply: Reply, now: Instant) {
-        self.healing.is_displaced |= matches!(
-            (self.request, &reply),
-            (Purpose::Extend { .. } | Purpose::Resume { .. }, Reply::Held(_))
-        );
+        if let (Purpose::Extend { .. } | Purpose::Resume { .. }, Reply::Held(_)) = (self.request, &reply) {
+            self.healing.displaced_at.get_or_insert(now);
+        }
         let was_undecided = self.is_undecided();
         self.round.record(node, reply, now);
         if !was_undecided {

@@ -17,6 +17,7 @@ for_each_primitive!(
     a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nodes
     a_renewed_lock_survives_reboots_in_quick_succession
     a_renewed_lock_on_a_bare_quorum_survives_beside_rivals_that_never_pause
+    a_key_is_restored_beside_a_rival_on_a_timer
     a_stray_key_on_one_node_blocks_no_waiter
     a_renewed_lock_survives_a_rolling_restart_beside_rivals
 );
@@ -107,6 +108,28 @@ async fn a_renewed_lock_on_a_bare_quorum_survives_beside_rivals_that_never_pause
     sleep(TTL + ms(1_000)).await;
     assert!(guard.is_valid(), "{}", guard.lost().await);
     assert!(rivals.try_join_next().is_none());
+}
+
+/// Each failing attempt occupies the node for a round trip. A holder that retried in step with them would meet one every time.
+async fn a_key_is_restored_beside_a_rival_on_a_timer<G: Guard>(make: Make<G>) {
+    for (round_trip, period) in [(ms(40), ms(100)), (ms(100), ms(200)), (ms(250), ms(500))] {
+        for phase in 0..10 {
+            let (cluster, [redlock, rival]) = start_delayed(3).await;
+            let guard = make(&redlock).keep_alive().await.unwrap();
+            let key = guard.locks()[0].key().clone();
+            cluster.nodes().iter().for_each(|node| node.delay(round_trip));
+            sleep(period * phase / 10).await;
+            assert!(cluster.node(2).forget(&key));
+
+            let (began, mut attempts) = (Instant::now(), JoinSet::new());
+            while cluster.node(2).holder(&key) != cluster.node(0).holder(&key) {
+                assert!(began.elapsed() < 2 * TTL, "not restored at a round trip of {round_trip:?}");
+                attempts.spawn(rival.lock(&key).wait(Duration::ZERO).into_future());
+                sleep(period).await;
+            }
+            assert!(guard.is_valid());
+        }
+    }
 }
 
 /// Here the rivals leave no gap at all, so the holder must have the slot handed to it.

@@ -167,6 +167,25 @@ fn a_lease_is_renewed_sooner_while_another_owner_has_one_of_its_nodes() {
 
         lease.extend(ttl(9_000), at(next));
         round_trip(&mut lease, at(next), &Reply::Granted, at(next + 1));
-        assert!(!lease.is_displaced());
+        assert_eq!(lease.displaced_at(), None);
+    }
+}
+
+#[test]
+fn a_displaced_lease_retries_with_jitter_at_any_distance() {
+    let rival =
+        Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes([7; 16])), remaining: None });
+    for (refused, earliest, latest) in [(1_002, 1_100, 1_200), (1_500, 1_500, 1_600)] {
+        let (mut lease, sends) = extending(3, at(1_000));
+        answer_all(&mut lease, &sends[..2], &Reply::Granted, at(1_001));
+        answer(&mut lease, &sends[2], rival.clone(), at(refused));
+
+        let mut renewal = Renewal::new(&lease, ttl(9_000), 0);
+        for event in [lease.poll_event().unwrap(), Event::NotExtended(NotExtended::Unconfirmed)] {
+            for (random, due) in [(u32::MAX, earliest), (0, latest)] {
+                renewal.handle_event(event, &lease, random, at(refused + 100));
+                assert_eq!(renewal.due(&lease), Due::Extension(at(due)), "{event:?}");
+            }
+        }
     }
 }
