@@ -356,8 +356,9 @@ async fn nodes_in_their_restart_delay_count_for_extensions() {
 async fn a_restored_key_confirms_extensions_only_after_the_nodes_restart_delay() {
     let cluster = ServerSet::just_started(3);
     let redlock = delayed(cluster.urls()).ttl(6 * TTL).build().await.expect("nodes");
-    let mut guard = redlock.lock("k").wait(2 * SOON).await.expect("the guard ends");
-    eventually(SOON, "on all nodes", || cluster.values("k").iter().all(Option::is_some)).await;
+    // Two nodes can grant the lock while the third is still in its own restart delay.
+    until_status(&redlock, 2 * SOON, "all count", all_count).await;
+    let mut guard = clients::held_on_all(&redlock, "k").await;
     cluster[0].wipe();
     // The node is healed as soon as it is connected again.
     let healed = async {
