@@ -14,7 +14,6 @@ workspace=(--locked --features redquorum-harness/slow)
 slow_suites=(--test cli --test hostile --test servers --test torture)
 simulated=(--locked --cargo-profile simulation --package redquorum-protocol-tests)
 failed=()
-background=()
 
 set_up() {
     need_test_programs
@@ -46,25 +45,6 @@ native_commands() {
     fi
 }
 
-# beside NAME FUNCTION [PID]: starts a step in the background, once that process has ended. `collect` waits for all of them,
-# and shows their output.
-beside() {
-    {
-        while [ -n "${3:-}" ] && kill -0 "$3" 2>/dev/null; do sleep 0.5; done
-        "$2"
-    } >"target/$2.log" 2>&1 &
-    background+=("$! $2 $1")
-}
-
-collect() {
-    local entry pid function name
-    for entry in "${background[@]}"; do
-        read -r pid function name <<<"$entry"
-        step "$name" wait "$pid"
-        cat "target/$function.log"
-    done
-}
-
 # What only computes yields to the tests on servers, but not so much that other work on the machine starves it.
 simulation() {
     # The model checkers' large tables are quicker in huge pages.
@@ -90,13 +70,14 @@ case ${1:-} in
     step "cargo test" quick_suite
     step "build of the slow suites" nextest "${slow_suites[@]}" --no-run
     wait $building || true
-    beside "simulation and model checker" simulation
-    # These take its place, beside the last of the slow suites' tests.
+    simulation >target/simulation.log 2>&1 &
     simulating=$!
-    beside "native commands on Valkey" native_commands $simulating
-    beside "containers" containers $simulating
     step "slow suites" nextest "${slow_suites[@]}"
-    collect
+    step "simulation and model checker" wait $simulating
+    cat target/simulation.log
+    # Beside the slow suites, these would take the CPU time that tests with deadlines need.
+    step "native commands on Valkey" native_commands
+    step "containers" containers
     ;;
 matrix)
     while read -r -u 3 name program; do
