@@ -1,4 +1,4 @@
-//! Drives a [`Request`]: waits for the next reply, signal or timeout, and passes it to the request.
+//! Drives a request: waits for the next reply, signal or timeout, and passes it on.
 
 use std::future::poll_fn;
 use std::sync::Arc;
