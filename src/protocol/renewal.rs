@@ -179,6 +179,11 @@ impl Renewal {
         due.before(self.schedule.ttl.duration() / BATCH_WINDOW_DIVISOR) <= now
     }
 
+    /// Whether a renewal that starts `now` is a whole interval behind its schedule.
+    pub fn is_late(&self, lease: &Lease, now: Instant) -> bool {
+        self.can_renew(lease) && now.since(self.schedule.due) > interval(self.schedule.ttl)
+    }
+
     /// Starts an extension or a check.
     pub fn extend(&mut self, lease: &mut Lease, now: Instant) {
         if let Some(Explicit::Wanted(ttl)) = self.explicit {

@@ -44,6 +44,8 @@ pub(crate) struct Driver {
     extras: Option<Box<extras::Extras>>,
     /// Whether the lease's guard renews it automatically; `None` until it has a guard.
     pub(crate) is_renewed: Option<bool>,
+    /// Whether the latest renewal started so late that missing replies are no sign of a node's failure.
+    pub(super) is_renewal_late: bool,
     shared: Arc<Shared>,
     /// Makes `close` wait for the lease.
     counted: Option<Counted>,
@@ -51,7 +53,7 @@ pub(crate) struct Driver {
     is_loss_logged: bool,
     /// Why the last extension failed.
     obstacle: Option<Obstacle>,
-    /// A node on which another value kept the last extension from its quorum.
+    /// A node on which another value kept an extension from its quorum, and which has lacked the key since.
     displaced_on: Option<NodeId>,
 }
 
@@ -68,6 +70,7 @@ impl Driver {
             listening,
             extras,
             is_renewed,
+            is_renewal_late: false,
             counted,
             is_registered,
             is_loss_logged: false,
@@ -143,7 +146,7 @@ impl Driver {
         }
         let waited = self.shared.clock.now().since(round.started());
         let is_overdue = round.verdict() == Verdict::Pending && waited > self.shared.timeouts().reply;
-        if let Some(obstacle) = self.obstacle.or_else(|| Obstacle::of(round).filter(|_| is_overdue)) {
+        if let Some(obstacle) = self.obstacle.or_else(|| self.unanswered_obstacle().filter(|_| is_overdue)) {
             let cause = super::cause::describe(obstacle, &self.shared);
             return Some(match self.displaced_on {
                 Some(node) => format!("{cause}, and another client has the key on {node}"),
@@ -154,6 +157,11 @@ impl Driver {
         (has_expired && self.is_renewed == Some(true)).then(|| {
             "no renewal was sent in time, because this process was paused, blocked or overloaded".to_owned()
         })
+    }
+
+    /// The obstacle of an extension that is still undecided.
+    fn unanswered_obstacle(&self) -> Option<Obstacle> {
+        Obstacle::of(self.lease.round()).filter(|_| !self.is_renewal_late)
     }
 
     /// The lease's validity, as published to its guard and watchers.
@@ -212,11 +220,13 @@ impl Driver {
             Event::NotExtended(NotExtended::Unconfirmed | NotExtended::Lost) => {
                 let round = self.lease.round();
                 self.obstacle = Obstacle::of(round);
-                self.displaced_on = (round.held() - round.revoked()).next();
+                // Rivals come and go, so this round may have met none.
+                self.displaced_on.take_if(|node| (round.with_key() | round.revoked()).contains(*node));
+                self.displaced_on = (round.held() - round.revoked()).next().or(self.displaced_on);
             }
             // An extension that was still unanswered when the validity ended.
             Event::NotExtended(NotExtended::Expired) if self.lease.round().verdict() != Verdict::Reached => {
-                self.obstacle = self.obstacle.or(Obstacle::of(self.lease.round()));
+                self.obstacle = self.obstacle.or(self.unanswered_obstacle());
             }
             // Retire the owner even if no undo was sent: its waiter continues with a new one (rule 2).
             Event::Failed(_) if self.lease.end().is_some() => self.listening = None,

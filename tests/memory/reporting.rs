@@ -100,6 +100,24 @@ async fn a_loss_is_logged_even_if_no_renewal_was_sent() {
     assert_eq!(lost, (2, 2), "{}", logs.text());
 }
 
+/// The process is paused until less validity is left than a round trip takes.
+#[tokio::test(start_paused = true)]
+async fn a_renewal_that_was_sent_too_late_does_not_blame_the_nodes() {
+    let (cluster, redlock) = start().await;
+    let (logs, _listening) = LogCapture::start();
+    let work = async |_: &_| -> Result<(), Error> {
+        sleep(TTL / 100).await;
+        cluster.nodes().iter().for_each(|node| node.delay(TTL / 20));
+        tokio::time::advance(TTL * 94 / 100).await;
+        std::future::pending().await
+    };
+
+    let error = redlock.run("k", work).await.unwrap_err().to_string();
+
+    assert!(error.contains("no renewal was sent in time"), "{error}");
+    assert_eq!(warnings(&logs, "no renewal was sent in time"), 1, "{}", logs.text());
+}
+
 #[tokio::test(start_paused = true)]
 async fn revoke_reaches_a_lock_on_the_old_nodes_during_reconfiguration() {
     let cluster = MemoryCluster::new(6);

@@ -223,6 +223,7 @@ impl Work {
                 && let Some(driver) = entry.slot.lock().as_mut()
                 && !driver.watched().view().is_outlived_by(driver.lease(), now)
             {
+                driver.is_renewal_late = entry.schedule.is_late(driver.lease(), now);
                 driver.mutate(|lease, _| entry.schedule.extend(lease, now));
             }
         }

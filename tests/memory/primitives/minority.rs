@@ -167,6 +167,23 @@ async fn the_cause_of_a_loss_names_the_nodes_that_rivals_occupy() {
     assert!(error.to_string().contains("another client has the key on n3"), "{error}");
 }
 
+/// The last extension finds the key free, but no time is left to restore and confirm it.
+#[tokio::test(start_paused = true)]
+async fn the_cause_of_a_loss_names_a_rival_that_has_just_left() {
+    for early in (0..500).step_by(50) {
+        let (cluster, [redlock]) = start_delayed(3).await;
+        cluster.node(2).put("k", b"rival", Some(TTL - ms(early)));
+        let work = async |_: &_| -> Result<(), redquorum::Error> {
+            cluster.nodes().iter().for_each(|node| node.delay(ms(400)));
+            cluster.node(0).crash();
+            sleep(2 * TTL).await;
+            Ok(())
+        };
+        let error = redlock.run("k", work).await.unwrap_err();
+        assert!(error.to_string().contains("another client has the key on n3"), "{error}");
+    }
+}
+
 async fn a_stray_key_on_one_node_blocks_no_waiter<G: Guard>(make: Make<G>) {
     for node in 0..5 {
         let (cluster, [redlock, holder]) = start().await;
