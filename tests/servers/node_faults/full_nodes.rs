@@ -16,7 +16,8 @@ async fn refuse(server: &Server, code: &str, refuses: bool) {
             let (_, directory): (String, String) =
                 redis::from_redis_value(server.command(&["CONFIG", "GET", "dir"])).expect("a setting");
             std::fs::create_dir(std::path::Path::new(&directory).join("dump.rdb")).expect("a directory");
-            server.command(&["CONFIG", "SET", "save", "3600 1"]);
+            // A save point that is never reached, since a snapshot of the server's own would make `BGSAVE` fail.
+            server.command(&["CONFIG", "SET", "save", "3600 1000000"]);
             server.command(&["BGSAVE"]);
             let status = || server.info("persistence", "rdb_last_bgsave_status");
             eventually(SOON, "the snapshot fails", || status().as_deref() == Some("err")).await;
