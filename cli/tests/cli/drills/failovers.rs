@@ -1,12 +1,12 @@
 //! Maintenance that replaces the primary. New locks resume after the delay.
 
-use std::process::{Command, Output};
+use std::process::Command;
 use std::time::Duration;
 
 use harness::{Group, Network, Server};
 
 use super::Drill;
-use crate::support::{code, err, eventually, run_to_end};
+use crate::support::{code, err, eventually, run_to_end, spawn};
 
 fn start_with_long_ttl(group: &Group) -> Drill {
     Drill::start_with(vec![group.url()], &["--ttl", "30s"], |builder| builder.ttl(Duration::from_secs(30)))
@@ -17,13 +17,16 @@ fn until_replaced(group: &Group, primary: usize) -> usize {
     group.primary()
 }
 
-/// Runs the shipped stop hook for a server of the group.
-fn stop_hook(group: &Group, pod: usize) -> Output {
-    let client = |server: &Server| format!("redis-cli -h {} -p {}", server.host(), server.port());
+/// The shipped stop hook for a server of the group.
+fn stop_hook(group: &Group, pod: usize) -> Command {
+    // Versions of redis-cli differ in their handling of a refused password, so take the server's own if there is one.
+    let own = harness::server_binary().with_file_name("redis-cli");
+    let program = if own.exists() { own.display().to_string() } else { "redis-cli".to_owned() };
+    let client = |server: &Server| format!("{program} -h {} -p {}", server.host(), server.port());
     let mut hook = Command::new(harness::top().join("deploy/sentinel/stop-hook.sh"));
     hook.arg(Group::NAME).env("SERVER_CLI", client(&group[pod]));
     hook.env("SENTINEL_CLI", client(&group.sentinels()[0]));
-    run_to_end(hook)
+    hook
 }
 
 /// Replaces each pod by one with a new address, after calling `before_stop` for it.
@@ -61,7 +64,7 @@ fn a_default_job_survives_a_rolling_restart_of_sentinel_pods() {
     let drill = Drill::start(vec![group.url()]);
 
     restart_pods(&network, &group, |pod| {
-        let hook = stop_hook(&group, pod);
+        let hook = run_to_end(stop_hook(&group, pod));
         assert_eq!(code(&hook), 0, "{}", err(&hook));
     });
 
@@ -73,13 +76,56 @@ fn a_default_job_survives_a_rolling_restart_of_sentinel_pods() {
 fn the_stop_hook_restores_a_primary_that_has_no_successor() {
     let group = Group::stable(1, 1);
 
-    let hook = stop_hook(&group, 0);
+    let hook = run_to_end(stop_hook(&group, 0));
 
     assert!(code(&hook) == 1 && err(&hook).contains("NOGOODSLAVE"), "{}", err(&hook));
     // The harness gives up on a reply long before a pause of 22 s would end.
     group[0].command(&["SET", "key", "value"]);
     let setting = group[0].command(&["CONFIG", "GET", "repl-ping-replica-period"]);
     assert!(!format!("{setting:?}").contains("3600"), "{setting:?}");
+}
+
+fn assert_one_failover(group: &Group) {
+    let log = group.sentinels()[0].log();
+    assert_eq!(log.matches("+try-failover").count(), 1, "{log}");
+}
+
+/// An old primary keeps its role until a Sentinel demotes it, seconds after the failover.
+#[test]
+fn a_second_call_of_the_stop_hook_leaves_the_new_primary_alone() {
+    let group = Group::stable(3, 1);
+    assert_eq!(code(&run_to_end(stop_hook(&group, 0))), 0);
+    std::thread::sleep(Duration::from_secs(2));
+
+    let again = run_to_end(stop_hook(&group, 0));
+
+    assert_eq!(code(&again), 0, "{}", err(&again));
+    assert_one_failover(&group);
+}
+
+/// A call that failed would let the old primary accept writes again.
+#[test]
+fn a_second_call_of_the_stop_hook_waits_for_the_running_failover() {
+    let group = Group::stable(3, 1);
+    let first = spawn(stop_hook(&group, 0));
+    eventually("the failover begins", || group.sentinels()[0].log().contains("+try-failover"));
+
+    let second = run_to_end(stop_hook(&group, 0));
+
+    assert_eq!((code(&first.end()), code(&second)), (0, 0), "{}", err(&second));
+    assert_one_failover(&group);
+}
+
+#[test]
+fn the_stop_hook_sends_no_password_to_a_sentinel_that_has_none() {
+    let group = Group::stable(2, 1);
+    group[0].command(&["CONFIG", "SET", "requirepass", "secret"]);
+    let mut hook = stop_hook(&group, 0);
+    hook.env("REDISCLI_AUTH", "secret");
+
+    let hook = run_to_end(hook);
+
+    assert_eq!((code(&hook), err(&hook).as_str(), group.primary()), (0, "", 1));
 }
 
 /// Without the stop hook, a ping just after the promotion forces the other replica into a delayed full synchronisation. At
