@@ -78,6 +78,11 @@ impl Lists {
         if present.is_empty() {
             return Err(BuildError::NoNodes);
         }
+        // First, because the other checks compare all pairs.
+        let longest = present.len().max(next.len());
+        if longest > MAX_NODES {
+            return Err(BuildError::TooManyNodes { given: longest, maximum: MAX_NODES });
+        }
         refuse_duplicates(&present)?;
         refuse_duplicates(&next)?;
         let of_present = NodeSet::first(present.len());
@@ -206,5 +211,16 @@ mod tests {
         let others: Vec<_> = (0..40).map(|port| format!("redis://b:{}", port + 1)).collect();
         let [many, others] = [&many, &others].map(|urls| urls.iter().map(String::as_str).collect::<Vec<_>>());
         assert!(matches!(lists(&many, &others), Err(BuildError::TooManyNodes { given: 80, .. })));
+    }
+
+    /// The search for duplicates compares all pairs, which would take minutes for a huge list.
+    #[test]
+    fn an_overlong_list_is_refused_before_its_nodes_are_compared() {
+        let many = ["redis://a"; MAX_NODES + 1];
+        for (present, next) in [(&many[..], &[][..]), (&many[..1], &many[..])] {
+            assert!(
+                matches!(lists(present, next), Err(BuildError::TooManyNodes { given, .. }) if given == many.len())
+            );
+        }
     }
 }
