@@ -32,6 +32,7 @@ macro_rules! document {
         /// [clients.md]: crate::docs::clients
         /// [concepts.md]: crate::docs::concepts
         /// [concepts.md#the-restart-delay]: crate::docs::concepts#the-restart-delay
+        /// [concepts.md#which-ttl]: crate::docs::concepts#which-ttl
         /// [defaults.md]: crate::docs::defaults
         /// [defaults.md#timeouts]: crate::docs::defaults#timeouts
         /// [design.md#2-rules]: crate::docs::design#2-rules

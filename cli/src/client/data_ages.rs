@@ -44,7 +44,7 @@ impl DataAges {
         let delay = self.restart_delay.map_or_else(|| "none".to_owned(), time);
         for text in [
             format!("age of the data: {ages}"),
-            format!("assumed restart delay: {delay}; a client with a longer one needs older data"),
+            format!("assumed restart delay: {delay} (set it with --restart-delay)"),
         ] {
             for line in wrap(&text, width().into()) {
                 output.line(output.paint(Tone::Faint, &line))?;

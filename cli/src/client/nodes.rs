@@ -207,6 +207,24 @@ pub async fn try_all_nodes(redlock: &Redlock) {
     }
 }
 
+/// How long it takes until every connected node has left its restart delay. `None` if none is known to be in it.
+pub fn remaining_restart_delay(redlock: &Redlock) -> Option<Duration> {
+    let remaining = |node: NodeStatus| match (node.health, node.vote) {
+        (Health::Up, NodeVote::TooYoung { remaining }) => remaining,
+        _ => None,
+    };
+    redlock.nodes().into_iter().filter_map(remaining).max()
+}
+
+/// Waits until each node has been tried, and those that connected have left their restart delay. It waits only once, since
+/// a node that keeps losing its data never leaves it.
+pub async fn until_connected_nodes_vote(redlock: &Redlock) {
+    try_all_nodes(redlock).await;
+    if let Some(remaining) = remaining_restart_delay(redlock) {
+        tokio::time::sleep(remaining + POLL_INTERVAL).await;
+    }
+}
+
 /// Warns about each node that rejects the first connection, because of the credentials or because it cannot write to its
 /// disk. Unlike an outage, this does not fix itself, and it would go unnoticed while the other nodes form a quorum.
 pub fn warn_about_rejected_connections(redlock: &Redlock) {

@@ -67,6 +67,7 @@ fn bench_measures_every_phase_and_leaves_no_keys() {
     let shown = run_to_end(cli(&cluster, &["bench", "--count", "20"]));
     assert!(out(&shown).contains("hand-over") && out(&shown).contains(" slowed by 50 ms"), "{shown:?}");
     assert!(out(&shown).lines().all(|line| line.chars().count() <= 80), "{}", out(&shown));
+    assert!(out(&shown).starts_with("An acquire takes "), "the answer comes first: {}", out(&shown));
 }
 
 /// If every lock needs the slow node, that phase stops after a few seconds and reports how many locks it
@@ -107,6 +108,25 @@ fn bench_reports_slow_and_unreachable_nodes() {
     for part in ["one client", "n[23] slowed by 10 ms"] {
         let line = Regex::new(&format!("{part}: n1 voted in time for 0 of 10 locks")).expect("a pattern");
         assert!(line.is_match(&shown), "{shown}");
+    }
+}
+
+/// A node in its restart delay would look like one that is lost already.
+#[test]
+fn bench_waits_until_every_connected_node_votes() {
+    for (line, what_if) in [
+        ("--json bench --count 20 --contenders 2", "/what_if"),
+        ("--json bench --rate 20 --duration 1s", "/rates/0/what_if"),
+    ] {
+        let (old, new) = (ServerSet::start(3), ServerSet::just_started(2));
+        let mut command = cli_with(&[old.urls(), new.urls()].concat(), &words(line));
+        command.env("REDQUORUM_TTL", "5s");
+
+        let value: Value = serde_json::from_slice(&run_to_end(command).stdout).expect("JSON");
+
+        let scenarios =
+            value.pointer(what_if).and_then(|it| it["without_each"].as_array()).expect("scenarios");
+        assert!(scenarios.iter().all(|scenario| scenario["quorum"]["missing"] == 0), "{line}: {value:#}");
     }
 }
 
@@ -198,7 +218,8 @@ fn several_rates_appear_in_text_json_html_and_csv() {
     assert!(value["cleaned_up"] == true && !cluster.iter().any(has_bench_keys));
 
     let shown = out(&bench("bench --rate 10 --duration 200ms"));
-    assert!(shown.contains("what if, 10/s") && shown.contains("Shortest safe TTL"), "{shown}");
+    assert!(shown.contains("what if, 10/s") && shown.contains("needs a TTL of at least"), "{shown}");
+    assert!(!shown.contains("safe") && !page.contains("safe"), "nothing shows that this TTL is safe");
     assert!(shown.lines().all(|line| line.chars().count() <= 80), "{shown}");
 }
 

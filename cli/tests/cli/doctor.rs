@@ -713,6 +713,54 @@ fn clients_at_other_reconfiguration_steps_are_reported() {
     );
 }
 
+/// Holds a lock on `urls` as a service that has not begun a change of nodes.
+fn service_with_one_list(urls: &[String], prefix: &str, server: &Server) -> Running {
+    let service = spawn(cli_with(urls, &["--prefix", prefix, "run", "job", "--", "sleep", "600"]));
+    eventually("it holds its lock", || server.exists(&format!("{prefix}job")));
+    service
+}
+
+/// The operator forgets the service's prefix. The next step would then give its locks two holders.
+#[test]
+fn a_reconfiguration_step_does_not_pass_beside_a_client_with_another_prefix() {
+    let cluster = ServerSet::start(6);
+    let (old, next) = (&cluster.urls()[..3], cluster.urls()[3..].join(","));
+    let _service = service_with_one_list(old, "billing:", &cluster[0]);
+    let step = |flags: &[&'static str]| {
+        [&["--next-nodes", &next, "--only", "step-open,step-skipped"], flags].concat()
+    };
+    let shown = |flags| out(&run_to_end(cli_with(old, &[&["doctor"], &step(flags)[..]].concat())));
+
+    let (code, found, value) = diagnose(old, &step(&[]));
+    assert_eq!((code, Vec::from_iter(found)), (1, vec!["other-prefix".to_owned()]), "{value:#}");
+    assert!(value["clients_checked"][0].is_null() && value["clients_skipped"][0].is_string(), "{value:#}");
+    assert!(shown(&[]).contains("skipped 1 client with another prefix"), "{}", shown(&[]));
+
+    let (code, found, value) = diagnose(old, &step(&["--prefix", "billing:"]));
+    assert_eq!((code, Vec::from_iter(found)), (1, vec!["step-open".to_owned()]), "{value:#}");
+    assert!(value["clients_checked"][0].is_string() && value["clients_skipped"][0].is_null(), "{value:#}");
+    assert!(shown(&["--prefix", "billing:"]).contains("checked 1 client with this prefix"));
+
+    assert_eq!(
+        diagnose(old, &step(&["--ignore", "other-prefix"])).0,
+        0,
+        "that service may stay on its nodes"
+    );
+    assert_eq!(diagnose(old, &["--only", "step-open,step-skipped"]).0, 0, "no change is under way");
+}
+
+/// A list's fingerprint depends on the spelling of its addresses.
+#[test]
+fn a_reconfiguration_step_does_not_pass_beside_a_client_that_spells_its_nodes_differently() {
+    let cluster = ServerSet::start(4);
+    let urls = cluster.urls();
+    let by_name: Vec<_> = urls[..3].iter().map(|url| url.replace("127.0.0.1", "localhost")).collect();
+    let _service = service_with_one_list(&by_name, "", &cluster[0]);
+
+    let flags = ["--next-nodes", &urls[1..].join(","), "--only", "step-open,step-skipped"];
+    assert_found(&urls[..3], &flags, 1, &["step-open"]);
+}
+
 /// Invariant: the summary counts only the checks that ran.
 #[test]
 fn the_summary_counts_only_checks_that_were_completed() {

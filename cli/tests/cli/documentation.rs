@@ -11,6 +11,7 @@ use harness::{Server, ServerSet};
 
 const PAGE: &str = include_str!("../../../docs/cli.md");
 const JOBS: &str = include_str!("../../../docs/jobs.md");
+const OPERATIONS: &str = include_str!("../../../docs/operations.md");
 const README: &str = include_str!("../../../README.md");
 
 /// The code block in this language that contains `words`.
@@ -268,13 +269,36 @@ fn the_recipes_run_a_job_once() {
     }
 }
 
+/// Cron mails any output.
+#[test]
+fn the_documented_cron_line_is_silent_on_a_standby() {
+    let home = Home::with(durable_node());
+    let call = block(JOBS, "crontab\n", "redquorum").replace("30 20 * * * /usr/local/bin/", "");
+    assert_eq!(out(&home.shell(&call)), "report\n");
+    assert_eq!(out(&home.shell(&call)), "");
+}
+
 #[test]
 fn job_history_matches_the_manual() {
     let home = Home::new();
     for (day, command) in [(30, "false"), (31, "false"), (31, "true")] {
-        home.shell(&format!("redquorum run --once 2027-01-{day} nightly-report -- {command}"));
+        home.shell(&format!("redquorum run --once 2026-01-{day} nightly-report -- {command}"));
     }
     let (call, printed) = block(JOBS, "console\n$ ", "redquorum status").split_once('\n').unwrap();
     let untimed = |text: &str| Regex::new(r"T[0-9:]+Z").unwrap().replace_all(text.trim(), "").into_owned();
     assert_alike(&untimed(&out(&home.shell(call))), &untimed(printed));
+}
+
+/// A quorum remains in each case, so `nodes --check` would pass.
+#[test]
+fn the_documented_alert_notices_one_node_that_is_down_or_full() {
+    let home = Home::new();
+    let call = block(OPERATIONS, "sh\n", "--only unreachable");
+    assert_eq!(code(&home.shell(call)), 0);
+
+    home.cluster[0].command(&["CONFIG", "SET", "maxmemory", "1"]);
+    assert_eq!(code(&home.shell(call)), 2);
+
+    home.cluster[0].kill9();
+    assert_eq!(code(&home.shell(call)), 2);
 }

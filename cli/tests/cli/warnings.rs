@@ -152,3 +152,21 @@ fn a_job_warns_before_it_starts_if_a_restart_would_lose_its_record() {
     assert_eq!(run(&volatile, &["--once", "2", "--allow-volatile-records"]), "working\n");
     assert_eq!(run(&ServerSet::start_with(3, |_| Server::builder().aof()), &["--once", "1"]), "working\n");
 }
+
+/// Its success would make the scheduled run skip that period.
+#[test]
+fn a_job_warns_of_a_period_that_has_not_begun() {
+    let cluster = durable_node();
+    let run =
+        |flags: &[&str]| err(&run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "true"]].concat())));
+    let from_now = |hours| jiff::Timestamp::now() + jiff::SignedDuration::from_hours(hours);
+
+    for id in [&from_now(1).to_string(), "2999-01-31", "bill-2999-01", "2999-W04"] {
+        assert!(run(&["--once", id]).contains("has not begun"), "{id}");
+    }
+    // A date can have begun in the job's time zone, up to 14 hours before it does in UTC.
+    for id in [&from_now(0).to_string(), &from_now(13).to_string()[..10], "2020-01", "release-2999"] {
+        assert_eq!(run(&["--once", id]), "", "{id}");
+    }
+    assert_eq!(run(&["-q", "--once", "2999-02-01"]), "", "a job may be named after the day that it prepares");
+}

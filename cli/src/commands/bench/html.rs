@@ -182,9 +182,6 @@ pub fn load_page(load: &Load) -> String {
     }
     let failed: usize = steps.iter().map(|step| step.failed.len()).sum();
     cards.push((failed.to_string(), "failed requests".to_owned()));
-    cards.extend(
-        load.what_if().and_then(|(_, what_if)| Some((time(what_if.ttl?), "shortest safe TTL".to_owned()))),
-    );
     add_cards(&mut body, cards);
 
     let mut text =

@@ -10,7 +10,7 @@ use super::open_loop::{self, Schedule};
 use super::step::Step;
 use super::what_if::{ONE_NODE, WhatIf};
 use super::{bar, show_what_if, show_wrapped};
-use crate::client::nodes::{NodeProbe, try_all_nodes};
+use crate::client::nodes::{NodeProbe, until_connected_nodes_vote};
 use crate::config::duration::{Wait, parse_duration, parse_wait};
 use crate::exit::Failure;
 use crate::output::format::{count, millis, time};
@@ -103,7 +103,7 @@ pub async fn measure(
     output: &Output,
 ) -> Result<Load, Failure> {
     static MUST_END: AtomicBool = AtomicBool::new(false);
-    try_all_nodes(redlock).await;
+    until_connected_nodes_vote(redlock).await;
     #[cfg(unix)]
     crate::signals::startup::wind_down_on_termination(&MUST_END);
     let duration = schedules.first().map_or(Duration::ZERO, |schedule| schedule.duration);

@@ -8,7 +8,7 @@ use redquorum::{LockGuard, Redlock, RedlockBuilder};
 
 use super::sample::{GRANTED, Sample, failure_kind, is_complete, votes};
 use super::series::Series;
-use crate::client::nodes::try_all_nodes;
+use crate::client::nodes::until_connected_nodes_vote;
 use crate::exit::Failure;
 
 /// After a lock is acquired, how long to wait for the slower nodes' replies so that they are measured too. Any injected
@@ -93,7 +93,7 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
         last_error: None,
         took: Duration::ZERO,
     };
-    try_all_nodes(redlock).await;
+    until_connected_nodes_vote(redlock).await;
     let began = Instant::now();
     let mut open = VecDeque::with_capacity(MAX_OPEN_LOCKS + 1);
     for number in 0..pace.count {
@@ -185,6 +185,7 @@ pub async fn contended(
     for _ in 0..contenders {
         clients.push(builder.clone().build().await?);
     }
+    futures::future::join_all(clients.iter().map(until_connected_nodes_vote)).await;
     let began = Instant::now();
     let rounds = (count / contenders).max(1);
     let contending = clients.iter().map(|client| {

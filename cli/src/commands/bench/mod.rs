@@ -19,7 +19,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use redis::ConnectionAddr;
 use redquorum::{Redlock, RedlockBuilder};
 
-use crate::client::nodes::NodeProbe;
+use crate::client::nodes::{NodeProbe, remaining_restart_delay, try_all_nodes};
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
@@ -28,7 +28,7 @@ use crate::output::file::{AtomicFile, MODE_PUBLIC};
 use crate::output::format::{count, millis, time, wrap};
 use crate::output::style::{Tone, width};
 use crate::output::table::{Table, cell};
-use crate::output::{Output, json};
+use crate::output::{Output, json, stderr};
 use crate::proxy::{Mode, Proxy};
 use load::LoadArgs;
 use measure::{Pace, Uncontended};
@@ -44,7 +44,7 @@ use what_if::{ONE_NODE, WhatIf};
 /// With --rate, requests start on a schedule instead, and latency counts from the scheduled start. That shows outages and
 /// overload. Ctrl-C then reports what was measured.
 ///
-/// With several nodes, both predict the latency without each node and suggest a TTL. It uses keys of its own, and leaves none behind.
+/// With several nodes, both predict the latency without each node and give a lower bound for the TTL. It uses keys of its own, and leaves none behind.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = "Examples:\n  redquorum bench\n  redquorum bench --count 5000 --contenders 16 --html bench.html\n  redquorum bench --rate 200 --duration 1m --csv samples.csv\n  redquorum bench --rate 1000,2000,4000,8000 --html load.html\n  redquorum bench --json > bench.json"
@@ -96,6 +96,11 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     };
     let key = format!("redquorum-bench:{:016x}", rand::random::<u64>());
     let redlock = config.builder().build().await?;
+    try_all_nodes(&redlock).await;
+    if let Some(remaining) = remaining_restart_delay(&redlock).filter(|_| !output.json) {
+        let notice = format!("redquorum: waiting {} for nodes in their restart delay\n", time(remaining));
+        stderr::enqueue(notice.as_bytes());
+    }
     // Warm up with one lock, which loads the scripts and surfaces configuration errors.
     redlock.lock(&key).await?.release().await.map_err(Failure::from)?;
 
@@ -206,6 +211,12 @@ async fn slowed(
 
 fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
     let needed = measured.nodes.len() / 2 + 1;
+    let quorum = &measured.uncontended.quorum;
+    if quorum.len() > 0 {
+        let [median, most] = [50.0, 99.0].map(|percentile| time(quorum.percentile(percentile)));
+        let answer = format!("An acquire takes {median} at the median, and 99 % take at most {most}.");
+        output.line(output.paint(Tone::Strong, &answer))?;
+    }
     output.line(format!(
         "{}, quorum {needed}; {} locks in each part\n",
         count(measured.nodes.len(), "node"),

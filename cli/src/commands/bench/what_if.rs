@@ -166,7 +166,11 @@ impl WhatIf {
             return "No TTL is suggested, because acquires failed or were interrupted after a long wait."
                 .to_owned();
         };
-        let advice = format!("Shortest safe TTL: {}. That is {TTL_RULE}.", time(ttl));
+        let advice = format!(
+            "The nodes' latency alone needs a TTL of at least {}. That is {TTL_RULE}. A busy machine can pause a process \
+             for seconds, so keep the default TTL unless a crash must free the lock sooner.",
+            time(ttl)
+        );
         match self.without_each.iter().map(|scenario| &scenario.quorum).max_by_key(|quorum| quorum.missing) {
             Some(Series { name, missing: missing @ 1.., .. }) => format!(
                 "{advice} This TTL does not cover the loss of a node: it leaves out {missing} of {} rounds, which had no \

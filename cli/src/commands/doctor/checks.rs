@@ -1,7 +1,7 @@
 //! The table of all checks: name, severity, required information, implementation and explanation.
 
 use super::model::{Check, Finding, Level, Needs, Survey};
-use super::{failover_checks, group_checks, node_checks, quorum_checks};
+use super::{client_checks, failover_checks, group_checks, node_checks, quorum_checks};
 
 macro_rules! check {
     ($name:literal, $level:ident, $needs:expr, $find:path, $why:literal) => {
@@ -176,7 +176,7 @@ pub const CHECKS: &[Check] = &[
         "step-skipped",
         Danger,
         Needs::ClientList,
-        quorum_checks::step_skipped,
+        client_checks::step_skipped,
         "in a change of nodes, clients that have no list in common may hold the same lock"
     ),
     check!(
@@ -358,8 +358,15 @@ pub const CHECKS: &[Check] = &[
         "step-open",
         Warning,
         Needs::ClientList,
-        quorum_checks::step_open,
+        client_checks::step_open,
         "in a change of nodes, no step may begin before all clients have taken the one before"
+    ),
+    check!(
+        "other-prefix",
+        Warning,
+        Needs::ClientList,
+        client_checks::other_prefix,
+        "a change of nodes concerns each prefix on them, but step-open and step-skipped see only this command's"
     ),
     check!(
         "even",
@@ -379,7 +386,7 @@ pub const CHECKS: &[Check] = &[
         "other-lists",
         Note,
         Needs::ClientList,
-        quorum_checks::other_lists,
+        client_checks::other_lists,
         "two clients exclude each other only if they have a list of nodes in common"
     ),
     check!(
@@ -530,14 +537,17 @@ mod tests {
             (joint, &["a@aa+bb", "b@bb"], &["step-open"]),
             (joint, &["a@aa+cc"], &["step-open"]),
             (joint, &["a@aa", "b@bb"], &["step-skipped", "step-open"]),
-            (joint, &["a@aa/5c", "b@bb/5c", "c@cc/5c"], &[]),
-            (joint, &["a@cc"], &["other-lists"]),
+            (joint, &["a@aa/5c", "b@bb/5c", "c@cc/5c"], &["other-prefix"]),
+            (joint, &["a@aa+bb/5c"], &[]),
+            (None, &["a@aa/5c", "c@cc/5c"], &[]),
+            (None, &["a@aa+bb/5c"], &["other-prefix"]),
+            (joint, &["a@cc"], &["step-open", "other-lists"]),
             (None, &["a@aa", "b@bb"], &["other-lists"]),
             (None, &["a@aa", "b@bb+aa"], &["step-open"]),
         ] {
             assert_eq!(names(&with(next, clients)), expected, "{clients:?}");
         }
-        let open = quorum_checks::step_open(&with(joint, &["a@aa+bb", "b@aa"]));
+        let open = client_checks::step_open(&with(joint, &["a@aa+bb", "b@aa"]));
         assert_eq!(open[0].what, "1 client has the present list only (b at 10.0.0.7)");
     }
 

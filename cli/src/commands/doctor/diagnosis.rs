@@ -15,7 +15,12 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
     let mut not_checked = Vec::new();
     let mut completed = 0;
     let mut gaps: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for check in CHECKS.iter().filter(|check| only.is_empty() || is_named(only, check)) {
+    // A check of a step must not pass only because this command lacks the clients' prefix.
+    let checks_a_step = only.iter().any(|name| name.starts_with("step-"));
+    let is_selected = |check: &Check| {
+        only.is_empty() || is_named(only, check) || (checks_a_step && check.name == "other-prefix")
+    };
+    for check in CHECKS.iter().filter(|check| is_selected(check)) {
         findings.extend((check.find)(survey).into_iter().map(|finding| (check, finding)));
         if is_named(ignore, check) {
             continue;
@@ -51,7 +56,8 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
     }
     let (ignored, findings): (Vec<_>, Vec<_>) =
         findings.into_iter().partition(|(check, _)| is_named(ignore, check));
-    Diagnosis { findings, completed, not_checked, ignored: ignored.len() }
+    let concerns_clients = checks_a_step || survey.lists.1.is_some();
+    Diagnosis { findings, completed, not_checked, ignored: ignored.len(), concerns_clients }
 }
 
 /// The nodes that did not provide the information that a check needs.

@@ -1,6 +1,7 @@
 //! `redquorum doctor`: what is wrong with the nodes, why it matters, and how to fix it.
 
 mod checks;
+mod client_checks;
 mod diagnosis;
 mod failover_checks;
 mod group_checks;
@@ -103,7 +104,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         let probes = probe_nodes(config, &redlock).await;
         redlock.close(Duration::ZERO).await;
         let name = redlock.client_name();
-        let (_, lists, prefix) = quorum_checks::parse_client_name(&name).unwrap_or_default();
+        let (_, lists, prefix) = client_checks::parse_client_name(&name).unwrap_or_default();
         let (present, next) =
             lists.split_once('+').map_or((lists, None), |(present, next)| (present, Some(next)));
         Ok((probes, (present.to_owned(), next.map(str::to_owned)), prefix.to_owned()))

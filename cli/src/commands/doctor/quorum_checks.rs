@@ -8,7 +8,7 @@ use super::model::{Finding, Fix, Survey};
 use super::node_checks::is_replica;
 use super::probe::{Clock, ServerInfo};
 use crate::client::nodes::{NodeProbe, lists};
-use crate::output::format::{count, sanitize, time};
+use crate::output::format::{sanitize, time};
 
 /// The tolerated clock offset. Clocks synchronised by NTP differ by milliseconds.
 const MAX_OFFSET_MICROS: f64 = 1e6;
@@ -20,16 +20,13 @@ pub const MAX_DRIFT: f64 = 0.005;
 /// allows for other clients' clocks.
 const MAX_COUNTER_LEAD_MICROS: f64 = 60e6;
 
-/// The most clients that a finding names. Further ones are only counted.
-const MAX_CLIENTS_SHOWN: usize = 5;
-
 /// The most invalid counters that are reported per node.
 const MAX_COUNTERS_SHOWN: usize = 10;
 
 /// How far a client's clock may push fencing tokens ahead of the most advanced node's clock.
 const MAX_TOKEN_LEAD_MICROS: f64 = 10e6;
 
-fn quorum_finding(what: String, fix: impl Into<String>) -> Vec<Finding> {
+pub fn quorum_finding(what: String, fix: impl Into<String>) -> Vec<Finding> {
     vec![Finding { node: None, what, fix: Fix::advice(fix) }]
 }
 
@@ -291,81 +288,6 @@ fn no_majority_of(survey: &Survey, label: &str, probes: &[&NodeProbe]) -> Vec<Fi
             "fix the nodes listed above",
         ),
     }
-}
-
-/// Splits a client name of the form `name@lists/prefix`. The lists and the optional prefix are fingerprints.
-pub fn parse_client_name(name: &str) -> Option<(&str, &str, &str)> {
-    let (name, lists) = name.rsplit_once('@')?;
-    let (lists, prefix) = lists.split_once('/').unwrap_or((lists, ""));
-    Some((name, lists, prefix))
-}
-
-/// Returns the clients whose node lists differ from this client's, in four groups. They have, respectively: only this
-/// client's present list, only its next list, one of its lists and another one, and none of its lists.
-fn other_steps(survey: &Survey) -> [Vec<String>; 4] {
-    let mut steps = [const { Vec::new() }; 4];
-    let (present, next) = &survey.lists;
-    let mut clients: Vec<_> =
-        survey.distinct().flat_map(|(.., server)| server.clients.iter().flatten()).collect();
-    clients.sort();
-    clients.dedup();
-    for (name, host) in clients {
-        let Some((name, lists, prefix)) = parse_client_name(name) else { continue };
-        if prefix != survey.prefix_fingerprint {
-            continue;
-        }
-        let has = |wanted: &String| lists.split('+').any(|list| list == wanted);
-        let step = match (has(present), next.as_ref().map(has), lists.contains('+')) {
-            (true, Some(true), _) | (true, None, false) => continue,
-            (false, Some(false) | None, _) => 3,
-            (.., true) => 2,
-            (true, ..) => 0,
-            (false, ..) => 1,
-        };
-        steps[step].push(format!("{name} at {host}"));
-    }
-    steps
-}
-
-pub fn step_skipped(survey: &Survey) -> Vec<Finding> {
-    let [present, next, ..] = other_steps(survey);
-    if present.is_empty() || next.is_empty() {
-        return Vec::new();
-    }
-    let what = "some clients have the present list only, and others the next list only";
-    quorum_finding(
-        what.to_owned(),
-        "give both lists to all of them at once, or stop those with one of the lists",
-    )
-}
-
-pub fn step_open(survey: &Survey) -> Vec<Finding> {
-    let label = ["the present list only", "the next list only", "another list, too"];
-    let steps = other_steps(survey);
-    let description: Vec<_> =
-        steps.iter().zip(label).filter_map(|(clients, has)| describe_clients(clients, has)).collect();
-    if description.is_empty() {
-        return Vec::new();
-    }
-    quorum_finding(
-        description.join(", "),
-        "wait until all clients have the lists that this command has, then check again",
-    )
-}
-
-pub fn other_lists(survey: &Survey) -> Vec<Finding> {
-    let [.., others] = other_steps(survey);
-    let description = describe_clients(&others, "none of these lists of nodes");
-    let fix = "if they use the same locks, give them the same nodes, written in the same way";
-    description.map_or_else(Vec::new, |description| quorum_finding(description, fix))
-}
-
-/// Formats a count of clients with the first few names. Returns `None` if there are no clients.
-fn describe_clients(clients: &[String], what: &str) -> Option<String> {
-    let has = if clients.len() == 1 { "has" } else { "have" };
-    let more = if clients.len() > MAX_CLIENTS_SHOWN { ", …" } else { "" };
-    let some = clients.iter().take(MAX_CLIENTS_SHOWN).map(String::as_str).collect::<Vec<_>>().join(", ");
-    (!clients.is_empty()).then(|| format!("{} {has} {what} ({some}{more})", count(clients.len(), "client")))
 }
 
 pub fn even(survey: &Survey) -> Vec<Finding> {

@@ -1,6 +1,7 @@
 //! Prints the doctor's findings.
 
 use super::checks::all_checks;
+use super::client_checks::{Clients, enumerate};
 use super::model::{Check, Diagnosis, Finding, Level, Survey};
 use crate::config::endpoint::pasteable;
 use crate::exit::Failure;
@@ -10,7 +11,7 @@ use crate::output::table::{Table, plain};
 use crate::output::{Output, json};
 
 pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(), Failure> {
-    let &Diagnosis { ref findings, completed, ref not_checked, ignored } = diagnosis;
+    let &Diagnosis { ref findings, completed, ref not_checked, ignored, concerns_clients } = diagnosis;
     let width = usize::from(width()).clamp(40, 100);
     let mut explained = "";
     let mut last_advice = "";
@@ -56,6 +57,9 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
         }
         output.line("")?;
     }
+    if concerns_clients {
+        show_clients(output, survey, width)?;
+    }
     survey.ages.show(output)?;
     let nodes = count(survey.endpoints.len(), "node");
     let of = |level: Level| findings.iter().filter(|(fault, _)| fault.level == level).count();
@@ -81,8 +85,17 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
     Ok(())
 }
 
+fn show_clients(output: &Output, survey: &Survey, width: usize) -> Result<(), Failure> {
+    let checked = enumerate(&Clients::with_this_prefix(survey).names(), "with this prefix");
+    let skipped = enumerate(&Clients::with_another_prefix(survey).names(), "with another prefix");
+    for text in [format!("checked {checked}"), format!("skipped {skipped}")] {
+        wrap(&escape_controls(&text), width).iter().try_for_each(|line| output.line(line))?;
+    }
+    Ok(())
+}
+
 pub fn value(survey: &Survey, diagnosis: &Diagnosis) -> json::Doctor {
-    let &Diagnosis { ref findings, completed, ref not_checked, ignored } = diagnosis;
+    let &Diagnosis { ref findings, completed, ref not_checked, ignored, .. } = diagnosis;
     let finding = |(fault, finding): &(&Check, Finding)| json::Finding {
         fault: fault.name,
         level: fault.level.name(),
@@ -102,6 +115,8 @@ pub fn value(survey: &Survey, diagnosis: &Diagnosis) -> json::Doctor {
         not_checked: not_checked.clone(),
         ignored,
         findings: findings.iter().map(finding).collect(),
+        clients_checked: Clients::with_this_prefix(survey).names(),
+        clients_skipped: Clients::with_another_prefix(survey).names(),
         restart_delay_ms: survey.ages.restart_delay_ms(),
         data_ages_ms: survey.ages.ages_ms(),
     }

@@ -13,6 +13,7 @@ use super::schedule::{EARLY_START, Schedule};
 use super::zone::parse_zone;
 use crate::client::history::node_time;
 use crate::client::identity::identity;
+use crate::client::period_id::{Form, PeriodId};
 use crate::output::format::{needs_escape, time};
 use crate::output::json::Event;
 
@@ -31,6 +32,13 @@ impl Job<'_> {
             self.warn(&format!(
                 "the period ID {id:?} has surrounding space or an invisible character, so a host without it runs the job again"
             ));
+        }
+        if let Some(id) = self.args.once.as_deref().filter(|id| is_in_future(id)) {
+            // `--quiet` hides this one, since a job may be named after the day that it prepares.
+            let text = format!(
+                "warning: the period \"{id}\" has not begun; if this run succeeds, the scheduled run of that period is skipped"
+            );
+            self.event(Event::Warning, &text);
         }
         let Some(Period { id, retention, calendar }) = &self.period else { return };
         if named_length(id).is_some_and(|length| *retention < length) {
@@ -140,6 +148,15 @@ impl Job<'_> {
     fn warn(&self, text: &str) {
         self.alert(Event::Warning, &format!("warning: {text}"));
     }
+}
+
+/// Whether the ID ends with a date or time that has not begun in any time zone.
+fn is_in_future(id: &str) -> bool {
+    const MAX_UTC_OFFSET: SignedDuration = SignedDuration::from_hours(14);
+    PeriodId::parse(id).is_some_and(|period| {
+        let offset = if period.form == Form::Instant { SignedDuration::ZERO } else { MAX_UTC_OFFSET };
+        Timestamp::now().duration_until(period.start) > offset + EARLY_START
+    })
 }
 
 /// Returns the direction and size of this host's clock offset from the median of the nodes' clocks, if it exceeds

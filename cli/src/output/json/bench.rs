@@ -125,7 +125,8 @@ pub struct WhatIf {
     pub without_worst_pair: Option<Scenario>,
     /// For each node, the number of rounds in which its grant completed the quorum.
     pub deciding_votes: Vec<u64>,
-    /// Null if an acquire failed, or was interrupted after a long wait.
+    /// A lower bound from the latency alone, without pauses of the process. Null if an acquire failed, or was
+    /// interrupted after a long wait.
     pub suggested_ttl_ms: Option<f64>,
     pub ttl_rule: &'static str,
 }

@@ -221,6 +221,10 @@ pub struct Doctor {
     /// Findings that --ignore left out.
     pub ignored: usize,
     pub findings: Vec<Finding>,
+    /// The connected clients with this command's prefix, each as `name at host`.
+    pub clients_checked: Vec<String>,
+    /// Those with another prefix, which only the check other-prefix sees.
+    pub clients_skipped: Vec<String>,
     /// The restart delay by which votes were judged. Null if it is turned off.
     pub restart_delay_ms: Option<f64>,
     /// For each node, how long it is known to have kept its data. A new client needs that to exceed its restart delay.
