@@ -17,7 +17,7 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header::RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use redquorum::{AcquireError, Redlock, WithLockError};
+use redquorum::{Error, Redlock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -65,60 +65,38 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 ///
 /// If the caller goes away, axum drops this future, and with it the work and the lock.
 async fn book(State(redlock): State<Redlock>, Path(number): Path<u64>) -> Result<String, Refusal> {
-    let work = async |_: &_| {
-        sleep(WORK).await;
-        format!("invoice {number} is booked")
-    };
-    Ok(redlock.lock(format!("invoice:{number}")).wait(WAIT).with(work).await?)
+    let request = redlock.lock(format!("invoice:{number}")).wait(WAIT);
+    request
+        .run(async |_guard| {
+            sleep(WORK).await;
+            Ok(format!("invoice {number} is booked"))
+        })
+        .await
 }
 
-/// The answer if the lock was not acquired, or was lost.
-struct Refusal(WithLockError);
+/// The reply if the lock was not acquired, or was lost.
+struct Refusal(Error);
 
-impl<T> From<WithLockError<T>> for Refusal {
-    fn from(error: WithLockError<T>) -> Self {
-        Self(error.without_output())
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Self {
+        Self(error)
     }
 }
 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
-        let (status, retry_after) = match &self.0 {
-            WithLockError::Acquire(error) => status(error),
-            // The work was dropped half-way, or ended after its lock. It must be safe to do it again.
-            WithLockError::Lost { .. } => (StatusCode::CONFLICT, None),
-            _ => (StatusCode::INTERNAL_SERVER_ERROR, None),
+        let status = match &self.0 {
+            // The work did not start:
+            error if error.is_contention() => StatusCode::LOCKED,
+            Error::Acquire(error) if error.is_overload() => StatusCode::TOO_MANY_REQUESTS,
+            Error::Acquire(_) => StatusCode::SERVICE_UNAVAILABLE,
+            // The work may be half done, as after `Error::Lost`:
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        // The log gets the nodes' answers, the caller a status.
+        // The log gets the nodes' replies, and the caller one sentence without addresses.
         eprintln!("{status}: {:#}", self.0);
-        let reason = status.canonical_reason().unwrap_or_default();
-        match retry_after {
-            // Whole seconds, rounded up.
-            Some(after) => {
-                let seconds = after.as_millis().div_ceil(1000).to_string();
-                (status, [(RETRY_AFTER, seconds)], reason).into_response()
-            }
-            None => (status, reason).into_response(),
-        }
-    }
-}
-
-/// The status for a lock that was not acquired, and when to ask again.
-fn status(error: &AcquireError) -> (StatusCode, Option<Duration>) {
-    const SOON: Option<Duration> = Some(Duration::from_secs(1));
-    match error {
-        AcquireError::TimedOut { last, .. } => status(last),
-        // Another request works on it, and will soon be done.
-        AcquireError::Held { .. } => (StatusCode::LOCKED, SOON),
-        // Nodes that may have forgotten a lock do not vote for this time.
-        AcquireError::NodesTooYoung { remaining, .. } => {
-            (StatusCode::SERVICE_UNAVAILABLE, remaining.or(SOON))
-        }
-        AcquireError::NoQuorum { .. } | AcquireError::TooSlow { .. } | AcquireError::Closed => {
-            (StatusCode::SERVICE_UNAVAILABLE, SOON)
-        }
-        AcquireError::Invalid(_) => (StatusCode::BAD_REQUEST, None),
-        _ => (StatusCode::INTERNAL_SERVER_ERROR, None),
+        let retry_after = matches!(self.0, Error::Acquire(_)).then_some([(RETRY_AFTER, "1")]);
+        (status, retry_after, self.0.to_string()).into_response()
     }
 }
 

@@ -10,29 +10,32 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use redquorum::WithLockError;
+use redquorum::Error;
 
 /// If this process dies, others wait for this time.
 const TTL: Duration = Duration::from_secs(1);
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
+fn main() -> Result<(), Error> {
     // One client for the whole program. It has one thread of its own.
     let redlock = common::builder().ttl(TTL).build_blocking()?;
 
-    let guard = redlock.acquire("invoice:4711")?;
-    println!("held for another {:?}", guard.remaining());
-    match redlock.lock("invoice:4711").wait(Duration::from_millis(100)).acquire() {
-        Err(error) => println!("as it should be: {error}"),
-        Ok(guard) => println!("strange: {guard:?}"),
-    }
-    guard.release()?;
+    redlock.run("invoice:4711", |guard| -> Result<(), Error> {
+        println!("held for another {:?}", guard.remaining());
+        let request = redlock.lock("invoice:4711").wait(Duration::from_millis(100));
+        match request.run(|_guard| Ok::<_, Error>(())) {
+            Err(error) if error.is_contention() => println!("as it should be: {error}"),
+            other => other?,
+        }
+        Ok(())
+    })?;
 
     // Threads share the client, and are served in turn.
     let pages = AtomicU32::new(0);
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
-                let page = redlock.with_lock("report", |_| pages.fetch_add(1, Ordering::Relaxed) + 1);
+                let page =
+                    redlock.run("report", |_guard| Ok::<_, Error>(pages.fetch_add(1, Ordering::Relaxed) + 1));
                 match page {
                     Ok(page) => println!("page {page} is written, and no other meanwhile"),
                     Err(error) => println!("one page is missing: {error}"),
@@ -42,16 +45,17 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     });
 
     // A function is not stopped if its lock is lost, so it has to check. Here the maximum hold ends the lock.
-    let slow = redlock.lock("report").max_hold(TTL).with(|guard| {
+    let slow = redlock.lock("report").max_hold(TTL).run(|guard| {
         let mut steps = 0;
         while guard.lost(Duration::from_millis(300)).is_none() {
             steps += 1;
         }
         println!("stopped after {steps} steps");
+        Ok(())
     });
     match slow {
-        Err(WithLockError::Lost { reason, .. }) => println!("not done: {reason}"),
-        other => println!("strange: {other:?}"),
+        Err(Error::Lost { reason, .. }) => println!("not done: {reason}"),
+        other => other?,
     }
 
     // No call to `close`: dropping the client waits for the answers to its last releases.

@@ -64,6 +64,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = common::builder().ttl(TTL).build().await?;
     let storage = Storage::open()?;
 
+    // A guard without renewal stands in for a paused process. `run` would keep the lock through the sleep below.
     let slow = redlock.lock("report").fenced().await?;
     let first = slow.fencing_token().ok_or("a fenced lock has a token")?;
     println!(

@@ -75,6 +75,7 @@ async fn work(
             return Ok(left);
         }
         for number in open {
+            // A real worker uses `run`. Here a guard without renewal lets the example act out a crash and a pause.
             // If it is refused, it takes the next invoice, and tries this one again in the next round.
             let guard = match redlock.lock(format!("invoice:{number}")).fenced().without_waiting().await {
                 Ok(guard) => guard,

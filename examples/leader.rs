@@ -34,24 +34,24 @@ async fn main() -> Result<(), Error> {
 }
 
 async fn candidate(election: &Election, name: &str, shutdown: &CancellationToken) -> Result<(), Error> {
-    // A campaign outlasts outages, so its errors are permanent.
-    while let Some(leadership) = shutdown.run_until_cancelled(election.campaign(name).into_future()).await {
-        let leadership = leadership?;
-        tokio::select! {
-            biased;
-            lost = leadership.lost() => println!("{name} steps down and campaigns again: {lost}"),
-            () = shutdown.cancelled() => {}
-            () = lead(name, &leadership) => {}
-        }
-        // The work has been dropped. Resigning lets a successor start before the TTL ends; if it fails, the TTL does.
-        if leadership.resign().await.is_ok() {
-            println!("{name} has resigned");
+    loop {
+        let campaign = election.campaign(name).run(async |leadership| lead(name, leadership).await);
+        // Dropping the campaign drops the work and resigns, so a successor need not wait for the TTL.
+        match shutdown.run_until_cancelled(campaign).await {
+            Some(Err(Error::Lost { reason, .. })) => {
+                println!("{name} steps down and campaigns again: {reason}")
+            }
+            // A campaign outlasts outages, so its other errors are permanent.
+            Some(ended) => return ended,
+            None => {
+                println!("{name} has resigned or withdrawn");
+                return Ok(());
+            }
         }
     }
-    Ok(())
 }
 
-async fn lead(name: &str, leadership: &Leadership) {
+async fn lead(name: &str, leadership: &Leadership) -> Result<(), Error> {
     loop {
         // Send the term with each write, so that storage can reject a leader that was paused.
         println!("{name} leads in term {}", leadership.term());

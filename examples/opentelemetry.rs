@@ -16,7 +16,7 @@ use opentelemetry::KeyValue;
 use opentelemetry::trace::{SpanId, TracerProvider};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
-use redquorum::{AcquireError, Redlock};
+use redquorum::{Error, Redlock};
 use tokio::time::sleep;
 use tracing::{Instrument, Level, info_span};
 use tracing_subscriber::filter::Targets;
@@ -52,13 +52,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 /// Works for longer than another request waits for the lock.
-async fn request(redlock: &Redlock) -> Result<(), AcquireError> {
-    let guard = redlock.lock("invoice:4711").wait(Duration::from_millis(50)).await?;
-    sleep(Duration::from_millis(100)).instrument(info_span!("work under the lock")).await;
-    if let Err(error) = guard.release().await {
-        tracing::warn!(error = format!("{error:#}"), "released too late, or not confirmed");
-    }
-    Ok(())
+async fn request(redlock: &Redlock) -> Result<(), Error> {
+    let request = redlock.lock("invoice:4711").wait(Duration::from_millis(50));
+    request
+        .run(async |_guard| {
+            sleep(Duration::from_millis(100)).instrument(info_span!("work under the lock")).await;
+            Ok(())
+        })
+        .await
 }
 
 /// Keeps the spans that have ended.

@@ -33,19 +33,17 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             if once && round == 20 {
                 break;
             }
-            let guard = match redlock.acquire("report").await {
-                Ok(guard) => guard,
+            let outcome = redlock.run("report", async |_guard| {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+                Ok(())
+            });
+            match outcome.await {
+                Ok(()) => {}
                 Err(error) if once => return Err(error),
-                Err(error) => {
-                    eprintln!("{error}");
-                    continue;
-                }
-            };
-            tokio::time::sleep(Duration::from_millis(5)).await;
-            // An unconfirmed release goes on in the background.
-            let _ = guard.release().await;
+                Err(error) => eprintln!("{error}"),
+            }
         }
-        Ok::<_, redquorum::AcquireError>(())
+        Ok::<_, redquorum::Error>(())
     });
     if once {
         worker.await??;

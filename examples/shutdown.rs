@@ -8,7 +8,7 @@ mod common;
 
 use std::time::{Duration, Instant};
 
-use redquorum::{AcquireError, Redlock};
+use redquorum::{Error, LockGuard, Redlock};
 use tokio::time::sleep;
 
 #[tokio::main]
@@ -36,14 +36,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 /// Half a second of work under the lock.
-async fn work(redlock: Redlock) -> Result<(), AcquireError> {
-    let guard = redlock.acquire("one-at-a-time").await?;
-    sleep(Duration::from_millis(500)).await;
-    // Dropping the guard releases the lock in the background. `close` waits for that, too.
-    drop(guard);
-    Ok(())
+async fn work(redlock: Redlock) -> Result<(), Error> {
+    let work = async |_guard: &LockGuard| {
+        sleep(Duration::from_millis(500)).await;
+        Ok(())
+    };
+    redlock.run("one-at-a-time", work).await
 }
 
-fn told(outcome: Result<(), AcquireError>) -> String {
+fn told(outcome: Result<(), Error>) -> String {
     outcome.map_or_else(|error| error.to_string(), |()| "done".to_owned())
 }

@@ -9,59 +9,46 @@ mod common;
 
 use std::time::Duration;
 
-use redquorum::{LockGuard, Lost, WithLockError};
+use redquorum::{Error, Lost};
 use tokio::time::sleep;
 
 /// If this process dies, others wait for this time.
 const TTL: Duration = Duration::from_secs(1);
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), Error> {
     let redlock = common::builder().ttl(TTL).build().await?;
 
     // The work takes twice the TTL. The lock is acquired before it and released after it, even if it panics.
     let report = redlock
-        .with_lock("nightly-report", async |guard| {
+        .run("nightly-report", async |guard| -> Result<_, Error> {
             for step in 1..=4 {
                 println!("step {step}, held for another {:?}", guard.remaining());
                 sleep(TTL / 2).await;
             }
-            "four pages"
+            Ok("four pages")
         })
         .await?;
     println!("done: {report}");
 
     // A limit ends the lock of work that hangs.
-    let hanging =
-        redlock.lock("nightly-report").max_hold(2 * TTL).with(async |_| sleep(60 * TTL).await).await;
-    match hanging {
-        Err(WithLockError::Lost { reason: Lost::MaxHoldReached, .. }) => {
-            println!("dropped the work that hung")
-        }
-        other => println!("{other:?}"),
+    let request = redlock.lock("nightly-report").max_hold(2 * TTL);
+    match request.run(async |_guard| std::future::pending::<Result<(), Error>>().await).await {
+        Err(Error::Lost { reason: Lost::MaxHoldReached, .. }) => println!("dropped the work that hung"),
+        other => other?,
     }
 
-    // The same by hand, with a guard that you can pass on.
+    // Work that must not be dropped half-way holds the guard itself, and checks it between its steps.
     let guard = redlock.lock("nightly-report").keep_alive().await?;
-    match watched(&guard).await {
-        Ok(()) => println!("done in time"),
-        Err(lost) => println!("stopped half-way: {lost}"),
+    for _step in 1..=4 {
+        if !guard.is_valid() {
+            return Err(guard.lost().await.into());
+        }
+        sleep(TTL / 2).await;
     }
-    // Release it even if it was lost: the client deletes only keys that are still this holder's.
-    if let Err(error) = guard.release().await {
-        println!("{error}");
-    }
+    guard.release().await?;
+    println!("done in time");
 
     redlock.close(Duration::from_secs(1)).await;
     Ok(())
-}
-
-/// Work in one piece, which is dropped at its next `await` once the lock is lost. A thread goes on after that, and so
-/// does a request to another server. That server has to refuse it.
-async fn watched(guard: &LockGuard) -> Result<(), Lost> {
-    tokio::select! {
-        biased;
-        lost = guard.lost() => Err(lost),
-        () = sleep(2 * TTL) => Ok(()),
-    }
 }

@@ -8,9 +8,10 @@
 //!     let redlock = Redlock::connect("redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3").await?;
 //!
 //!     // Waits for the lock, renews it during the work, and releases it, also after an error.
-//!     redlock.run("invoice:4711", async |_guard| std::fs::write("invoice-4711.txt", "paid")).await?;
+//!     redlock.run("invoice:4711", async |_guard| pay(4711).await).await?;
 //!     Ok(())
 //! }
+//! # async fn pay(_invoice: u32) -> std::io::Result<()> { Ok(()) }
 //! ```
 //!
 //! [`Redlock::connect`] uses the default settings, and [`Redlock::builder`] changes them.

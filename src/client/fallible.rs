@@ -15,9 +15,10 @@ impl Redlock {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn download() -> std::io::Result<String> { Ok(String::new()) }
     /// let lines = redlock
     ///     .run("report", async |_guard| -> std::io::Result<_> {
-    ///         Ok(tokio::fs::read_to_string("report.csv").await?.lines().count())
+    ///         Ok(download().await?.lines().count())
     ///     })
     ///     .await?;
     /// # Ok(())
@@ -29,8 +30,8 @@ impl Redlock {
     /// Renewal goes on while the work blocks its thread. It also goes on while the work is stuck, unless
     /// [`max_hold`](LockRequest::max_hold) sets a limit.
     ///
-    /// Do not use `spawn_blocking` inside `run`. If the future is dropped, as a web server does when its client disconnects, the
-    /// lock is released while the thread goes on. Give the thread the guard instead:
+    /// Do not use `spawn_blocking` inside `run`, or `tokio::fs`, which is built on it. If the future is dropped, as a web server
+    /// does when its client disconnects, the lock is released while the thread goes on. Give the thread the guard instead:
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {

@@ -1,4 +1,4 @@
-//! The manual's Rust code is compiled.
+//! The manual's Rust code is compiled, and it and the example programs follow the manual's advice.
 
 #[expect(dead_code, reason = "only compiled")]
 #[path = "migrated.rs"]
@@ -23,4 +23,34 @@ fn the_migration_diff_results_in_code_that_compiles() {
     let kept = diff.lines().filter(|line| !line.starts_with('-'));
     let result: String = kept.flat_map(|line| [line.get(1..).unwrap_or_default(), "\n"]).collect();
     assert_eq!(result, include_str!("migrated.rs"));
+}
+
+/// File operations and threads go on after `run` has dropped the work, beside the next holder.
+#[test]
+fn work_under_run_stops_when_it_is_dropped() {
+    let mut blocks = found(r"(?s)```(?:rust|diff)[^\n]*\n(.*?)```", |page| page.text.clone());
+    for path in files("src", &["rs"]) {
+        let source = fs::read_to_string(top().join(&path)).expect("a source");
+        blocks.extend(source.split("```").skip(1).step_by(2).map(|block| (path.clone(), block.to_owned())));
+    }
+    let goes_on = regex(r"fs::|spawn_blocking");
+    all(blocks, |code| !(code.contains(".run(") && goes_on.is_match(code)));
+}
+
+#[test]
+fn example_programs_use_run() {
+    // Their holders must outlive their locks, which `run` prevents.
+    let with_late_holders = ["fencing.rs", "invoices.rs"];
+    let mut programs = files("examples", &["rs"]);
+    programs.retain(|path| {
+        !path.ends_with("mod.rs") && !with_late_holders.iter().any(|name| path.ends_with(name))
+    });
+    programs.push("tests/memory/users_service.rs".into());
+
+    let other_form = regex(r"WithLockError|with_lock|\.with\((async|\|)");
+    let deviates = |path: &&PathBuf| {
+        let source = fs::read_to_string(top().join(path)).expect("a source");
+        !source.contains(".run(") || other_form.is_match(&source)
+    };
+    none(programs.iter().filter(deviates).map(|path| path.display().to_string()).collect());
 }

@@ -1,4 +1,5 @@
 use std::error::Error;
+use std::io;
 use std::time::Duration;
 
 use redquorum::Redlock;
@@ -7,8 +8,7 @@ pub async fn connect(url: &str) -> Result<Redlock, Box<dyn Error>> {
     Ok(Redlock::connect(url).await?)
 }
 
-pub async fn back_up(locks: &Redlock) -> Result<u64, Box<dyn Error>> {
+pub async fn back_up(locks: &Redlock, copy: impl AsyncFnOnce() -> io::Result<u64>) -> io::Result<u64> {
     let request = locks.lock("backup").max_hold(Duration::from_secs(600));
-    let copied = request.run(async |_guard| tokio::fs::copy("data.db", "backup.db").await).await;
-    Ok(copied?)
+    request.run(async |_guard| copy().await).await
 }

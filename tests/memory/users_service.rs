@@ -14,7 +14,7 @@ mod service {
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
 
-    use redquorum::{LockGuard, Redlock, WithLockError};
+    use redquorum::{Error, LockGuard, Redlock};
 
     /// The longest time that a customer may have to wait.
     const MAX_WAIT: Duration = Duration::from_secs(2);
@@ -49,9 +49,9 @@ mod service {
         /// Prints an invoice under the next number.
         pub async fn number(&self) -> Result<u64, NotNumbered> {
             let request = self.redlock.lock("invoices").wait(MAX_WAIT);
-            request.with(async |guard| self.print(guard).await).await.map_err(|error| match error {
-                WithLockError::Acquire(error) if error.is_contention() => NotNumbered::Busy,
-                WithLockError::Lost { .. } => NotNumbered::Interrupted,
+            request.run(async |guard| Ok(self.print(guard).await)).await.map_err(|error| match error {
+                Error::Acquire(error) if error.is_contention() => NotNumbered::Busy,
+                Error::Lost { .. } => NotNumbered::Interrupted,
                 _ => NotNumbered::Unavailable,
             })
         }

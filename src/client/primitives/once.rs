@@ -135,7 +135,7 @@ impl LockRequest {
 ///
 /// - if the process crashes, loses the lock or drops the future before the success is recorded, unless
 ///   [`attempts`](Self::attempts) forbids it;
-/// - if every node that has the period's records lost its data, is unreachable, or was replaced;
+/// - if every node that has the period's records lost its data, is unreachable, replies too late, or was replaced;
 /// - if a failover promotes a replica that was not following the primary when the records were written;
 /// - after the retention.
 #[derive(Clone, Debug)]

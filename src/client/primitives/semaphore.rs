@@ -11,8 +11,9 @@ impl Redlock {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn export(_licence: usize) -> std::io::Result<()> { Ok(()) }
     /// let licences = redlock.semaphore("licences", 5);
-    /// licences.acquire().run(async |permit| std::fs::write(format!("export-{}", permit.slot()), "…")).await?;
+    /// licences.acquire().run(async |permit| export(permit.slot()).await).await?;
     /// # Ok(())
     /// # }
     /// ```
