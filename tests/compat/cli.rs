@@ -7,7 +7,7 @@ use harness::{Group, Port, ServerSet};
 use regex::Regex;
 use serde_json::Value;
 
-use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, THIRD, redquorum, stdout};
+use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, redquorum, stdout};
 
 /// A flag may be hidden from the help, so each is given to the parser.
 #[test]
@@ -15,7 +15,7 @@ use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, THIRD, redquorum, stdout};
 fn released_flags_are_accepted() {
     let command_line = Regex::new(r"(?m)^  ([a-z]+)  ").expect("a pattern");
     let flag_line = Regex::new(r"(?m)^  (?:(-\w), |    )(--[a-z-]+)( <)?").expect("a pattern");
-    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
+    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH] {
         let (help, mut tried) = (stdout(redquorum(release).arg("--help")), 0);
         for command in command_line.captures_iter(&help).filter(|command| &command[1] != "help") {
             let command = &command[1];
@@ -59,6 +59,7 @@ fn released_configuration_files_are_accepted() {
         (THIRD, &["probe-interval = '1m'", "wait = 20", "restart-delay = 3"]),
         (FOURTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = 3"]),
         (FIFTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes]),
+        (SIXTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes]),
     ] {
         let text = format!("nodes = {:?}\nprefix = 'app:'\nttl = '3s'\n{}", cluster.urls(), keys.join("\n"));
         std::fs::write(&file, &text).expect("written");
@@ -133,13 +134,22 @@ fn released_exit_codes_and_json_fields_are_unchanged() {
         ("status --succeeded-within 400d o", 0),
     ];
     compare_with(FIFTH, &[&primitives[..], &jobs, &schedules].concat());
+    let safeguards = [
+        ("run -v --once today --allow-volatile-records p -- true", 0),
+        ("revoke taken", 64),
+        ("revoke --holder another taken", 0),
+        ("nodes --check", 0),
+        ("--config three doctor --only step-open,step-skipped,other-lists", 0),
+        ("--config three bench --rate 20 --duration 500ms", 0),
+    ];
+    compare_with(SIXTH, &[&primitives[..], &jobs, &schedules, &safeguards].concat());
 }
 
 #[test]
 #[ignore = "make compat"]
 fn released_json_fields_of_a_group_are_unchanged() {
     let group = Group::start(3, 1);
-    let [fourth, fifth, new] = [FOURTH, FIFTH, CURRENT].map(|version| {
+    let [released @ .., new] = [FOURTH, FIFTH, SIXTH, CURRENT].map(|version| {
         let mut found = BTreeSet::new();
         for arguments in ["run --ttl 1s job -- true", "config", "nodes", "doctor", "status job"] {
             let mut command = redquorum(version);
@@ -150,7 +160,7 @@ fn released_json_fields_of_a_group_are_unchanged() {
         }
         found
     });
-    for old in [fourth, fifth] {
+    for old in released {
         let missing: Vec<_> = old.difference(&new).collect();
         assert!(
             old.iter().any(|field| field.contains(".group.")) && missing.is_empty(),

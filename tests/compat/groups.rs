@@ -1,13 +1,13 @@
 //! The current version and the releases with replicated groups, on one Sentinel group.
 
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use harness::{Group, Server, eventually};
 
-use crate::{CURRENT, FIFTH, FOURTH, redquorum, stdout};
+use crate::{CURRENT, FIFTH, FOURTH, Running, SIXTH, both_ways, redquorum, stdout};
 
-const VERSIONS: [&str; 3] = [FOURTH, FIFTH, CURRENT];
+const VERSIONS: [&str; 4] = [FOURTH, FIFTH, SIXTH, CURRENT];
 const TERM: &str = "redquorum:term";
 
 /// Enough for a failover on a loaded machine.
@@ -26,21 +26,11 @@ fn term_date(primary: &Server) -> String {
     record.split(':').nth(2).expect("a date").to_owned()
 }
 
-/// A process that is killed when the test ends.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// A release that could not read the other's record would start a new term, and pause all locks.
 #[test]
 #[ignore = "make compat"]
 fn clients_of_different_versions_share_a_primarys_term_record() {
-    for [first, second] in [[FOURTH, CURRENT], [CURRENT, FOURTH], [FIFTH, CURRENT], [CURRENT, FIFTH]] {
+    for [first, second] in both_ways(&[FOURTH, FIFTH, SIXTH]) {
         let group = Group::start(3, 1);
         stdout(&mut run(first, &group, &["job", "--", "true"]));
         let date = term_date(&group[0]);

@@ -3,12 +3,12 @@
 use harness::ServerSet;
 use serde_json::Value;
 
-use crate::{CURRENT, FIFTH, FOURTH, redquorum, stdout};
+use crate::{CURRENT, FIFTH, FOURTH, SIXTH, both_ways, redquorum, stdout};
 
 #[test]
 #[ignore = "make compat"]
 fn job_attempts_and_history_are_shared_across_versions() {
-    for [one, other] in [[FOURTH, CURRENT], [CURRENT, FOURTH], [FIFTH, CURRENT], [CURRENT, FIFTH]] {
+    for [one, other] in both_ways(&[FOURTH, FIFTH, SIXTH]) {
         let release = if one == CURRENT { other } else { one };
         let cluster = ServerSet::start(3);
         let cli = |version| {
@@ -57,10 +57,11 @@ fn a_scheduled_period_runs_once_across_versions() {
         command.env("REDQUORUM_NODES", cluster.urls().join(","));
         command
     };
-    for [one, other] in [[FIFTH, CURRENT], [CURRENT, FIFTH]] {
-        let run = ["run", "--schedule", "30 2 1 7 *", "--zone", "UTC", one, "--", "echo", "ran"];
+    for [one, other] in both_ways(&[FIFTH, SIXTH]) {
+        let job = format!("{one}-{other}");
+        let run = ["run", "--schedule", "30 2 1 7 *", "--zone", "UTC", &job, "--", "echo", "ran"];
         assert_eq!(stdout(cli(one).args(run)), "ran\n");
         assert_eq!(stdout(cli(other).args(run)), "", "{one}, then {other}");
-        stdout(cli(other).args(["status", "--succeeded-within", "400d", one]));
+        stdout(cli(other).args(["status", "--succeeded-within", "400d", &job]));
     }
 }

@@ -6,22 +6,22 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use clients::{SOON, until_waiting};
 use harness::{ServerSet, eventually};
 
-use crate::{CURRENT, FIFTH, FOURTH, THIRD, program};
+use crate::{CURRENT, FIFTH, FOURTH, SIXTH, THIRD, program};
 
-const KEY: &str = "pool:slot:0";
+pub const KEY: &str = "pool:slot:0";
 const KINDS: [&str; 6] = ["plain", "multi", "permit", "read", "write", "lead"];
 
 /// A running `peer.rs`.
-struct Peer {
+pub struct Peer {
     version: &'static str,
     child: Child,
     replies: BufReader<ChildStdout>,
 }
 
 impl Peer {
-    fn start(version: &'static str, cluster: &ServerSet) -> Self {
+    pub fn start(version: &'static str, urls: &[String]) -> Self {
         let mut command = Command::new(program(version, "compat-peer"));
-        command.arg(cluster.urls().join(",")).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.arg(urls.join(",")).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().expect("started");
         Self { version, replies: BufReader::new(child.stdout.take().expect("a pipe")), child }
     }
@@ -35,7 +35,7 @@ impl Peer {
     }
 
     #[track_caller]
-    fn expect(&mut self, command: &str, expected: &str) {
+    pub fn expect(&mut self, command: &str, expected: &str) {
         self.send(command);
         assert_eq!(self.reply(), expected, "{}: {command}", self.version);
     }
@@ -51,13 +51,14 @@ impl Drop for Peer {
 /// Servers of each of these numbers with a peer of each version, in both orders.
 fn fleets(sizes: &[usize]) -> impl Iterator<Item = (ServerSet, Peer, Peer)> {
     sizes.iter().flat_map(|nodes| {
-        [THIRD, FOURTH, FIFTH].into_iter().flat_map(|release| [(release, CURRENT), (CURRENT, release)]).map(
-            |(one, other)| {
+        [THIRD, FOURTH, FIFTH, SIXTH]
+            .into_iter()
+            .flat_map(|release| [(release, CURRENT), (CURRENT, release)])
+            .map(|(one, other)| {
                 let cluster = ServerSet::start(*nodes);
-                let peers = (Peer::start(one, &cluster), Peer::start(other, &cluster));
+                let peers = (Peer::start(one, &cluster.urls()), Peer::start(other, &cluster.urls()));
                 (cluster, peers.0, peers.1)
-            },
-        )
+            })
     })
 }
 

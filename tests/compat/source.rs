@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, THIRD, folder, stdout};
+use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, folder, stdout};
 
 const CRATES: [&str; 14] = [
     "axum",
@@ -26,7 +26,7 @@ const CRATES: [&str; 14] = [
 ];
 
 /// Arguments for rustc that reuse the libraries which cargo built for the current examples.
-fn libraries() -> Vec<String> {
+pub fn libraries() -> Vec<String> {
     let messages = fs::read_to_string(folder(CURRENT).join("../artifacts.json")).expect("cargo's messages");
     let library = |line| {
         let message: Value = serde_json::from_str(line).expect("JSON");
@@ -78,6 +78,12 @@ fn examples_of_the_fifth_version_run_unchanged() {
     assert_eq!(run_examples(FIFTH, &[]), 14);
 }
 
+#[test]
+#[ignore = "make compat"]
+fn examples_of_the_sixth_version_run_unchanged() {
+    assert_eq!(run_examples(SIXTH, &[]), 14);
+}
+
 /// Runs the README's program with only its addresses replaced, and calls `meanwhile` until it has ended.
 fn run_readme_program(nodes: &str, meanwhile: impl Fn()) {
     let readme = fs::read_to_string(harness::top().join("README.md")).expect("the README");
@@ -89,14 +95,14 @@ fn run_readme_program(nodes: &str, meanwhile: impl Fn()) {
     stdout(Command::new("rustc").args(["--edition=2024", "main.rs"]).args(libraries()).current_dir(&scratch));
 
     let mut program =
-        Command::new(scratch.path().join("main")).current_dir(&scratch).spawn().expect("started");
+        Command::new(scratch.path().join("main")).stdout(Stdio::piped()).spawn().expect("started");
     while program.try_wait().expect("a status").is_none() {
         std::thread::sleep(std::time::Duration::from_millis(1_500));
         meanwhile();
     }
 
-    assert!(program.wait().expect("a status").success());
-    assert!(scratch.path().join("invoice-4711.txt").exists());
+    let output = program.wait_with_output().expect("its output");
+    assert!(output.status.success() && output.stdout.ends_with(b"paid\n"), "{output:?}");
 }
 
 /// The servers are new, and keep closing its connections.
@@ -139,6 +145,8 @@ fn released_cargo_features_still_exist() {
         (FOURTH, "cli/Cargo.toml"),
         (FIFTH, "Cargo.toml"),
         (FIFTH, "cli/Cargo.toml"),
+        (SIXTH, "Cargo.toml"),
+        (SIXTH, "cli/Cargo.toml"),
     ] {
         let (old, new) =
             (features(&folder(release).join(manifest)), features(&harness::top().join(manifest)));
