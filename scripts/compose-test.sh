@@ -14,7 +14,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-ports=(7101 7102 7103 7104 7105)
+ports=()
 project=redquorum-test-$$
 export REDQUORUM_SERVER=${REDQUORUM_SERVER:-redis-server}
 
@@ -105,22 +105,26 @@ take_down() {
 command -v docker >/dev/null || skip "no docker here"
 timeout 20 docker version >/dev/null 2>&1 || skip "no Docker engine answers"
 if timeout 20 docker compose version >/dev/null 2>&1; then
-    compose() { docker compose -p "$project" "$@"; }
+    compose() { docker compose -p "$project" -f "$scratch/compose.yml" "$@"; }
 elif command -v docker-compose >/dev/null && timeout 20 docker-compose version >/dev/null 2>&1; then
-    compose() { docker-compose -p "$project" "$@"; }
+    compose() { docker-compose -p "$project" -f "$scratch/compose.yml" "$@"; }
 else
     skip "neither 'docker compose' nor docker-compose here"
 fi
-for port in "${ports[@]}"; do
-    if (exec 9<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; then
-        fail "port $port is in use; if these nodes are up already, take them down first"
-    fi
+# Other ports than the file's, on which the user's own nodes may be up.
+for block in $(seq 2210 2299); do
+    ports=("$block"{1..5})
+    for port in "${ports[@]}"; do
+        ! (exec 9<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null || continue 2
+    done
+    break
 done
 
 scratch=$(mktemp -d)
 made_image=
 trap take_down EXIT
 trap 'exit 130' INT TERM
+sed -E "s/127\.0\.0\.1:710([1-5]):/127.0.0.1:${block}\1:/" docker-compose.yml >"$scratch/compose.yml"
 
 if [ -z "${REDQUORUM_IMAGE:-}" ]; then
     server=$(command -v redis-server || command -v valkey-server) || skip "no redis-server to make an image from"
@@ -151,8 +155,8 @@ echo "each holds its own key"
 compose kill -s KILL redquorum-3 >/dev/null 2>&1
 compose up -d >/dev/null 2>&1
 wait_healthy
-expect on-7103 7103 GET compose-test
-expect on-7101 7101 GET compose-test
+expect "on-${ports[2]}" "${ports[2]}" GET compose-test
+expect "on-${ports[0]}" "${ports[0]}" GET compose-test
 echo "a killed node remembers"
 
 for port in "${ports[@]}"; do

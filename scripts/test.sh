@@ -17,7 +17,10 @@ failed=()
 
 set_up() {
     need_test_programs
-    need cargo-nextest || cargo install --locked cargo-nextest
+    need cargo-nextest || {
+        echo "the tests need cargo-nextest: install it, or micromamba or conda to fetch it" >&2
+        exit 1
+    }
 
     export REDQUORUM_SKIP_LOG=$PWD/target/skipped.txt
     # Starts each test directly, not through a second copy of nextest.
