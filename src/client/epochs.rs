@@ -96,12 +96,12 @@ impl Epoch {
             pauses.next(&shared.clock).await;
             idle = shared.is_idle();
         }
-        // Let the releases of auto-renewed locks reach the nodes before the connections close. A node admits a few
-        // thousand at once, and the janitor retries the rest. The wait is bounded in case the runtime is stalled.
+        // Work that stops when it is told drops its guard now, and that release needs the connections. The wait is bounded,
+        // since other work may go on until its validity ends.
         let released = async {
             let mut pauses = Pauses::new();
             let any = self.renewal.close().await;
-            while any && !shared.has_cleaned_up() {
+            while any && !shared.is_idle() {
                 pauses.next(&shared.clock).await;
             }
         };

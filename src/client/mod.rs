@@ -257,9 +257,10 @@ impl Redlock {
     ///    an unresponsive node once the keys there must have expired.
     /// 3. The connections close, which takes up to another 500 ms.
     ///
-    /// Auto-renewed locks are extended until the deadline. Then [`LockGuard::lost`] resolves and they are released,
-    /// which takes up to another 500 ms. Other guards stay valid for their remaining time but can no longer be extended
-    /// or released; their keys expire.
+    /// Auto-renewed locks are extended until the deadline. Then [`LockGuard::lost`] resolves, and the client waits up to
+    /// 500 ms more for those guards to be dropped. The keys of a guard that lives longer stay until they expire, since its
+    /// holder may work until any deadline that [`LockGuard::remaining`] has shown. Other guards stay valid for their
+    /// remaining time but can no longer be extended or released.
     ///
     /// Returns `true` if every lock was released and cleaned up in time. If the client's runtime has ended, it returns
     /// immediately, with `false` if a lock was left to expire.

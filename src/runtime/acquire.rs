@@ -40,7 +40,7 @@ pub(crate) fn acquire(
             let shares = if request.has_won() {
                 !was_shared && places.has_callers_like(&running)
             } else {
-                request.has_place() && request.waiter().is_some()
+                request.has_place()
             };
             was_shared =
                 shares && shared.clock.now() < request.wait_end() && !shared.stop_waiting.is_cancelled();

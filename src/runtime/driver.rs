@@ -94,14 +94,6 @@ impl Driver {
         self.shared.register(self.lease.owner(), self.watched.clone());
     }
 
-    /// Lets `close` stop waiting for the lease. Call it only after the releases have been handed to the nodes.
-    pub(super) fn unregister(&mut self) {
-        if std::mem::take(&mut self.is_registered) {
-            self.shared.held().remove(&self.lease.owner());
-        }
-        self.counted = None;
-    }
-
     fn mailbox(&mut self) -> Arc<Mailbox> {
         self.mailbox.get_or_insert_with(Mailbox::new).clone()
     }
@@ -363,7 +355,11 @@ impl Drop for Driver {
             let now = self.shared.clock.now();
             self.shared.wakeups.change(|cohorts| cohorts.forget_lease(&self.lease, now));
         }
-        self.unregister();
+        // Only now may `close` stop waiting for the lease, as its releases have been handed to the nodes.
+        if self.is_registered {
+            self.shared.held().remove(&self.lease.owner());
+        }
+        self.counted = None;
         if let Some(loss) = loss {
             self.log_late_loss(loss);
         }

@@ -179,15 +179,16 @@ impl Request {
         matches!(self.phase, Phase::Acquiring) && (is_pausing || self.ticket().is_some())
     }
 
-    /// Whether the request has a position that another caller could take over: it is in a queue, claims from there, or
-    /// holds its first keys. See [`places`](crate::protocol::wait_queue::places).
+    /// Whether the request has a [place](crate::protocol::wait_queue::places) that another caller could take over: it is in
+    /// the queue for its first key, or claims from there. A held key never passes on, or callers that give up could keep
+    /// it for ever.
     pub fn has_place(&self) -> bool {
-        matches!(self.phase, Phase::Acquiring) && (self.waiter().is_some() || self.held > 0)
+        matches!(self.phase, Phase::Acquiring) && self.held == 0 && self.waiter().is_some()
     }
 
     /// Whether the request waits in a queue with no timeout but the end of its wait.
     pub fn is_dormant(&self) -> bool {
-        self.held == 0 && self.head().is_some_and(Contender::is_dormant)
+        self.has_place() && self.head().is_some_and(Contender::is_dormant)
     }
 
     /// The caller's wait, and when it began.

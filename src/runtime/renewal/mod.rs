@@ -132,7 +132,7 @@ impl Renewal {
         Instant::from_nanos(self.data_loss_seen.load(Ordering::SeqCst))
     }
 
-    /// Releases every auto-renewed lease, and any that is added later. Returns whether there were any.
+    /// Reports every auto-renewed lease as lost, and any that is added later. Returns whether there were any.
     pub(crate) async fn close(&self) -> bool {
         let (any, closed) = oneshot::channel();
         self.order(Order::Close { any });

@@ -153,7 +153,6 @@ impl Work {
                 self.closed = true;
                 let ids: Vec<_> = self.renewed().map(|slot| slot.id).collect();
                 ids.iter().for_each(|id| self.end(*id));
-                // Only now, or `close` could find the nodes idle before the releases have reached them.
                 let _ = any.send(!ids.is_empty());
             }
         }
@@ -183,14 +182,13 @@ impl Work {
         self.result_senders.remove(&id);
     }
 
-    /// Releases a lease because the client is closing. The entry stays, so that its guard can learn the reason.
+    /// Stops renewing a lease because the client is closing, and tells its holder. As after any loss, the keys stay until
+    /// the guard goes (rule 8).
     fn end(&mut self, id: LeaseId) {
         self.unschedule(id);
-        let Some(entry) = self.leases.get(&id) else { return };
+        let Some(entry) = self.leases.remove(&id) else { return };
         if let Some(driver) = entry.slot.lock().as_mut() {
             driver.watched().over(Lost::Closed);
-            driver.abandon();
-            driver.unregister();
         }
     }
 

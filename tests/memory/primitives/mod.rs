@@ -3,9 +3,11 @@
 mod blocking;
 mod common;
 mod congestion;
+mod deadlines;
 mod election;
 mod holders;
 mod jobs;
+mod leaving;
 mod load;
 mod minority;
 mod multi;

@@ -410,9 +410,9 @@ async fn renewal_continues_after_an_extension_is_cancelled_at_any_await() {
 }
 
 /// When the client closes, auto-renewed locks are renewed until its deadline. Then their holders are
-/// notified, and the locks are released before the connections end.
+/// notified, and the keys stay until they expire.
 #[tokio::test(start_paused = true)]
-async fn close_keeps_renewing_locks_until_its_deadline_and_then_releases_them() {
+async fn close_keeps_renewing_locks_until_its_deadline_and_then_lets_them_expire() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let mut guard = acquire_renewed(&redlock).await;
     let lost = tokio::spawn(guard.lost());
@@ -423,8 +423,8 @@ async fn close_keeps_renewing_locks_until_its_deadline_and_then_releases_them() 
     assert!(!closing.await.unwrap(), "it was held to the end");
 
     assert_eq!(lost.await.unwrap(), Lost::Closed);
-    assert!(!guard.is_valid());
-    sleep(TICK).await;
+    assert!(!guard.is_valid() && holders(&cluster) == 3);
+    sleep(TTL).await;
     assert_eq!(holders(&cluster), 0);
     // The lock has ended, so the error is final.
     let refused = guard.extend(TTL).await.unwrap_err();
@@ -433,13 +433,15 @@ async fn close_keeps_renewing_locks_until_its_deadline_and_then_releases_them() 
     nothing_is_sent(&cluster, "closed").await;
 }
 
-/// The same holds for more locks than a node takes requests at once.
+/// Work that stops when it is told frees its lock, also with more locks than a node takes requests at once.
 #[tokio::test(start_paused = true)]
 async fn close_releases_ten_thousand_renewed_locks() {
     let cluster = MemoryCluster::new(3);
     cluster.nodes().iter().for_each(|node| node.delay(TICK));
     let redlock = cluster.builder().build().await.unwrap();
-    let _guards = acquire_many_renewed(&redlock, 10_000).await;
+    for guard in acquire_many_renewed(&redlock, 10_000).await {
+        tokio::spawn(async move { guard.lost().await });
+    }
     let began = Instant::now();
 
     assert!(!redlock.close(TTL).await, "they were held to the end");

@@ -130,8 +130,7 @@ impl Job<'_> {
         );
         self.report_failed_attempt();
         if code.as_ref().is_err_and(|failure| failure.kind == "goes_on") {
-            // The command survived SIGKILL. Do not close the client, because that would release the lock while the
-            // command still runs.
+            // The command survived SIGKILL. Its lock must stay until it expires, so there is no release to wait for.
             return code;
         }
         tokio::select! {
