@@ -345,7 +345,7 @@ impl Store {
         let (Some(&(first, _)), Some(&(_, newest))) = (queue.order.first(), queue.order.last()) else {
             return Reply::Absent;
         };
-        if newest == member || first < score {
+        if queue.scores.contains_key(&member) || first < score {
             return Reply::Absent;
         }
         queue.remove(newest);

@@ -625,7 +625,8 @@ impl Cohorts {
             cohort.poll = poll;
             cohort.woken = None;
         }
-        if let Some((_, led)) = before.filter(|first| *first > member) {
+        // After a donation, the displaced entry may be the waiter's own earlier one.
+        if let Some((_, led)) = before.filter(|first| *first > member && first.1 != owner) {
             self.signals.push_back((led, Signal::Leads(None)));
         }
         if let Some((cohort, score)) = earlier {

@@ -770,3 +770,16 @@ fn waiters_follow_one_that_claims_the_key_on_a_higher_ranked_node() {
     cohorts.handle_claim(&first, at(20));
     assert_eq!(signals(&mut cohorts), [2, 3].map(|number| (owner(number), Signal::Enter(first.node()))));
 }
+
+/// Clients of 0.1.3 donate before their turn has come, so the recipient can see its new position in a poll.
+#[test]
+fn a_waiter_whose_position_improves_goes_on_polling() {
+    let mut cohorts = cohorts();
+    let mut waiter = queued(1, 50, at(0));
+    cohorts.handle_poll(&mut waiter, result(50), at(0));
+
+    cohorts.handle_poll(&mut waiter, result(10), at(1_000));
+
+    assert!(leads(&waiter));
+    assert_eq!(signals(&mut cohorts), []);
+}

@@ -1,4 +1,4 @@
-//! A waiter that gives up at the front of its queue donates its turn to the newest waiter.
+//! A waiter that gives up just as its turn comes donates that turn to the newest waiter.
 //!
 //! On an overloaded key the next waiter is about to give up too, and so is the one after it. The newest has most of its
 //! wait left. It takes the donor's position, so nobody waits for more turns than there were entries before its own.
@@ -41,7 +41,7 @@ impl Waiter {
     }
 
     /// Call this when the caller gives up, before the waiter or its claim releases anything. Only the node knows whether
-    /// it is at the front.
+    /// its turn has come.
     pub fn donate_turn(&mut self, now: Instant) {
         let Some(LongQueue { score, earliest_turn }) = self.long_queue.take() else { return };
         let may_be_first = match self.state {

@@ -162,10 +162,7 @@ impl World {
         self.counters.add(Seen::TurnDonated);
         let Queued { key, arrival, had_turn, .. } = self.waiters[donor];
         if self.plan.calm {
-            let is_next = self.queue_record(key, node).waiting.first() == Some(&donor);
-            let finding = invariants::require(had_turn || is_next, || {
-                format!("w{donor} donates another waiter's turn")
-            });
+            let finding = invariants::require(had_turn, || format!("w{donor} donates before its turn"));
             self.demand(Invariant::FirstComeFirstServed, finding);
         }
         self.waiters[recipient].arrival = arrival;
