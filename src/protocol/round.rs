@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::message::{Holder, HolderValue, NotSent, Reply, Uncounted, Unknown};
+use crate::protocol::message::{Holder, HolderValue, NotSent, Owner, Reply, Uncounted, Unknown};
 use crate::protocol::per_node::PerNode;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum, majority};
 use crate::protocol::restart::Eligibility;
@@ -302,6 +302,14 @@ impl Round {
     /// The nodes that have a tombstone under the key.
     pub fn revoked(&self) -> NodeSet {
         self.nodes_where(|reply| matches!(reply, Reply::Held(holder) if holder.value.revoked().is_some()))
+    }
+
+    /// Whether a node has the tombstone of this owner.
+    pub fn is_revoked(&self, owner: Owner) -> bool {
+        let revoked = Some(HolderValue::Owner(owner));
+        !self
+            .nodes_where(|reply| matches!(reply, Reply::Held(it) if it.value.revoked() == revoked))
+            .is_empty()
     }
 
     /// Whether this release round may have hit a revoked key. That is so if a reply shows a tombstone. It is also

@@ -4,14 +4,8 @@ use std::time::Duration;
 
 use super::{End, Event, Lease, NotExtended, Phase, Purpose};
 use crate::protocol::quorum::NodeSet;
-use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Ttl, Validity};
-
-/// What a check asks for. It is below the drift allowance, so no caller can ask for it.
-fn check_ttl() -> Ttl {
-    Ttl::unchecked(Duration::ZERO)
-}
 
 impl Lease {
     /// The longest TTL ever requested for the key.
@@ -41,7 +35,7 @@ impl Lease {
     /// Starts a check: an extension that asks only for the remaining validity. Like any extension, it restores missing
     /// keys and detects a lost lock, but it does not move the deadline.
     pub fn check(&mut self, now: Instant) {
-        self.extend(check_ttl(), now);
+        self.extend(Ttl::unchecked(Duration::ZERO), now);
     }
 
     pub(super) fn extended(&mut self, asked: Ttl, now: Instant) {
@@ -50,6 +44,9 @@ impl Lease {
         // the nodes that replied earlier.
         if !old.holds_at(now) {
             return self.lose(NotExtended::Expired);
+        }
+        if self.is_lost() {
+            return self.lose(NotExtended::Lost);
         }
         let new = Validity::new(self.round.started(), asked, self.params.drift);
         let validity = old.max(new).until_at_most(self.limit);
@@ -64,7 +61,7 @@ impl Lease {
         if !is_valid || !matches!(self.request, Purpose::Extend { .. } | Purpose::Resume { .. }) {
             return;
         }
-        if self.round.verdict() == Verdict::OutOfReach && self.is_lost() {
+        if self.is_lost() {
             self.lose(NotExtended::Lost);
         } else {
             self.heal();
@@ -83,21 +80,17 @@ impl Lease {
         }
     }
 
-    /// Whether the replies of this round show that a lock that was valid is lost.
+    /// Whether the replies of this round show that the lock is lost.
     ///
-    /// A majority that denies the owner does not always show that. The lock may be on a bare quorum, one node of which has
-    /// restarted. That node grants nothing to a rival during its restart delay, so the lock can be restored on the nodes
-    /// that never had it. It is lost if a rival could have won, or if too few nodes are left to confirm it. A check
-    /// extends nothing, and so only reports what the nodes have.
-    pub(super) fn is_lost(&self) -> bool {
-        if matches!(self.request, Purpose::Extend { asked, .. } if asked == check_ttl()) {
-            return self.is_denied();
-        }
-        let denied = self.round.denied();
-        let open_to_rivals = denied - self.ineligible;
-        let beyond_repair = (denied & self.ineligible) | self.round.revoked();
-        let quorum = self.params.quorum;
-        !quorum.is_reached_without(open_to_rivals) || !quorum.is_reached_without(beyond_repair)
+    /// A denial counts even from a node in its restart delay, since a rival may use another library that has none.
+    fn is_lost(&self) -> bool {
+        self.is_denied() || self.is_revoked()
+    }
+
+    /// One tombstone is enough. The other nodes may be down or have missed the revocation, and the lease would heal this
+    /// one once the tombstone has expired.
+    fn is_revoked(&self) -> bool {
+        self.round.is_revoked(self.owner)
     }
 
     /// Ends a lease that is still valid, although its holder has been told that it expired. Its keys stay until
@@ -113,7 +106,9 @@ impl Lease {
     fn lose(&mut self, reason: NotExtended) {
         match (reason, self.phase) {
             (_, Phase::Over(_)) => {}
-            (NotExtended::Lost, _) if self.looks_taken_over() => self.end_without_release(End::TakenOver),
+            (NotExtended::Lost, _) if self.is_revoked() || self.looks_taken_over() => {
+                self.end_without_release(End::TakenOver)
+            }
             (NotExtended::Lost, _) => self.end_without_release(End::Lost),
             (_, Phase::Held(validity)) if validity.until() >= self.limit => {
                 self.start_undo(End::MaxHoldReached)

@@ -284,8 +284,6 @@ pub struct Lease {
     /// See [`Options::contended`].
     contended: bool,
     healing: Healing,
-    /// The nodes that may not vote in the current round, among those that have denied the owner.
-    ineligible: NodeSet,
     /// See [`Options::skipped`].
     skipped: NodeSet,
     /// The slowest round trip among the granting nodes. It determines the TTL of the next waiter's reservation.
@@ -351,7 +349,6 @@ impl Lease {
             queues: options.queues.map(|queues| reserved_by.map_or(queues, |node| queues.and(node))),
             contended: options.contended || options.reservation.is_some(),
             healing: Healing::default(),
-            ineligible: NodeSet::EMPTY,
             skipped: options.skipped,
             round_trip: Duration::ZERO,
             reserved_by,
@@ -554,9 +551,6 @@ impl Lease {
             self.voters.insert(node);
         } else if reply.denies_ownership() {
             self.voters.remove(node);
-            if call == self.call && !creates && answer.eligibility.objection(self.round.started()).is_some() {
-                self.ineligible.insert(node);
-            }
         }
         if self.accepts_counter(&answer, &reply, now) {
             // Use the raw reply: a node whose grant does not count may still have the highest counter.
@@ -702,7 +696,6 @@ impl Lease {
         self.event = None;
         self.retry_budget = None;
         self.healing = Healing::default();
-        self.ineligible = NodeSet::EMPTY;
         self.round.restart(now);
     }
 

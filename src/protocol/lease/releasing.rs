@@ -174,7 +174,7 @@ impl Lease {
     }
 
     pub(super) fn released(&self, verdict: Verdict) -> Released {
-        let is_gone = if self.was_valid_at_release { self.is_lost() } else { self.is_denied() };
+        let is_gone = self.is_denied();
         let has_replied = self.params.quorum.is_reached_by(self.round.granted() | self.round.denied());
         match self.end() {
             _ if is_gone && self.looks_taken_over() => Released::TakenOver,
@@ -199,7 +199,7 @@ impl Lease {
         self.was_valid_at_release
             && !pending.is_empty()
             && self.params.quorum.is_reached_by(self.round.granted() | self.round.denied() | pending)
-            && !self.is_lost()
+            && !self.is_denied()
             && !self.is_free_on_a_quorum()
     }
 

@@ -49,6 +49,22 @@ async fn revocation_frees_the_lock_only_after_the_holders_validity() {
     }
 }
 
+/// The other nodes may have missed the revocation or be down. The holder would restore its key once the tombstone expires.
+#[tokio::test(start_paused = true)]
+async fn one_tombstone_ends_a_renewed_lock() {
+    for delay in [Duration::ZERO, 5 * RTT] {
+        let (cluster, [redlock]) = start().await;
+        let guard = redlock.lock("k").keep_alive().await.unwrap();
+        let on_one_node = Redlock::builder().nodes(&cluster.nodes()[..1]).without_restart_delay();
+        on_one_node.build().await.unwrap().revoke("k", &guard.value().unwrap()).await.unwrap();
+        cluster.node(0).delay(delay);
+
+        let lost = tokio::time::timeout(TTL / 2, guard.lost()).await;
+
+        assert_eq!(lost, Ok(Lost::TakenOver), "with the tombstone {delay:?} away");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_refused_revocation_changes_nothing() {
     let (cluster, [redlock]) = start().await;

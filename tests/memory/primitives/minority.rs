@@ -14,6 +14,7 @@ use crate::runtime::support::build_clients;
 for_each_primitive!(
     a_loss_leaves_the_keys_until_the_guard_is_dropped
     a_renewed_lock_on_a_bare_quorum_survives_one_of_its_nodes
+    a_lock_that_a_rival_without_restart_delay_has_won_is_lost
     a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nodes
     a_renewed_lock_survives_reboots_in_quick_succession
     a_renewed_lock_on_a_bare_quorum_survives_beside_rivals_that_never_pause
@@ -60,7 +61,7 @@ async fn a_loss_leaves_the_keys_until_the_guard_is_dropped<G: Guard>(make: Make<
 }
 
 async fn a_renewed_lock_on_a_bare_quorum_survives_one_of_its_nodes<G: Guard>(make: Make<G>) {
-    for fail in [MemoryNode::crash, MemoryNode::hang, MemoryNode::lose_replies, MemoryNode::wipe] {
+    for fail in [MemoryNode::crash, MemoryNode::hang, MemoryNode::lose_replies] {
         let (cluster, [redlock]) = start_delayed(5).await;
         let guard = on_a_bare_quorum(&cluster, make(&redlock).keep_alive()).await;
 
@@ -69,6 +70,20 @@ async fn a_renewed_lock_on_a_bare_quorum_survives_one_of_its_nodes<G: Guard>(mak
         assert!(guard.is_valid(), "{}", guard.lost().await);
         guard.release().await.unwrap();
     }
+}
+
+/// Other libraries have no restart delay, so the node that lost the key gives them a majority at once.
+async fn a_lock_that_a_rival_without_restart_delay_has_won_is_lost<G: Guard>(make: Make<G>) {
+    let (cluster, [redlock]) = start_delayed(5).await;
+    let guard = on_a_bare_quorum(&cluster, make(&redlock).keep_alive()).await;
+    let key = guard.locks()[0].key();
+
+    cluster.node(0).wipe();
+    [0, 3, 4].into_iter().for_each(|node| cluster.node(node).put(key, b"rival", Some(TTL)));
+    let (lost, took) = timed(guard.lost()).await;
+
+    assert!(lost == Lost::TakenOver && took < ms(100), "{lost} after {took:?}");
+    assert!(guard.release().await.is_err());
 }
 
 async fn a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nodes<G: Guard>(make: Make<G>) {

@@ -131,6 +131,8 @@ pub struct Driver {
     pub valid_until: Option<Instant>,
     /// The latest deadline that its guard has shown, until that is released, dropped or transferred.
     pub shown_until: Option<Instant>,
+    /// Whether a node has lost its data while too few others had this lease's key.
+    pub has_lost_its_quorum: bool,
     /// It gets no more input: its driver was dropped.
     pub dropped: bool,
     /// Whether its client was paused in the middle of its sends.
@@ -170,6 +172,7 @@ impl Driver {
             round: RoundWitness::unstarted(),
             valid_until: None,
             shown_until: None,
+            has_lost_its_quorum: false,
             dropped: false,
             interrupted: false,
             resuming: false,

@@ -1,5 +1,5 @@
 //! Histories in which only a minority of the nodes fails at a time, while holders renew on schedule and rivals keep
-//! trying. No renewed lock may be lost there.
+//! trying. No renewed lock may be lost there, unless it is on a bare quorum and one of those nodes loses its data.
 //!
 //! Faults begin at least a TTL apart, and each only once the nodes of the last one vote again. So the same majority works
 //! for the last half of every validity.
@@ -48,6 +48,9 @@ impl World {
                 }
                 _ => {
                     self.crash(server, duration, fault == Fault::Amnesia);
+                    if fault == Fault::Amnesia {
+                        self.see_lost_quorums();
+                    }
                     votes =
                         self.servers[server].down_until + RECONNECTION + UPTIME_RESOLUTION + ttl * 102 / 100;
                 }
@@ -55,6 +58,16 @@ impl World {
             next = next.max(votes);
         }
         self.schedule(next, Event::Fault);
+    }
+
+    /// Notes the leases that a loss of data has just left without their key on a quorum.
+    fn see_lost_quorums(&mut self) {
+        for driver in self.drivers.iter_mut().filter(|driver| driver.lease.end().is_none()) {
+            let (key, owner) = (driver.lease.key(), driver.lease.owner());
+            let carriers = self.servers.iter_mut().map(|server| server.carries(key, owner, self.now));
+            let is_on_a_quorum = carriers.filter(|carries| *carries).count() > self.plan.nodes / 2;
+            driver.has_lost_its_quorum |= !is_on_a_quorum;
+        }
     }
 
     /// Occupies a minority of the nodes for a moment, so that the next lock is won like a race.
@@ -123,7 +136,8 @@ impl World {
     /// Checks the event that ends a lock in such a history.
     pub fn see_survival(&mut self, driver: usize, event: LeaseEvent) {
         let owner = self.drivers[driver].owner;
-        let finding = require(!self.plan.only_a_minority_fails, || format!("o{owner} is lost: {event:?}"));
+        let may_be_lost = !self.plan.only_a_minority_fails || self.drivers[driver].has_lost_its_quorum;
+        let finding = require(may_be_lost, || format!("o{owner} is lost: {event:?}"));
         self.demand(Invariant::RenewedLockSurvives, finding);
     }
 }
