@@ -1,7 +1,5 @@
 //! Acquiring for scheduled jobs, which must not all give up after a split vote.
 
-use rand::random;
-
 use crate::client::Redlock;
 use crate::client::error::AcquireError;
 use crate::client::target::{Acquired, Target};
@@ -35,7 +33,8 @@ pub(super) async fn acquire(
             AcquireError::NodesTooYoung { remaining, .. } => Cause::Outage(remaining.unwrap_or_default()),
             _ => return Err(error),
         };
-        clock.pause(retries.handle_failure(&cause, random(), clock.now()).ok_or(error)?).await;
+        let random = redlock.shared().random.number();
+        clock.pause(retries.handle_failure(&cause, random, clock.now()).ok_or(error)?).await;
         target.options.wait = Some(Wait::No);
     }
 }

@@ -75,6 +75,15 @@ impl Address {
         }
     }
 
+    /// A seed for the next client of an in-memory server. `None` for a real server.
+    pub(crate) fn next_seed(&self) -> Option<u64> {
+        match self {
+            Self::Redis(_) => None,
+            #[cfg(feature = "testing")]
+            Self::Memory(server) => Some(server.next_seed()),
+        }
+    }
+
     /// Whether this is a real server and not an in-memory one.
     pub(crate) fn is_remote(&self) -> bool {
         match self {
@@ -89,7 +98,7 @@ impl Address {
         match (self, other) {
             (Self::Redis(mine), Self::Redis(theirs)) => mine.is_same_server(theirs),
             #[cfg(feature = "testing")]
-            (Self::Memory(mine), Self::Memory(theirs)) => Arc::ptr_eq(mine, theirs),
+            (Self::Memory(mine), Self::Memory(theirs)) => mine.is_same(theirs),
             #[cfg(feature = "testing")]
             _ => false,
         }

@@ -6,10 +6,14 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::watch;
+use futures::FutureExt;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::handle::{Call, Inbox};
@@ -23,13 +27,16 @@ use crate::protocol::timeout::Timeouts;
 use crate::protocol::wait_queue::rank::NodeName;
 use crate::registry::Wakeups;
 
-/// One server in memory.
+/// One server in memory, as seen over one route.
+#[derive(Clone)]
 pub(crate) struct Server {
     name: Arc<str>,
     clock: Clock,
-    state: Mutex<ServerState>,
-    /// Notifies the connections whenever the faults change.
-    changed: watch::Sender<u64>,
+    state: Arc<Mutex<ServerState>>,
+    /// Notifies the connections whenever the faults change. A `watch` channel would wake them in a random order.
+    changed: Arc<Notify>,
+    /// The time that a message takes over this route, in each direction, in nanoseconds.
+    distance: Arc<AtomicU64>,
 }
 
 #[derive(Default)]
@@ -48,12 +55,16 @@ struct ServerState {
     needs_polling: bool,
     /// How long the server had kept its data at a given time, as the pair of that time and that duration.
     memory: (Instant, Duration),
+    /// See [`Server::next_seed`].
+    seed: u64,
 }
 
 /// A connection that is subscribed to wake-ups.
+#[derive(Clone)]
 struct Listener {
     wakeups: Arc<Wakeups>,
     node: NodeId,
+    distance: Arc<AtomicU64>,
 }
 
 /// The faults that are switched on.
@@ -78,10 +89,36 @@ impl Faults {
 }
 
 impl Server {
-    pub(crate) fn new(name: impl Into<Arc<str>>, clock: Clock) -> Arc<Self> {
-        let state = ServerState { memory: (clock.now(), Duration::ZERO), ..ServerState::default() };
-        let changed = watch::Sender::new(0);
-        Arc::new(Self { name: name.into(), clock, state: Mutex::new(state), changed })
+    pub(crate) fn new(name: String, clock: Clock, seed: u64) -> Arc<Self> {
+        let seed = seed ^ NodeName::of(name.as_bytes()).to_bits();
+        let state = ServerState { memory: (clock.now(), Duration::ZERO), seed, ..ServerState::default() };
+        let state = Arc::new(Mutex::new(state));
+        Arc::new(Self { name: name.into(), clock, state, changed: Arc::default(), distance: Arc::default() })
+    }
+
+    /// The same server over another route, whose distance is zero at first.
+    pub(crate) fn route(&self) -> Arc<Self> {
+        Arc::new(Self { distance: Arc::default(), ..self.clone() })
+    }
+
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.state, &other.state)
+    }
+
+    pub(crate) fn set_distance(&self, distance: Duration) {
+        self.distance.store(distance.as_nanos() as u64, Ordering::Relaxed);
+    }
+
+    /// When a message that is sent `now` arrives.
+    fn arrival(&self, now: Instant) -> Instant {
+        now.after(Duration::from_nanos(self.distance.load(Ordering::Relaxed)))
+    }
+
+    /// A different number for each client, and the same ones in each run.
+    pub(crate) fn next_seed(&self) -> u64 {
+        let mut state = self.lock();
+        state.seed = StdRng::seed_from_u64(state.seed).next_u64();
+        state.seed
     }
 
     /// The clock by which keys expire.
@@ -147,7 +184,7 @@ impl Server {
                 }
             }
         }
-        self.changed.send_modify(|count| *count += 1);
+        self.changed.notify_waiters();
     }
 
     fn faults(&self) -> Faults {
@@ -161,7 +198,13 @@ impl Server {
         let woken = state.wake_ups();
         drop(state);
         for (listener, wake_up) in woken {
-            listener.wakeups.heard(listener.node, wake_up.owner, wake_up.key);
+            let distance = Duration::from_nanos(listener.distance.load(Ordering::Relaxed));
+            let deliver = move || listener.wakeups.heard(listener.node, wake_up.owner, wake_up.key);
+            if distance.is_zero() {
+                deliver();
+            } else {
+                tokio::spawn(tokio::time::sleep(distance).map(|()| deliver()));
+            }
         }
         reply
     }
@@ -177,7 +220,7 @@ impl Server {
     fn subscribe(&self, wakeups: &Arc<Wakeups>, node: NodeId) -> bool {
         let mut state = self.lock();
         state.store.subscribe(wakeups.client());
-        state.listeners.push(Listener { wakeups: wakeups.clone(), node });
+        state.listeners.push(Listener { wakeups: wakeups.clone(), node, distance: self.distance.clone() });
         state.needs_polling
     }
 
@@ -208,8 +251,7 @@ impl ServerState {
         let is_delivered = !self.faults.loses_replies;
         let wake_ups = self.store.take_wake_ups().into_iter().filter(|_| is_delivered);
         let listener = |wake_up: &WakeUp| {
-            let listener = self.listeners.iter().find(|listener| listener.wakeups.client() == wake_up.client);
-            listener.map(|Listener { wakeups, node }| Listener { wakeups: wakeups.clone(), node: *node })
+            self.listeners.iter().find(|listener| listener.wakeups.client() == wake_up.client).cloned()
         };
         wake_ups.filter_map(|wake_up| Some((listener(&wake_up)?, wake_up))).collect()
     }
@@ -231,14 +273,18 @@ pub(crate) async fn serve(
     clock: Clock,
     shutdown: CancellationToken,
 ) {
-    let mut changed = server.changed.subscribe();
     if !server.faults().is_reachable() {
         inbox.close("no answer yet".into());
     }
     loop {
         let reachable = async {
-            // The watch channel's sender lives in `server`, so this wait cannot fail.
-            let _ = changed.wait_for(|_| server.faults().is_reachable()).await;
+            loop {
+                let changed = server.changed.notified();
+                if server.faults().is_reachable() {
+                    break;
+                }
+                changed.await;
+            }
         };
         tokio::select! {
             biased;
@@ -261,7 +307,7 @@ pub(crate) async fn serve(
             timeouts,
             waiting: VecDeque::new(),
         };
-        if session.run(&mut changed, &shutdown).await {
+        if session.run(&shutdown).await {
             return;
         }
     }
@@ -282,14 +328,24 @@ struct Session<'a> {
 struct Waiting {
     call: Call,
     since: Instant,
-    /// The earliest time that [`Faults::spacing`] allows for its execution.
-    not_before: Instant,
-    executed: bool,
+    progress: Progress,
+}
+
+enum Progress {
+    /// Its route and [`Faults::spacing`] allow no execution before this time.
+    Sent {
+        not_before: Instant,
+    },
+    Executed {
+        reply: Reply,
+        arrives: Instant,
+    },
+    ReplyLost,
 }
 
 impl Session<'_> {
     /// Serves calls until the connection ends. Returns `true` if the client has shut down.
-    async fn run(mut self, changed: &mut watch::Receiver<u64>, shutdown: &CancellationToken) -> bool {
+    async fn run(mut self, shutdown: &CancellationToken) -> bool {
         let needs_polling = self.server.subscribe(self.wakeups, self.inbox.id());
         let name = NodeName::of(self.server.name().as_bytes());
         let connection = self.inbox.open(name, needs_polling);
@@ -297,6 +353,7 @@ impl Session<'_> {
             self.inbox.report_old_connections_closed();
         }
         loop {
+            let changed = self.server.changed.notified();
             self.execute_due();
             if self.server.faults().crashed {
                 self.end("connection reset");
@@ -305,8 +362,9 @@ impl Session<'_> {
             }
             // A real connection that has lost replies is out of sync and does not recover. So close this one once the
             // fault is switched off.
-            if !self.server.faults().loses_replies && self.waiting.front().is_some_and(|first| first.executed)
-            {
+            let has_lost_reply =
+                matches!(self.waiting.front(), Some(Waiting { progress: Progress::ReplyLost, .. }));
+            if has_lost_reply && !self.server.faults().loses_replies {
                 self.end("connection reset");
                 return false;
             }
@@ -345,7 +403,7 @@ impl Session<'_> {
                         return true;
                     }
                 },
-                _ = changed.changed() => {}
+                () = changed => {}
                 () = self.clock.sleep_until(next_deadline), if next_deadline != Instant::FAR_FUTURE => {}
             }
         }
@@ -357,8 +415,8 @@ impl Session<'_> {
 
     fn admit(&mut self, call: Call) {
         let since = self.clock.now();
-        let not_before = self.server.schedule(since);
-        self.waiting.push_back(Waiting { call, since, not_before, executed: false });
+        let not_before = self.server.schedule(since).max(self.server.arrival(since));
+        self.waiting.push_back(Waiting { call, since, progress: Progress::Sent { not_before } });
     }
 
     /// Executes and answers the calls that are due, in order.
@@ -372,20 +430,28 @@ impl Session<'_> {
         // In-memory nodes are not probed, so refresh the vote eligibility with every reply instead.
         self.inbox.set_eligibility(self.server.eligibility(self.delay));
         self.inbox.report_vote(now);
-        for waiting in self.waiting.iter_mut().filter(|waiting| !waiting.executed) {
-            if now < waiting.since.after(faults.delay).max(waiting.not_before) {
+        for waiting in &mut self.waiting {
+            let Progress::Sent { not_before } = waiting.progress else { continue };
+            if now < waiting.since.after(faults.delay).max(not_before) {
                 break;
             }
-            waiting.executed = true;
             let Some(operation) = waiting.call.operation() else { continue };
             let reply = self.server.execute(operation);
-            if !faults.loses_replies {
-                self.inbox.note_round_trip(now.since(waiting.since), now);
-                next.extend(waiting.call.next(&reply, now));
-                waiting.call.answer(reply, now);
-            }
+            waiting.progress = if faults.loses_replies {
+                Progress::ReplyLost
+            } else {
+                Progress::Executed { reply, arrives: self.server.arrival(now) }
+            };
         }
-        self.waiting.retain(|waiting| waiting.call.request().is_some());
+        while let Some(Waiting { progress: Progress::Executed { arrives, .. }, .. }) = self.waiting.front()
+            && *arrives <= now
+            && let Some(Waiting { mut call, since, progress: Progress::Executed { reply, .. } }) =
+                self.waiting.pop_front()
+        {
+            self.inbox.note_round_trip(now.since(since), now);
+            next.extend(call.next(&reply, now));
+            call.finish(reply, now);
+        }
         if !next.is_empty() {
             next.into_iter().for_each(|call| self.admit(call));
             self.execute_due();
@@ -396,16 +462,17 @@ impl Session<'_> {
     fn next_deadline(&self, now: Instant) -> Instant {
         let Some(first) = self.waiting.front() else { return Instant::FAR_FUTURE };
         let delay = self.server.faults().delay;
-        let execution = self
-            .waiting
-            .iter()
-            .find(|waiting| !waiting.executed)
-            .map(|next| next.since.after(delay).max(next.not_before));
+        let execution = self.waiting.iter().find_map(|waiting| match waiting.progress {
+            Progress::Sent { not_before } => Some(waiting.since.after(delay).max(not_before)),
+            _ => None,
+        });
+        let reply =
+            if let Progress::Executed { arrives, .. } = first.progress { Some(arrives) } else { None };
         let limits = [
             first.since.after(self.timeouts().suspect_after()),
             first.since.after(self.timeouts().close_after()),
         ];
-        let moments = execution.into_iter().chain(limits).filter(|moment| *moment > now);
+        let moments = execution.into_iter().chain(reply).chain(limits).filter(|moment| *moment > now);
         moments.min().unwrap_or(Instant::FAR_FUTURE)
     }
 
@@ -415,7 +482,9 @@ impl Session<'_> {
         self.inbox.close(error.into());
         let hung = self.server.faults().hung;
         for waiting in self.waiting.drain(..) {
-            if let (true, false, Some(request)) = (hung, waiting.executed, waiting.call.request()) {
+            if let (true, Progress::Sent { .. }, Some(request)) =
+                (hung, waiting.progress, waiting.call.request())
+            {
                 self.server.execute_later(request.operation.clone());
             }
             let reply = Reply::Unknown(Unknown::ConnectionLost(error.into()));

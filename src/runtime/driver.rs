@@ -104,6 +104,11 @@ impl Driver {
         self.mailbox.take_if(|_| self.open_calls == 0);
     }
 
+    /// A uniform number for the jitter of the lease's renewal.
+    pub(super) fn jitter(&self) -> u32 {
+        self.shared.random.number() as u32
+    }
+
     pub(crate) fn lease(&self) -> &Lease {
         &self.lease
     }

@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use rand::TryRng;
-use rand::rngs::SysRng;
 use smallvec::SmallVec;
 
 use super::broadcast::Broadcast;
@@ -262,19 +260,16 @@ impl Host for RequestHost {
     }
 
     fn random(&mut self) -> u64 {
-        rand::random()
+        self.shared.random.number()
     }
 
-    /// The random bits come from the operating system. A user-space generator would be copied by `fork`, and both
-    /// processes would draw the same owners.
     fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner> {
         // Count before checking `closing`, so that either `close` sees this owner or the check sees `close`.
         self.counted = Some(Counted::new(self.shared.clone()));
-        let mut bytes = [0; 16];
-        match SysRng.try_fill_bytes(&mut bytes) {
+        match self.shared.random.unique_bytes() {
             _ if self.shared.closing.is_cancelled() => self.stop(NotAcquired::Closed),
             Err(error) => self.stop(NotAcquired::NoRandomness(error.to_string())),
-            Ok(()) => {
+            Ok(mut bytes) => {
                 if let Some(slow_nodes) = self.shared.contended_keys.slow_nodes.any() {
                     slow_nodes.tag(&mut bytes);
                 }

@@ -16,6 +16,7 @@ pub(crate) mod loss;
 mod overdue;
 pub(crate) mod places;
 pub(crate) mod query;
+mod random;
 pub(crate) mod release;
 pub(crate) mod renewal;
 pub(crate) mod resume;

@@ -67,7 +67,7 @@ async fn run<F: Future>(shared: &Shared, turn: Option<Turn>, query: impl FnOnce(
 async fn wait_for_turn(shared: &Shared, attempts: u32, until: Instant) -> Option<Turn> {
     let Shared { query_turns: turns, clock, .. } = shared;
     // Queries need no order, not even those for one key.
-    let demand = Demand { key: rand::random(), attempts, follows_outage: false };
+    let demand = Demand { key: shared.random.number(), attempts, follows_outage: false };
     let now = clock.now();
     let ticket = match turns.change(None, |admission| admission.enter(demand, now)) {
         Ok(turn) => return Some(turn),

@@ -29,6 +29,7 @@ use crate::protocol::wait_strategy::Availability;
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Turns, Wakeups};
 use crate::runtime::executor::{Executor, Leftovers};
 use crate::runtime::loss::{Lost, Watched};
+use crate::runtime::random::Random;
 
 /// The locks that guards hold, by owner.
 pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
@@ -53,6 +54,7 @@ pub(crate) struct Shared {
     /// The guards that were dropped after their expiry since the last summary of them.
     pub(crate) expired_guards: Arc<AtomicU64>,
     pub(crate) clock: Clock,
+    pub(crate) random: Random,
     /// Cancelled when this epoch takes no new locks, because the client is closing or has changed its nodes.
     pub(crate) closing: CancellationToken,
     /// Cancelled with `closing`, and also when the client's runtime ends.

@@ -26,6 +26,7 @@ use crate::runtime::data_loss;
 use crate::runtime::executor::{Executor, Leftovers};
 use crate::runtime::janitor;
 use crate::runtime::overdue;
+use crate::runtime::random::Random;
 use crate::runtime::renewal::{self, Renewal};
 use crate::runtime::shared::{Held, Shared};
 
@@ -84,7 +85,8 @@ pub(crate) fn start(
     let (cleanups, from_nodes) = CleanupChannel::channel();
     let limits = Limits { backlog: BACKLOG };
     let contended_keys = Arc::new(ContendedKeys::default());
-    let client = ClientId::from_bytes(*Uuid::new_v4().as_bytes());
+    let random = Random::for_nodes(&nodes);
+    let client = ClientId::from_bytes(random.unique_bytes().unwrap_or_else(|_| Uuid::new_v4().into_bytes()));
     let wakeups = Wakeups::new(client, clock.clone(), cleanups.clone());
     let quorum = node_table.quorum();
     let addresses = nodes.iter().map(Address::name).collect();
@@ -168,6 +170,7 @@ pub(crate) fn start(
         waits_for_young_nodes: AtomicBool::new(false),
         expired_guards: Arc::default(),
         clock,
+        random,
         closing,
         stop_waiting,
         replaced: AtomicBool::new(false),

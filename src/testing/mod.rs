@@ -39,6 +39,8 @@ pub use crate::clock::ManualClock;
 
 /// A set of independent nodes in memory. Clients built from one cluster contend for the same locks.
 ///
+/// The clients' random numbers are the same in each run, so a test on Tokio's paused clock always takes the same course.
+///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -81,16 +83,23 @@ pub struct MemoryNode {
 impl MemoryCluster {
     /// Creates `count` nodes that use Tokio's clock, and so follow `tokio::time::pause`.
     pub fn new(count: usize) -> Self {
-        Self::on(count, Clock::Tokio(tokio::time::Instant::now()))
+        Self::with_seed(count, 0)
+    }
+
+    /// Like [`new`](Self::new), but its clients draw other random numbers. Not part of the stable API.
+    #[doc(hidden)]
+    pub fn with_seed(count: usize, seed: u64) -> Self {
+        Self::on(count, Clock::Tokio(tokio::time::Instant::now()), seed)
     }
 
     /// Creates `count` nodes on a clock that the test advances. Clients from [`builder`](Self::builder) use it too.
     pub fn with_clock(count: usize, clock: ManualClock) -> Self {
-        Self::on(count, Clock::Manual(clock))
+        Self::on(count, Clock::Manual(clock), 0)
     }
 
-    fn on(count: usize, clock: Clock) -> Self {
-        let node = |index| MemoryNode { server: Server::new(format!("memory-{}", index + 1), clock.clone()) };
+    fn on(count: usize, clock: Clock, seed: u64) -> Self {
+        let node =
+            |index| MemoryNode { server: Server::new(format!("memory-{}", index + 1), clock.clone(), seed) };
         Self { nodes: (0..count).map(node).collect(), clock }
     }
 
@@ -281,6 +290,19 @@ impl MemoryNode {
     #[doc(hidden)]
     pub fn space_requests(&self, spacing: Duration) {
         self.server.switch(|faults| faults.spacing = spacing);
+    }
+
+    /// The same node over a route of its own, for clients at another [distance](Self::set_distance). Not part of the
+    /// stable API.
+    #[doc(hidden)]
+    pub fn route(&self) -> Self {
+        Self { server: self.server.route() }
+    }
+
+    /// Sets the time that each message takes over this route, in either direction. Not part of the stable API.
+    #[doc(hidden)]
+    pub fn set_distance(&self, distance: Duration) {
+        self.server.set_distance(distance);
     }
 
     /// Forbids `PUBLISH`, as an ACL can, so that the node cannot wake waiters. Affects clients that connect after this

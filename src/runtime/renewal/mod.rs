@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use rand::random;
 use tokio::sync::{mpsc, oneshot};
 
 use self::slot::LeaseId;
@@ -95,7 +94,7 @@ impl Renewal {
     /// Registers a lease as held by this client. With `renew_to`, the renewal task keeps extending it to that TTL.
     pub(crate) fn hold(self: &Arc<Self>, mut driver: Driver, renew_to: Option<Ttl>) -> LeaseHandle {
         let id = LeaseId(self.next.fetch_add(1, Ordering::Relaxed));
-        let schedule = renew_to.map(|ttl| renewal::Renewal::new(driver.lease(), ttl, random()));
+        let schedule = renew_to.map(|ttl| renewal::Renewal::new(driver.lease(), ttl, driver.jitter()));
         let watched = driver.watched().clone();
         let started = driver.lease().round().started();
         driver.register();

@@ -4,7 +4,6 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
-use rand::random;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -120,7 +119,7 @@ impl Work {
         match order {
             Order::Renew { slot, mut schedule } => {
                 if let Some(driver) = slot.lock().as_ref().filter(|driver| driver.is_on_single_group()) {
-                    schedule.hasten(driver.lease(), self.leases.len() + 1, random());
+                    schedule.hasten(driver.lease(), self.leases.len() + 1, driver.jitter());
                 }
                 let id = slot.id;
                 self.leases.insert(id, Renewing::new(slot, schedule));
@@ -138,7 +137,7 @@ impl Work {
             }
             Order::Check { slot, seen } => self.check(slot, seen),
             Order::CheckAll { unrenewed: mut slots, seen } => {
-                slots.extend(self.renewed().cloned());
+                slots.extend(self.renewed());
                 slots.into_iter().for_each(|slot| self.check(slot, seen));
             }
             Order::Ping(sender) => drop(sender),
@@ -151,15 +150,19 @@ impl Work {
             }
             Order::Close { any } => {
                 self.closed = true;
-                let ids: Vec<_> = self.renewed().map(|slot| slot.id).collect();
+                let ids: Vec<_> = self.renewed().iter().map(|slot| slot.id).collect();
                 ids.iter().for_each(|id| self.end(*id));
                 let _ = any.send(!ids.is_empty());
             }
         }
     }
 
-    fn renewed(&self) -> impl Iterator<Item = &Arc<Slot>> {
-        self.leases.values().map(|entry| &entry.slot).filter(|slot| slot.is_renewed)
+    /// The auto-renewed leases, oldest first. The table's own order differs from run to run.
+    fn renewed(&self) -> Vec<Arc<Slot>> {
+        let slots = self.leases.values().map(|entry| &entry.slot);
+        let mut renewed: Vec<_> = slots.filter(|slot| slot.is_renewed).cloned().collect();
+        renewed.sort_unstable_by_key(|slot| slot.id);
+        renewed
     }
 
     /// Schedules a check. A lease that is not renewed stays with the task from now on, so that late replies are handled.
@@ -246,13 +249,13 @@ impl Work {
                 if event == Event::NotExtended(NotExtended::Unconfirmed) {
                     tracing::debug!(key = %driver.lease().key(), "extension not confirmed, trying again");
                 }
-                if schedule.handle_event(event, driver.lease(), random(), now)
+                if schedule.handle_event(event, driver.lease(), driver.jitter(), now)
                     && let Some(result_sender) = self.result_senders.remove(&id)
                 {
                     let _ = result_sender.send(event);
                 }
                 if driver.is_on_single_group() {
-                    schedule.hasten(driver.lease(), leases, random());
+                    schedule.hasten(driver.lease(), leases, driver.jitter());
                 }
             }
             // Late replies can end a lease without an event.

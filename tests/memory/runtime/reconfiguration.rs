@@ -241,8 +241,9 @@ async fn queued_waiters_all_get_the_lock_after_a_reconfiguration() {
         .collect();
     let change = begun(&redlock, cluster.nodes(), fewer(&cluster)).await;
     let waiting = async || redlock.inspect(KEY).await.unwrap().waiting();
+    let mut poller = harness::Poller::new(Duration::from_secs(10));
     while waiting().await < 300 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        assert!(poller.again().await, "the waiters have not moved to the new nodes");
     }
 
     held.release().await.unwrap();
