@@ -25,20 +25,13 @@ pub(super) struct Liveness {
     pings: u64,
     /// Whether requests were sent since the last ping.
     pub(super) is_busy: bool,
-    /// Whether the last tick skipped its check because it ran late.
-    skipped_check: bool,
+    /// When the present silence began, moved later by the time for which this process was paused since.
+    silent_since: Instant,
 }
 
 impl Liveness {
     pub(super) fn new(idle_interval: Duration, now: Instant) -> Self {
-        Self {
-            idle_interval,
-            last_reply: now,
-            last_ping: now,
-            pings: 0,
-            is_busy: false,
-            skipped_check: false,
-        }
+        Self { idle_interval, last_reply: now, last_ping: now, pings: 0, is_busy: false, silent_since: now }
     }
 
     pub(super) fn handle_reply(&mut self, now: Instant) {
@@ -53,12 +46,14 @@ impl Liveness {
         due: Instant,
         now: Instant,
     ) -> Silence {
-        // A very late tick means that this process was paused, and replies may be waiting unread.
-        // Skip the check, but not twice in a row: on an overloaded runtime every tick is late.
-        self.skipped_check = !self.skipped_check && now - due >= timeouts.suspect_after() / 2;
-        match waiting_since.filter(|_| !self.skipped_check).map(|since| now - since.max(self.last_reply)) {
-            Some(overdue) if overdue >= timeouts.close_after() => Silence::TooLong(overdue),
-            Some(overdue) if overdue >= timeouts.suspect_after() => Silence::Suspect,
+        let Some(waiting_since) = waiting_since else { return Silence::Normal };
+        let since = waiting_since.max(self.last_reply).max(self.silent_since);
+        // While this tick was late, the process was paused or busy, and replies may have waited unread.
+        let lateness = now - due.max(since);
+        self.silent_since = since + lateness;
+        match now - self.silent_since {
+            overdue if overdue >= timeouts.close_after() => Silence::TooLong(overdue),
+            overdue if overdue >= timeouts.suspect_after() => Silence::Suspect,
             _ => Silence::Normal,
         }
     }

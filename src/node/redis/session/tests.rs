@@ -194,6 +194,25 @@ async fn unresponsive_nodes_are_marked_as_suspect() {
     }
 }
 
+/// A frozen process reads no replies, so that time is not the node's silence. A node that hangs is still found out.
+#[tokio::test(start_paused = true)]
+async fn pauses_of_the_client_do_not_count_as_silence() {
+    let Fixture { node, inbox, history, settings, shutdown, mailbox } = &mut Fixture::new();
+    let (link, _server) = link().await;
+    let mut running = pin!(Session::new(inbox, link, history, settings).run(shutdown));
+    set(node, mailbox).unwrap();
+
+    let mut pauses = 0;
+    while poll_fn(|cx| Poll::Ready(running.as_mut().poll(cx).is_pending())).await {
+        assert!(pauses > 3 || node.is_usable(), "suspect after {pauses} pauses");
+        assert!(pauses < 100, "never given up");
+        tokio::time::advance(Duration::from_secs(7)).await;
+        pauses += 1;
+    }
+
+    assert!(pauses > 3, "given up after {pauses} pauses");
+}
+
 /// The time until the client's first `PING`. With `busy`, the client sets a key at that interval.
 /// The server drops its first reply, so all later ones are off by one.
 async fn first_probe(reply_timeout: Duration, busy: Option<Duration>) -> Duration {
