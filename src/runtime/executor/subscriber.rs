@@ -1,4 +1,7 @@
 //! Passes the caller's `tracing` subscriber to the client's thread, which would miss one that is set for a thread or task.
+//!
+//! A global subscriber takes precedence. While any thread has one of its own, `Span::current()` finds nothing inside a
+//! formatter, on all threads, so the application's own log lines would lose their spans.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -32,7 +35,7 @@ impl CallersSubscriber {
         });
     }
 
-    /// Polls `task` under the subscriber.
+    /// Polls `task` under the subscriber, unless there is a global one.
     pub(super) async fn scope(self: Arc<Self>, task: impl Future<Output = ()>) {
         let mut task = pin!(task);
         poll_fn(|cx| {
@@ -42,7 +45,12 @@ impl CallersSubscriber {
         .await;
     }
 
+    /// The subscriber to set on the client's thread, which must be the caller.
     fn current(&self) -> Option<Dispatch> {
+        let has_global = dispatcher::get_default(|global| !global.is::<NoSubscriber>());
+        if has_global {
+            return None;
+        }
         let dispatch = self.dispatch.lock().unwrap_or_else(PoisonError::into_inner);
         let current = dispatch.as_ref()?.upgrade();
         if current.is_none() {

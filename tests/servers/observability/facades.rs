@@ -1,4 +1,4 @@
-//! The process-wide logger of the `log` crate, and the global recorder of `metrics`. Each test has a process of its own.
+//! The process-wide logger of `log`, subscriber of `tracing` and recorder of `metrics`. Each test has a process of its own.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,6 +7,7 @@ use clients::{SOON, builder, client};
 use harness::{Server, alone, eventually};
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
+use tracing::span::{Attributes, Id, Record};
 
 struct Lines(Mutex<String>);
 
@@ -36,6 +37,45 @@ async fn a_program_that_uses_the_log_crate_gets_the_warnings() {
         builder([format!("{}?confirm=1", server.url())]).without_restart_delay().build_lazy().unwrap();
 
     eventually(SOON, "a safety warning", || LINES.0.lock().unwrap().contains("safety=true")).await;
+}
+
+/// Records for each event whether the subscriber can be found while it handles the event, as `Span::current()` must.
+struct Formatter(&'static Mutex<Vec<bool>>);
+
+impl tracing::Subscriber for Formatter {
+    fn enabled(&self, _: &tracing::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn event(&self, _: &tracing::Event<'_>) {
+        let is_found = tracing::dispatcher::get_default(|current| current.is::<Self>());
+        self.0.lock().unwrap().push(is_found);
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}
+
+/// While any thread has a subscriber of its own, `tracing` hides the global one from its formatter on all threads.
+#[tokio::test]
+async fn a_global_subscribers_formatter_finds_the_current_span() {
+    static EVENTS: Mutex<Vec<bool>> = Mutex::new(Vec::new());
+    if !alone("observability::facades::a_global_subscribers_formatter_finds_the_current_span") {
+        return;
+    }
+    tracing::subscriber::set_global_default(Formatter(&EVENTS)).unwrap();
+    let server = Server::start();
+
+    client([server.url()]).await.with_lock("k", async |_| tracing::info!("working")).await.unwrap();
+
+    let events = EVENTS.lock().unwrap().clone();
+    assert!(events.len() > 1 && !events.contains(&false), "{events:?}");
 }
 
 static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
