@@ -3,10 +3,8 @@
 //! The files that pass data between threads take these types from here. So `tests/loom` can build the same files with
 //! the types of a model checker, and try every order of their steps.
 
-#[cfg(feature = "blocking")]
-pub(crate) use std::sync::Condvar;
 pub(crate) use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-pub(crate) use std::sync::{Mutex, MutexGuard};
+pub(crate) use std::sync::{Condvar, Mutex, MutexGuard};
 pub(crate) use std::thread;
 pub(crate) use std::thread::yield_now;
 

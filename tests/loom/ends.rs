@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use loom::future::block_on;
 use loom::thread;
@@ -16,7 +17,7 @@ fn dropping_the_last_handle_waits_for_background_work() {
     crate::every_order_of_three(|| {
         let done = Arc::new(AtomicBool::new(false));
         let works = done.clone();
-        let worker = Worker::start("", move |over| {
+        let worker = Worker::start("", Duration::MAX, move |over| {
             let _ = block_on(over);
             works.store(true, Ordering::SeqCst);
         });
@@ -45,7 +46,7 @@ fn dropping_the_last_handle_on_the_worker_thread_does_not_deadlock() {
     crate::every_order(|| {
         let own = Arc::new(Mutex::new(None));
         let held = own.clone();
-        let worker = Worker::start("", move |over| {
+        let worker = Worker::start("", Duration::MAX, move |over| {
             drop(take(&held));
             let _ = block_on(over);
         });

@@ -46,7 +46,7 @@ impl ClientThread {
         let runtime = Detached(Some(runtime));
         let ended = CancellationToken::new();
         let running = ended.clone().drop_guard();
-        let worker = Worker::start(THREAD_NAME, move |over| {
+        let worker = Worker::start(THREAD_NAME, SHUTDOWN_TIMEOUT, move |over| {
             let _running = running;
             serve(runtime, over);
         })?;
