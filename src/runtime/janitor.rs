@@ -16,7 +16,7 @@ use crate::protocol::message::{CallId, ConnectionId, Reply};
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 use crate::registry::{CleanupChannel, Mailbox, Notice, Wakeups};
-use crate::runtime::executor::Leftovers;
+use crate::runtime::leftovers::Leftovers;
 
 /// Poll interval for the end of the calls that were open at shutdown.
 const LAST_REPLIES_POLL_INTERVAL: Duration = Duration::from_millis(1);

@@ -12,6 +12,8 @@ pub(crate) mod host;
 pub(crate) mod inspect;
 pub(crate) mod janitor;
 pub(crate) mod job;
+mod last_releases;
+mod leftovers;
 pub(crate) mod loss;
 mod overdue;
 pub(crate) mod places;

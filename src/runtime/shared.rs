@@ -27,7 +27,8 @@ use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
 use crate::protocol::wait_queue::slow_nodes;
 use crate::protocol::wait_strategy::Availability;
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Turns, Wakeups};
-use crate::runtime::executor::{Executor, Leftovers};
+use crate::runtime::executor::Executor;
+use crate::runtime::leftovers::Leftovers;
 use crate::runtime::loss::{Lost, Watched};
 use crate::runtime::random::Random;
 
@@ -39,6 +40,12 @@ pub(crate) struct HeldLock {
     watched: Arc<Watched>,
     /// The [`Shared::id`] of the epoch in which it was acquired.
     epoch: usize,
+}
+
+impl HeldLock {
+    fn is_released(&self) -> bool {
+        self.watched.view() == HolderView::Over(Lost::Released)
+    }
 }
 
 /// The state of one epoch. Dropping the last reference stops its tasks.
@@ -275,17 +282,20 @@ impl Shared {
 
     /// Whether the release of every dropped guard has had its reply, or must wait for a node that is away.
     pub(crate) fn has_sent_releases(&self) -> bool {
-        // A guard leaves its release to the renewal task if that is using the lease.
-        let is_unsent = |lock: &HeldLock| lock.watched.view() == HolderView::Over(Lost::Released);
-        !self.held().values().any(is_unsent)
+        !self.has_unsent_releases()
             && self.nodes.iter().all(Node::is_idle)
             && (self.has_cleaned_up() || self.has_ended() || !self.nodes.iter().all(Node::is_usable))
     }
 
-    /// Whether a quorum of connected nodes has no call outstanding.
-    pub(crate) fn is_quorum_idle(&self) -> bool {
-        let is_idle = |node: &NodeId| self.is_usable(*node) && self.nodes[node.index()].is_idle();
-        self.quorum.is_reached_by(self.quorum.all().filter(is_idle).collect())
+    /// Whether a dropped guard has left its release to the renewal task, which was using the lease.
+    pub(crate) fn has_unsent_releases(&self) -> bool {
+        self.held().values().any(HeldLock::is_released)
+    }
+
+    /// Whether a guard or a request still has a lease.
+    pub(crate) fn has_unreleased_leases(&self) -> bool {
+        let held = self.held();
+        !held.values().all(HeldLock::is_released) || self.leases.load(Ordering::SeqCst) > held.len()
     }
 
     /// Whether any guard of this client is valid.

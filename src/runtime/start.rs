@@ -23,8 +23,10 @@ use crate::protocol::restart::RestartDelay;
 use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Turns, Wakeups};
 use crate::runtime::backlog;
 use crate::runtime::data_loss;
-use crate::runtime::executor::{Executor, Leftovers};
+use crate::runtime::executor::Executor;
 use crate::runtime::janitor;
+use crate::runtime::last_releases::LastReleases;
+use crate::runtime::leftovers::Leftovers;
 use crate::runtime::overdue;
 use crate::runtime::random::Random;
 use crate::runtime::renewal::{self, Renewal};
@@ -190,7 +192,7 @@ pub(crate) fn start(
         executor: settings.executor.clone(),
     };
     let shared = Arc::new(shared);
-    settings.executor.register(&shared);
+    settings.executor.register(LastReleases::of(&shared));
     settings.executor.spawn_all(tasks.futures);
     (shared, renewal)
 }

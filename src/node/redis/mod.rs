@@ -54,7 +54,7 @@ pub(crate) use self::group::poll::ask_all;
 pub(crate) use self::group::seed::Asker;
 use self::handshake::Connector;
 pub(crate) use self::permissions::permission_probes;
-pub(crate) use self::session::LINGER;
+pub(crate) use self::session::{CLIENT_CLOSED, LINGER};
 use self::session::{Ended, History, Session};
 pub(crate) use self::settings::Settings;
 use super::Inbox;
@@ -127,6 +127,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
         if backoff.handle_failure(failure, is_logged, is_new, settings.clock.now()) {
             tracing::warn!(%node, %address, trouble = %reason, "not connected, trying again");
             logged = Some(reason.clone());
+            history.health.log.is_in_outage = true;
         }
         last = Some(reason);
         pause = backoff.pause(if calls_wait { 0 } else { rand::random() });

@@ -3,6 +3,7 @@
 //! The thread is the default, because one blocked worker can leave all timers and sockets of a Tokio runtime unpolled while
 //! the other workers sleep (tokio-rs/tokio#4730). Renewal would then stop. The caller's futures always run where it polls them.
 
+mod callers_runtime;
 mod exit;
 mod main_thread;
 mod subscriber;
@@ -16,11 +17,11 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::runtime::Handle;
 
-pub(crate) use self::exit::Leftovers;
-use self::exit::{Exit, ExitGuard};
+use self::callers_runtime::ExitGuard;
+use self::exit::Exit;
+pub(super) use self::exit::Releases;
 use self::subscriber::CallersSubscriber;
 use self::thread::ClientThread;
-use super::shared::Shared;
 
 /// Spawns a client's tasks. The last clone ends an async client's thread.
 #[derive(Clone, Debug)]
@@ -80,12 +81,12 @@ impl Executor {
         }
     }
 
-    /// Ties the client's thread to the calling one: its events go to the caller's subscriber, and the shutdown of the caller's
-    /// runtime or main thread waits for its releases. An earlier caller's subscriber and runtime are kept while they exist.
+    /// Ties the client's thread to the calling one: its events go to the caller's subscriber, and the end of the main thread,
+    /// or else of the caller's runtime, waits for its releases. An earlier caller's subscriber and runtime are kept while they exist.
     pub(crate) fn follow_caller(&self) {
         if let Some(exit) = self.exit() {
             self.subscriber.adopt();
-            exit.watch_main_thread();
+            main_thread::watch(exit);
         }
         if let Kind::AsyncThread(exit) = &self.kind {
             exit.watch_callers_runtime();
@@ -93,9 +94,9 @@ impl Executor {
     }
 
     /// Includes the releases of this epoch in that wait.
-    pub(super) fn register(&self, epoch: &Arc<Shared>) {
+    pub(super) fn register(&self, epoch: impl Releases + 'static) {
         if let Some(exit) = self.exit() {
-            exit.register(epoch);
+            exit.register(Arc::new(epoch));
         }
     }
 

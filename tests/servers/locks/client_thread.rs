@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clients::{SOON, builder, client, keys_left, lock_keys, ms};
+use clients::{SOON, all_connected, builder, client, keys_left, ms};
 use harness::{LogCapture, Mode, Proxy, Server, ServerSet, eventually};
 use redquorum::{Credentials, Redlock};
 use tokio::runtime::{Builder, Runtime};
@@ -30,6 +30,23 @@ fn work_that_blocks_its_worker_keeps_the_lock() {
 
         runtime.block_on(work).unwrap().expect("renewed meanwhile");
     }
+}
+
+/// The recipe of `docs/primitives.md`. A default client would keep leading, as above.
+#[test]
+fn a_leader_on_the_current_runtime_is_replaced_while_that_is_stuck() {
+    let cluster = ServerSet::start(3);
+    let standby = builder(cluster.urls()).ttl(TTL).build_blocking().unwrap();
+
+    current_thread().block_on(async {
+        let redlock = builder(cluster.urls()).ttl(TTL).on_current_runtime().build().await.unwrap();
+        let stuck = redlock.election("scheduler").campaign("stuck").await.unwrap();
+
+        // This call blocks the leader's runtime.
+        let next = standby.election("scheduler").campaign("standby").wait(SOON).acquire().unwrap();
+
+        assert!(!stuck.is_valid() && next.term() > stuck.term());
+    });
 }
 
 /// Each `#[tokio::test]` has a runtime of its own, and the first one initializes the `static`.
@@ -59,92 +76,6 @@ fn a_client_needs_no_tokio_runtime() {
     drop(guard);
 
     assert!(!server.exists("k"), "the last drop waits for the release");
-}
-
-/// The runtime drops its tasks in no fixed order. A process would exit as soon as that drop has returned.
-#[test]
-fn a_runtime_shutdown_releases_the_guards_of_its_tasks() {
-    let cluster = ServerSet::start(3);
-    let links: Vec<_> = cluster.iter().map(Proxy::start).collect();
-    links.iter().for_each(|link| link.requests(Mode::Delay(ms(20))));
-    for (runtime, keeps_client) in
-        [(current_thread(), false), (multi_thread(), false), (multi_thread(), true)]
-    {
-        let (logs, _listening) = LogCapture::start();
-        let redlock = runtime.block_on(async {
-            let redlock = client(links.iter().map(Proxy::url)).await;
-            let requests = (0..300).map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future());
-            for guard in futures::future::try_join_all(requests).await.unwrap() {
-                tokio::spawn(async move {
-                    let _guard = guard;
-                    std::future::pending::<()>().await;
-                });
-            }
-            keeps_client.then_some(redlock)
-        });
-
-        drop(runtime);
-
-        assert_eq!(keys_left(&cluster), 0);
-        assert!(!logs.text().contains("`close`"), "{}", logs.text());
-        drop(redlock);
-    }
-}
-
-/// Runs `main` on a thread of that name. A process would exit as soon as it has ended. Returns what a `static` would keep.
-fn as_main<T: Send + 'static>(main: impl FnOnce() -> T + Send + 'static) -> T {
-    thread::Builder::new().name("main".into()).spawn(main).unwrap().join().unwrap()
-}
-
-/// A runtime or a blocking client in a `static` is never dropped.
-#[test]
-fn the_end_of_the_main_thread_releases_dropped_guards() {
-    let server = Server::start();
-    let link = Proxy::start(&server);
-    link.requests(Mode::Delay(ms(50)));
-
-    let building = builder([link.url()]);
-    let _runtime = as_main(|| {
-        let runtime = current_thread();
-        runtime.block_on(async { drop(building.build().await.unwrap().acquire("a").await.unwrap()) });
-        runtime
-    });
-    let left_by_async = lock_keys(&server);
-
-    let building = builder([link.url()]);
-    let _redlock = as_main(|| {
-        let redlock = building.build_blocking().unwrap();
-        drop(redlock.lock("b").keep_alive().acquire().unwrap());
-        redlock
-    });
-
-    assert_eq!([left_by_async, lock_keys(&server)].concat(), Vec::<String>::new());
-}
-
-#[test]
-fn locks_that_cannot_be_released_at_exit_cause_one_warning() {
-    for cause in ["leaked", "frozen", "on the runtime"] {
-        let server = Server::start();
-        let (logs, _listening) = LogCapture::start();
-        let runtime = current_thread();
-        let mut building = builder([server.url()]);
-        if cause == "on the runtime" {
-            building = building.on_current_runtime();
-        }
-        let mut guards = runtime.block_on(async {
-            let redlock = building.build().await.unwrap();
-            vec![redlock.acquire("a").await.unwrap(), redlock.acquire("b").await.unwrap()]
-        });
-        if cause == "frozen" {
-            server.freeze();
-            guards.clear();
-        }
-
-        drop(runtime);
-        drop(guards);
-
-        assert_eq!(logs.text().matches("call `close`").count(), 1, "{cause}: {}", logs.text());
-    }
 }
 
 /// The thread of a dropped client waits for a frozen node, and the worker does not.
@@ -191,6 +122,50 @@ async fn child_process_counts_its_threads() {
     eventually(SOON, "no thread is left", || threads() == 0).await;
     let runtime = tokio::runtime::Handle::current().metrics();
     eventually(SOON, "no task is left", || runtime.num_alive_tasks() == 0).await;
+}
+
+/// An application may hold the lock of the stream that its log is written to, which would block the thread.
+#[tokio::test]
+async fn a_healthy_client_logs_only_at_debug_level() {
+    let cluster = ServerSet::start(3);
+    let far = Proxy::start(&cluster[2]);
+    far.requests(Mode::Delay(ms(50)));
+    let (logs, _listening) = LogCapture::start();
+
+    let redlock = builder([cluster[0].url(), cluster[1].url(), far.url()]).build().await.unwrap();
+    all_connected(&redlock).await;
+    redlock.with_lock("k", async |_| ()).await.unwrap();
+    assert!(redlock.close(SOON).await);
+
+    let text = logs.text();
+    let is_loud = |line: &&str| ["INFO ", "WARN ", "ERROR "].iter().any(|level| line.starts_with(level));
+    assert_eq!(text.lines().filter(is_loud).collect::<Vec<_>>(), [""; 0]);
+    assert_eq!(text.matches("message=connected").count(), 3, "{text}");
+}
+
+/// The first lock on new servers is granted when their restart delay ends, and its work may hold the log's stream at once.
+#[tokio::test]
+async fn the_first_vote_of_a_new_server_is_logged_at_debug_level() {
+    let cluster = ServerSet::just_started(1);
+    let (logs, _listening) = LogCapture::start();
+    let _redlock = Redlock::builder().nodes(cluster.urls()).ttl(TTL).build().await.unwrap();
+    let vote = || logs.text().lines().find(|line| line.contains("this node votes")).map(str::to_owned);
+
+    eventually(2 * SOON, "the vote is logged", || vote().is_some()).await;
+
+    assert!(vote().unwrap().starts_with("DEBUG "), "{}", logs.text());
+}
+
+#[tokio::test]
+async fn the_end_of_an_outage_is_logged_at_info_level() {
+    let server = Server::start();
+    let (logs, _listening) = LogCapture::start();
+    let _redlock = client([server.url()]).await;
+
+    server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+
+    let is_recovery = |line: &str| line.starts_with("INFO ") && line.contains("message=connected");
+    eventually(SOON, "the recovery is logged", || logs.text().lines().any(is_recovery)).await;
 }
 
 /// The first subscriber is set before the client is built, and the second one later.

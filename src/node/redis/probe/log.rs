@@ -33,12 +33,16 @@ pub(crate) struct Log {
     unmarked: bool,
     /// Whether the node had no vote after the last probe.
     is_excluded: bool,
+    /// Whether the node has had a vote after any probe.
+    has_voted: bool,
     warned_of_replicas: bool,
     refuses_writes: bool,
     /// When the node was last seen to refuse writes.
     last_refusal: Option<Instant>,
     /// Whether the server is known to lack a command that the `confirm` option needs.
     pub(crate) lacks_confirm: bool,
+    /// Whether a warning has said that the node is not connected.
+    pub(crate) is_in_outage: bool,
 }
 
 impl Log {
@@ -54,10 +58,12 @@ impl Log {
             polls,
             unmarked,
             is_excluded,
+            has_voted: false,
             warned_of_replicas,
             refuses_writes: false,
             last_refusal: None,
             lacks_confirm: false,
+            is_in_outage: false,
         }
     }
 
@@ -67,7 +73,12 @@ impl Log {
         let node = self.node;
         let address = &self.address;
         let server = server.unwrap_or("unknown version");
-        tracing::info!(%node, %address, %server, "connected");
+        if std::mem::take(&mut self.is_in_outage) {
+            tracing::info!(%node, %address, %server, "connected");
+        } else {
+            // The application may hold its log's stream, and a line that has to wait for it stops all renewal.
+            tracing::debug!(%node, %address, %server, "connected");
+        }
         if let (Some(why), false) = (polls, std::mem::replace(&mut self.polls, polls.is_some())) {
             tracing::warn!(%node, %address, %why, "this node cannot wake waiters: the first in the queue asks every 50 ms");
         }
@@ -197,9 +208,16 @@ impl Log {
         }
         self.eligibility = eligibility;
         let votes = eligibility.objection(now).is_none();
-        if std::mem::replace(&mut self.is_excluded, !votes) && votes {
-            tracing::info!(%node, %address, "this node votes again");
+        if self.is_excluded && votes {
+            if self.has_voted {
+                tracing::info!(%node, %address, "this node votes again");
+            } else {
+                // On new servers the first lock is granted just before this, and its work may hold the log's stream.
+                tracing::debug!(%node, %address, "this node votes now");
+            }
         }
+        self.is_excluded = !votes;
+        self.has_voted |= votes;
         let is_change = self.episode.handle(cause, eligibility, now);
         let (Some(cause), Eligibility::CountsFrom(_)) = (cause, eligibility) else { return };
         let remaining = eligibility

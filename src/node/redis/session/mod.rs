@@ -39,6 +39,9 @@ use crate::protocol::wait_queue::rank::NodeName;
 /// How long a dropped client keeps serving admitted calls, such as the releases of its last guards.
 pub(crate) const LINGER: Duration = Duration::from_millis(500);
 
+/// Why a node is down whose connection has ended with its client.
+pub(crate) const CLIENT_CLOSED: &str = "client closed";
+
 /// The maximum number of calls to take in one poll, before reading replies and yielding to other
 /// tasks.
 const CALLS_PER_POLL: usize = 128;
@@ -388,7 +391,7 @@ impl<'a> Session<'a> {
         };
         let reason = match &ended {
             Ended::Closed(reason) | Ended::Unconfirmed(reason) | Ended::GivenUp(reason) => reason.clone(),
-            Ended::ClientGone => "client closed".into(),
+            Ended::ClientGone => CLIENT_CLOSED.into(),
         };
         // Update admission first, so that no new call is assigned to this connection while its
         // calls are being failed.
