@@ -97,6 +97,7 @@ macro_rules! document {
         /// [operations.md#restarts]: crate::docs::operations#restarts
         /// [operations.md#server-settings]: crate::docs::operations#server-settings
         /// [primitives.md]: crate::docs::primitives
+        /// [primitives.md#leader-election]: crate::docs::primitives#leader-election
         /// [primitives.md#revoking-a-lock]: crate::docs::primitives#revoking-a-lock
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
