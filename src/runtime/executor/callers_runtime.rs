@@ -42,7 +42,12 @@ impl ExitGuard {
         if self.is_watched.load(Ordering::SeqCst) || main_thread::will_wait_for(&self.exit) {
             return;
         }
-        let Ok(runtime) = Handle::try_current() else { return };
+        let runtime = match Handle::try_current() {
+            Ok(runtime) => runtime,
+            // The thread is ending, and may be dropping a runtime in a thread-local.
+            Err(error) if error.is_thread_local_destroyed() => return self.exit.handle_runtime_end(),
+            Err(_) => return,
+        };
         if runtime.id() == self.own_runtime || self.is_watched.swap(true, Ordering::SeqCst) {
             return;
         }
@@ -79,7 +84,7 @@ impl Drop for Sentinel {
     fn drop(&mut self) {
         // First, so that a guard which another worker drops now either is seen below or spawns the next sentinel.
         self.is_watched.store(false, Ordering::SeqCst);
-        if self.exit.is_running() && !main_thread::will_wait_for(&self.exit) {
+        if !main_thread::will_wait_for(&self.exit) {
             self.exit.handle_runtime_end();
         }
     }

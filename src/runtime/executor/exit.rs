@@ -80,6 +80,9 @@ impl Exit {
     /// Waits for a quorum, unless the client is still in use. The program may go on, so a hung minority must not delay this, and
     /// there is nothing to warn of.
     pub(super) fn handle_runtime_end(&self) {
+        if !self.is_running() {
+            return;
+        }
         let epochs = self.epochs();
         if !epochs.iter().any(|epoch| epoch.are_more_to_come()) {
             self.wait_until(LINGER, || epochs.iter().all(|epoch| epoch.have_reached_quorum()));

@@ -8,7 +8,7 @@ use std::{panic, thread};
 
 use clients::{SOON, builder, client, lock_keys, ms};
 use harness::{LogCapture, Mode, Proxy, Server, ServerSet, alone};
-use redquorum::{Credentials, LockGuard, Redlock};
+use redquorum::{Credentials, LockGuard};
 use tokio::runtime::{Builder, Runtime};
 
 fn current_thread() -> Runtime {
@@ -186,21 +186,25 @@ fn no_kind_of_runtime_panics_at_its_end() {
         report(panic);
     }));
     let server = Server::start();
+    let link = Proxy::start(&server);
+    link.requests(Mode::Delay(ms(20)));
     let without_timers = || Builder::new_current_thread().build().unwrap();
     for name in ["main", "other"] {
         for (start, is_thread_local) in [(without_timers as fn() -> Runtime, false), (current_thread, true)] {
-            let building = builder([server.url()]);
+            let building = builder([link.url()]);
 
-            on_thread(name, move || {
+            let _redlock = on_thread(name, move || {
                 RUNTIME.set(None);
                 let runtime = start();
-                runtime.block_on(async {
-                    let redlock: Redlock = building.build().await.unwrap();
+                let redlock = runtime.block_on(async {
+                    let redlock = building.build().await.unwrap();
                     for key in 0..10 {
                         hold_in_a_task(redlock.acquire(format!("k{key}")).await.unwrap());
                     }
+                    redlock
                 });
                 RUNTIME.set(is_thread_local.then_some(runtime));
+                redlock
             });
 
             assert_eq!(lock_keys(&server), [""; 0], "{name}, in a thread-local: {is_thread_local}");
