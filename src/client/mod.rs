@@ -76,10 +76,10 @@ pub use status::{
 /// cost a lock. Any executor can poll the client's futures, and the client outlives the runtime in which it was built.
 /// [`RedlockBuilder::on_current_runtime`] does without the thread.
 ///
-/// When the last clone and guard are dropped, the thread spends up to 500 ms on outstanding releases and then ends. The shutdown
-/// of a Tokio runtime that used the client waits for those releases, so the guards that `main` and its tasks drop are released.
-/// Without such a runtime, the last drop waits. Call [`Redlock::close`] to let work finish first, to learn whether all locks
-/// were released, and before [`std::process::exit`].
+/// When the last clone and guard are dropped, the thread spends up to 500 ms on outstanding releases and then ends. The end of the
+/// program waits for them [as a best effort](crate::docs::limits#threads-and-exit), so the guards that `main` and its tasks drop
+/// are released. Call [`Redlock::close`] to let work finish first, to learn whether all locks were released, and before
+/// [`std::process::exit`].
 ///
 /// | To | Use |
 /// | --- | --- |
