@@ -12,7 +12,7 @@ cd "$(dirname "$0")/.."
 # The same packages and features as plain `cargo test`, so that only the test harness is built twice.
 workspace=(--locked --features redquorum-harness/slow)
 slow_suites=(--test cli --test hostile --test servers --test torture)
-simulated=(--locked --cargo-profile simulation --package redquorum-protocol-tests)
+simulated=(--locked --cargo-profile simulation --package redquorum-protocol-tests --package redquorum-load-tests)
 failed=()
 
 set_up() {
@@ -76,7 +76,7 @@ case ${1:-} in
     simulation >target/simulation.log 2>&1 &
     simulating=$!
     step "slow suites" nextest "${slow_suites[@]}"
-    step "simulation and model checker" wait $simulating
+    step "load tests, simulation and model checker" wait $simulating
     cat target/simulation.log
     # Beside the slow suites, these would take the CPU time that tests with deadlines need.
     step "native commands on Valkey" native_commands

@@ -5,29 +5,6 @@ use redquorum::{Lost, WithLockError};
 use super::*;
 use crate::runtime::support::cancelled_after;
 
-pub(super) type Make<G> = fn(&Redlock) -> LockRequest<G>;
-
-/// Runs each check for each primitive.
-macro_rules! for_each_primitive {
-    ($($check:ident)*) => { $(
-        mod $check {
-            super::for_each_primitive!(@ $check,
-                multi: |redlock| redlock.lock_all(["k", "a", "z"]),
-                semaphore: |redlock| redlock.semaphore("k", 2).acquire(),
-                read: |redlock| redlock.rw_lock("k").read(),
-                write: |redlock| redlock.rw_lock("k").write(),
-                election: |redlock| redlock.election("k").campaign("me"));
-        }
-    )* };
-    (@ $check:ident, $($name:ident: $make:expr),*) => { $(
-        #[tokio::test(start_paused = true)]
-        async fn $name() {
-            super::$check($make).await;
-        }
-    )* };
-}
-pub(super) use for_each_primitive;
-
 for_each_primitive!(
     expires_unless_extended closure_is_renewed_until_a_loss wait_times_out cancellation_leaves_nothing
     restart_delay_applies waiter_follows_a_node_change close_ends_the_wait minimum_hold_outlasts_the_guard

@@ -2,7 +2,6 @@
 
 use redquorum::Lost;
 
-use super::common::{Make, for_each_primitive};
 use super::*;
 
 for_each_primitive!(

@@ -2,8 +2,6 @@
 
 use tokio::task::JoinSet;
 
-use super::common::{Make, for_each_primitive};
-use super::load::{SECOND, nodes};
 use super::*;
 
 for_each_primitive!(a_patient_waiter_behind_clients_that_give_up_gets_the_lock);

@@ -7,7 +7,6 @@ use redquorum::Lost;
 use redquorum::testing::MemoryNode;
 use tokio::task::JoinSet;
 
-use super::common::{Make, for_each_primitive};
 use super::*;
 use crate::runtime::support::build_clients;
 

@@ -2,53 +2,25 @@
 
 mod blocking;
 mod common;
-mod congestion;
 mod deadlines;
 mod election;
 mod holders;
 mod jobs;
 mod leaving;
-mod load;
 mod minority;
 mod multi;
 mod once;
-mod order;
-mod overload;
 mod rw_lock;
 mod semaphore;
-mod throughput;
+mod support;
 
 use std::time::Duration;
 
-use clients::ms;
 use redquorum::testing::MemoryCluster;
 use redquorum::{AcquireError, Guard, InvalidRequest, LockRequest, Redlock};
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-const TTL: Duration = Duration::from_secs(10);
-const RTT: Duration = ms(10);
-
-/// Five nodes at a distance of one [`RTT`], and clients with default settings.
-async fn start<const N: usize>() -> (MemoryCluster, [Redlock; N]) {
-    let cluster = MemoryCluster::new(5);
-    let clients = futures::future::try_join_all((0..N).map(|_| cluster.builder().build())).await.unwrap();
-    cluster.nodes().iter().for_each(|node| node.delay(RTT));
-    (cluster, clients.try_into().unwrap())
-}
-
-/// Starts a request, and lets it reach its queue.
-async fn waiting<G: Guard>(request: LockRequest<G>) -> JoinHandle<G> {
-    let task = tokio::spawn(async { request.await.unwrap() });
-    sleep(10 * RTT).await;
-    assert!(!task.is_finished(), "the request did not wait");
-    task
-}
-
-async fn timed<T>(future: impl IntoFuture<Output = T>) -> (T, Duration) {
-    let began = Instant::now();
-    (future.await, began.elapsed())
-}
+use self::support::*;
 
 async fn invalid<G: Guard>(request: LockRequest<G>) -> InvalidRequest {
     match request.await {

@@ -10,24 +10,6 @@ use tokio::time::timeout;
 
 use super::*;
 
-pub(super) const SECOND: Duration = ms(1_000);
-
-/// Three nodes at this distance that take this long for each request, and clients with default settings.
-pub(super) async fn nodes(
-    clients: usize,
-    distance: Duration,
-    spacing: Duration,
-) -> (MemoryCluster, Vec<Redlock>) {
-    let cluster = MemoryCluster::new(3);
-    let clients =
-        futures::future::try_join_all((0..clients).map(|_| cluster.builder().build())).await.unwrap();
-    for node in cluster.nodes() {
-        node.delay(distance);
-        node.space_requests(spacing);
-    }
-    (cluster, clients)
-}
-
 /// Nodes that serve 1,000 locks a second.
 pub(super) async fn weak_nodes() -> (MemoryCluster, Redlock) {
     let (cluster, mut clients) = nodes(1, ms(1), Duration::from_micros(500)).await;

@@ -6,7 +6,7 @@ use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::load::{SECOND, cycle, job, nodes, offer, scatter, work};
+use super::traffic::{cycle, job, offer, scatter, work};
 use super::*;
 
 /// What 200 calls a second get if, after 2 s, each node's delay changes every 200 ms to that for a random number.

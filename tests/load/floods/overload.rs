@@ -8,8 +8,7 @@ use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::common::{Make, for_each_primitive};
-use super::load::{SECOND, cycle, job, nodes, offer, scatter, weak_nodes, work};
+use super::traffic::{cycle, job, offer, scatter, weak_nodes, work};
 use super::*;
 
 for_each_primitive!(

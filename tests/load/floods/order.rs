@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use redquorum::LockGuard;
 use tokio::time::timeout;
 
-use super::load::{SECOND, nodes, offer, scatter};
+use super::traffic::{offer, scatter};
 use super::*;
 
 /// The callers that wait, by key and start, and how many grants have overtaken one.

@@ -1,0 +1,17 @@
+//! Thousands of calls in a fixed pattern: more than the nodes or a key can serve, or on slow nodes.
+
+mod congestion;
+mod order;
+mod overload;
+#[path = "../../memory/primitives/support.rs"]
+mod support;
+mod throughput;
+mod traffic;
+
+use std::time::Duration;
+
+use redquorum::testing::MemoryCluster;
+use redquorum::{AcquireError, Guard, LockRequest, Redlock};
+use tokio::time::{Instant, sleep};
+
+use self::support::*;
