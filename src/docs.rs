@@ -39,8 +39,6 @@ macro_rules! document {
         /// [design/admission.md]: crate::docs::design::admission
         /// [design/admission.md#the-backlogs-order]: crate::docs::design::admission#the-backlogs-order
         /// [design/admission.md#one-saturated-node]: crate::docs::design::admission#one-saturated-node
-        /// [design/admission.md#congestion]: crate::docs::design::admission#congestion
-        /// [design/admission.md#the-proven-rate]: crate::docs::design::admission#the-proven-rate
         /// [design/connections.md]: crate::docs::design::connections
         /// [design/data-loss.md]: crate::docs::design::data_loss
         /// [design/fencing.md]: crate::docs::design::fencing
@@ -52,7 +50,7 @@ macro_rules! document {
         /// [design/primitives.md]: crate::docs::design::primitives
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
         /// [design/waiting.md]: crate::docs::design::waiting
-        /// [design/waiting.md#bursts]: crate::docs::design::waiting#bursts
+        /// [design/waiting.md#a-slow-queue-node]: crate::docs::design::waiting#a-slow-queue-node
         /// [design/waiting.md#callers-that-give-up]: crate::docs::design::waiting#callers-that-give-up
         /// [design/waiting.md#order-within-a-client]: crate::docs::design::waiting#order-within-a-client
         /// [design/wire.md]: crate::docs::design::wire
@@ -86,6 +84,7 @@ macro_rules! document {
         /// [limits.md#primitives]: crate::docs::limits#primitives
         /// [limits.md#replicated-groups]: crate::docs::limits#replicated-groups
         /// [limits.md#scheduled-jobs]: crate::docs::limits#scheduled-jobs
+        /// [limits.md#supported-conditions]: crate::docs::limits#supported-conditions
         /// [limits.md#threads-and-exit]: crate::docs::limits#threads-and-exit
         /// [limits.md#waiting]: crate::docs::limits#waiting
         /// [metrics.md]: crate::docs::metrics

@@ -274,6 +274,18 @@ impl RedlockBuilder {
         self
     }
 
+    /// Fixes how many attempts the client has in flight, from 1 to 2048. Further requests
+    /// [wait inside the client](crate::docs::guide#under-overload). A job counts as six. Queries such as `inspect` get as many again. Default:
+    /// a limit that adapts to the nodes.
+    ///
+    /// Choose your peak rate times the slowest round trip that you want to ride out. A higher limit keeps that rate on slower
+    /// nodes. But a fixed limit does not yield under overload: if the nodes need seconds for the attempts of all clients,
+    /// renewals wait behind those, and held locks are lost.
+    pub fn max_in_flight(mut self, attempts: u32) -> Self {
+        self.config.max_in_flight = Some(attempts);
+        self
+    }
+
     /// Makes waiters retry with a random [backoff](Self::retry_delay) instead of joining the
     /// [queue](crate::docs::guide#waiting).
     ///

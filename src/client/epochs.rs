@@ -76,7 +76,7 @@ impl Epoch {
     fn start(settings: &ClientSettings, lists: Lists, before: Option<&Self>) -> Self {
         let held = before.map(|before| before.shared.held.clone()).unwrap_or_default();
         let node_table = match before {
-            Some(before) => before.shared.node_table.next(lists.quorum, &lists.places_in(&before.lists)),
+            Some(before) => before.shared.node_table.next(lists.quorum, &lists.indices_in(&before.lists)),
             None => NodeTable::new(lists.quorum),
         };
         let name = name(&settings.client_name, &lists, &settings.config.prefix);

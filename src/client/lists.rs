@@ -52,7 +52,7 @@ impl Lists {
     }
 
     /// Each node's index in `other`, if it is there.
-    pub(super) fn places_in(&self, other: &Self) -> Vec<Option<NodeId>> {
+    pub(super) fn indices_in(&self, other: &Self) -> Vec<Option<NodeId>> {
         let place = |address: &Address| other.addresses.iter().position(|known| known.has_same_keys(address));
         self.addresses.iter().map(|address| place(address).map(NodeId::new)).collect()
     }

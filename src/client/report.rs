@@ -37,6 +37,8 @@ pub struct Report {
     pub(super) is_slot: bool,
     /// Whether the client was too busy to ask a quorum.
     pub(super) is_overload: bool,
+    /// In an overload, how long a quorum took to reply at that time.
+    pub(super) quorum_delay: Option<Duration>,
     /// The likely cause of a failure and its fix.
     hint: Option<Arc<str>>,
 }
@@ -297,6 +299,7 @@ impl Report {
             is_own: false,
             is_slot: false,
             is_overload: false,
+            quorum_delay: None,
             hint: None,
         }
     }
@@ -554,6 +557,7 @@ mod tests {
             is_own: false,
             is_slot: false,
             is_overload: false,
+            quorum_delay: None,
             hint: None,
         }
     }

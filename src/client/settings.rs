@@ -73,6 +73,9 @@ pub struct Settings {
     /// See [`RedlockBuilder::probe_interval`].
     #[serde(deserialize_with = "duration", alias = "probe-interval")]
     pub probe_interval: Option<Duration>,
+    /// See [`RedlockBuilder::max_in_flight`].
+    #[serde(alias = "max-in-flight")]
+    pub max_in_flight: Option<u32>,
     /// See [`RedlockBuilder::keep_alive`].
     #[serde(alias = "keep-alive")]
     pub keep_alive: bool,
@@ -105,6 +108,9 @@ impl Settings {
         }
         if let Some(name) = &self.client_name {
             builder = builder.client_name(name);
+        }
+        if let Some(attempts) = self.max_in_flight {
+            builder = builder.max_in_flight(attempts);
         }
         if self.without_restart_delay {
             builder = builder.without_restart_delay();

@@ -42,6 +42,8 @@ pub(super) enum Kind {
     Plain,
     /// A plain lock that is expected to be contended.
     Campaign,
+    /// The plain lock of a job.
+    Job,
     /// A multi-key lock on these names, sorted and distinct. `Target::name` is unused.
     All(Box<[Box<[u8]>]>),
     /// One of this many slots.
@@ -90,7 +92,7 @@ impl Target {
                         entry => break 'start self.start(entry, spec, keeping, started, &epoch),
                     }
                 };
-                let backlogged = Backlogged::new(&shared.turns, &shared.clock, ticket);
+                let backlogged = Backlogged::new(&shared.backlog, &shared.clock, ticket);
                 backlogged.wait(until).await;
                 // Building it again costs less than keeping it for each call in the backlog.
                 let (spec, keeping) = self.check(shared)?;
@@ -185,7 +187,7 @@ impl Target {
         }
         let gate = || auxiliary_key(&key, &config.prefix, GATE_SUFFIX);
         let target = match &self.kind {
-            Kind::Plain | Kind::Campaign => request::Target::Lock(key),
+            Kind::Plain | Kind::Campaign | Kind::Job => request::Target::Lock(key),
             Kind::All(names) => {
                 request::Target::All(names.iter().map(|name| config.key(name)).collect::<Result<_, _>>()?)
             }
@@ -208,6 +210,7 @@ impl Target {
             fenced: options.fenced,
             max_hold: keeping.max_hold,
             contended: matches!(self.kind, Kind::Campaign),
+            is_job: matches!(self.kind, Kind::Job),
         };
         Ok((spec, keeping))
     }

@@ -236,6 +236,15 @@ pub enum InvalidRequest {
     /// A job's limit on attempts is zero.
     #[error("the limit on attempts is zero: the job would never run")]
     ZeroAttempts,
+    /// [`max_in_flight`](crate::RedlockBuilder::max_in_flight) is zero or too high.
+    #[error("max_in_flight is {limit}: it must be from 1 to {maximum}")]
+    #[non_exhaustive]
+    MaxInFlight {
+        /// The value that was set.
+        limit: u32,
+        /// The highest value.
+        maximum: u32,
+    },
     /// The pattern of a listing is too long.
     #[error("the pattern has {length} bytes, at most {maximum} are allowed")]
     #[non_exhaustive]

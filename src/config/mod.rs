@@ -8,6 +8,7 @@ mod tls;
 
 use std::time::Duration;
 
+use crate::protocol::admission::MAX_ATTEMPTS;
 use crate::protocol::fencing::Retention;
 use crate::protocol::group::predecessor_wait;
 use crate::protocol::lease::Params;
@@ -61,7 +62,7 @@ pub(crate) const DEFAULT_FENCING_RETENTION: Duration = Duration::from_secs(7 * 8
 pub(crate) const MAX_KEY_LENGTH: usize = 64 * 1024;
 
 /// The most calls in flight per node: twice what 500 tasks with a set and a release each need.
-pub(crate) const BACKLOG: usize = 4 * crate::protocol::admission::MAX_ATTEMPTS as usize;
+pub(crate) const BACKLOG: usize = 4 * MAX_ATTEMPTS as usize;
 
 /// The settings of a client.
 #[derive(Clone, Debug)]
@@ -77,6 +78,8 @@ pub(crate) struct Config {
     pub(crate) connection: ConnectionOptions,
     pub(crate) wait: Option<Wait>,
     pub(crate) retry: (Duration, Duration),
+    /// Replaces the adaptive limit on attempts in flight.
+    pub(crate) max_in_flight: Option<u32>,
     /// Whether waiters use the queue rather than random backoff.
     pub(crate) in_queue: bool,
     pub(crate) keeping: KeepAlive,
@@ -132,6 +135,7 @@ impl Default for Config {
             connection: ConnectionOptions::default(),
             wait: None,
             retry: (DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST),
+            max_in_flight: None,
             in_queue: true,
             keeping: KeepAlive::default(),
             delay: Delay::MaxTtl,
@@ -213,6 +217,9 @@ impl Config {
             if timeout.is_zero() {
                 return Err(InvalidRequest::ZeroTimeout { name });
             }
+        }
+        if let Some(limit) = self.max_in_flight.filter(|limit| !(1..=MAX_ATTEMPTS).contains(limit)) {
+            return Err(InvalidRequest::MaxInFlight { limit, maximum: MAX_ATTEMPTS });
         }
         if self.prefix.len() >= MAX_KEY_LENGTH {
             return Err(InvalidRequest::PrefixTooLong {

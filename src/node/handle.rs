@@ -1,6 +1,6 @@
-//! Admission control for calls to one node, and the inbox from which the node's task reads them.
+//! The handle through which callers reach one node, and the inbox from which the node's task reads them.
 //!
-//! All callers share the admission state: the current connection, whether the node is suspect, and
+//! All callers share one state: the current connection, whether the node is suspect, and
 //! the number of calls in progress. So a caller knows immediately if its call cannot be sent.
 //!
 //! Calls pass through that task so that they outlive a cancelled caller and can be pipelined. Writing to the connection
@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures::task::AtomicWaker;
 
 use crate::metrics;
+use crate::protocol::admission::shedding::{InFlight, Traffic, poll_cost, poll_window_after};
 use crate::protocol::answer::Answer;
 use crate::protocol::delay::{Delay, ShortestDelay};
 use crate::protocol::in_doubt::Cleanup;
@@ -22,15 +23,13 @@ use crate::protocol::quorum::NodeId;
 #[cfg(feature = "testing")]
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
-#[cfg(feature = "testing")]
 use crate::protocol::timeout::RoundTrip;
 use crate::protocol::wait_queue::contended_keys::as_hint;
-use crate::protocol::wait_queue::poll_window;
 use crate::protocol::wait_queue::rank::NodeName;
 use crate::registry::{CleanupChannel, ContendedKeys, Mailbox, NodeTable, Notice};
 use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex, mpsc, watch, yield_now};
 
-/// Bounds of one node's admission.
+/// Bounds on one node's calls.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// The number of queued or in-flight calls at which calls that may create a key are rejected.
@@ -67,24 +66,24 @@ pub(crate) enum State {
 /// The callers' handle on a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
-    admission: Arc<Admission>,
+    shared: Arc<NodeState>,
     queue: mpsc::UnboundedSender<Call>,
 }
 
 #[derive(Debug)]
-struct Admission {
+struct NodeState {
     id: NodeId,
     address: Arc<str>,
     limits: Limits,
     /// The ID of the connection that new calls are assigned to; 0 while there is none.
     connection: AtomicU64,
     suspect: AtomicBool,
-    /// Whether a set or claim ever failed admission, so that the node may lack a held lock's key.
+    /// Whether a set or claim was ever refused here, so that the node may lack a held lock's key.
     missed_lock: AtomicBool,
     /// Whether a newer configuration epoch has taken over reporting this node's metrics.
     replaced: AtomicBool,
     open_calls: OpenCalls,
-    /// The cost of the open calls in the [`poll_window`], and its size.
+    /// See [`InFlight`].
     open_polls: AtomicUsize,
     poll_window: AtomicUsize,
     latest_round_trip: Sample,
@@ -135,7 +134,7 @@ pub(crate) struct Cork<'a>(&'a [Node]);
 
 impl<'a> Cork<'a> {
     pub(crate) fn new(nodes: &'a [Node]) -> Self {
-        nodes.iter().for_each(|node| node.admission.corked.store(true, Ordering::SeqCst));
+        nodes.iter().for_each(|node| node.shared.corked.store(true, Ordering::SeqCst));
         Self(nodes)
     }
 }
@@ -143,8 +142,8 @@ impl<'a> Cork<'a> {
 impl Drop for Cork<'_> {
     fn drop(&mut self) {
         for node in self.0 {
-            node.admission.corked.store(false, Ordering::SeqCst);
-            node.admission.uncorked.wake();
+            node.shared.corked.store(false, Ordering::SeqCst);
+            node.shared.uncorked.wake();
         }
     }
 }
@@ -152,7 +151,7 @@ impl Drop for Cork<'_> {
 /// The receiving end of a [`Node`], owned by the node's task.
 #[derive(Debug)]
 pub(crate) struct Inbox {
-    admission: Arc<Admission>,
+    shared: Arc<NodeState>,
     queue: mpsc::UnboundedReceiver<Call>,
     connections: u64,
     /// When the round-trip time was last sampled.
@@ -160,13 +159,13 @@ pub(crate) struct Inbox {
     shortest: ShortestDelay,
 }
 
-/// An admitted call, which gets exactly one reply. Dropping it replies [`Reply::Unknown`].
+/// An accepted call, which gets exactly one reply. Dropping it replies [`Reply::Unknown`].
 #[derive(Debug)]
 pub(crate) struct Call {
     request: Option<Outgoing>,
-    /// The connection to which it was admitted. It must not be sent on any other.
+    /// The connection to which it was accepted. It must not be sent on any other.
     pub(crate) connection: ConnectionId,
-    admission: Arc<Admission>,
+    shared: Arc<NodeState>,
 }
 
 /// Creates a node's handle and the inbox for its task.
@@ -180,7 +179,7 @@ pub(crate) fn node(
 ) -> (Node, Inbox) {
     let error: ServerMessage = "connecting".into();
     metrics::node_listed(&address, true);
-    let admission = Arc::new(Admission {
+    let shared = Arc::new(NodeState {
         id,
         address,
         limits,
@@ -190,7 +189,7 @@ pub(crate) fn node(
         replaced: AtomicBool::new(false),
         open_calls: OpenCalls(AtomicUsize::new(0)),
         open_polls: AtomicUsize::new(0),
-        poll_window: AtomicUsize::new(poll_window::OPEN),
+        poll_window: AtomicUsize::new(usize::MAX),
         latest_round_trip: Sample::new(),
         shortest_round_trip: Sample::new(),
         corked: AtomicBool::new(false),
@@ -204,11 +203,11 @@ pub(crate) fn node(
         contended_keys,
     });
     let (sender, queue) = mpsc::unbounded_channel();
-    let node = Node { admission: admission.clone(), queue: sender };
+    let node = Node { shared: shared.clone(), queue: sender };
     (
         node,
         Inbox {
-            admission,
+            shared,
             queue,
             connections: 0,
             sampled: Instant::default(),
@@ -229,71 +228,67 @@ impl Node {
         } else if request.operation.extends() {
             request.mailbox.note_extension(request.call);
         }
-        let connection = match self.admit(request.operation.creates()) {
+        let connection = match self.accept(request.operation.creates()) {
             Ok(connection) => connection,
             Err(reason) => {
-                self.admission.missed_lock.fetch_or(request.operation.creates(), Ordering::Relaxed);
-                self.admission.add_cleanup(request.cleanup.map(|cleanup| *cleanup));
+                self.shared.missed_lock.fetch_or(request.operation.creates(), Ordering::Relaxed);
+                self.shared.add_cleanup(request.cleanup.map(|cleanup| *cleanup));
                 return Err(reason);
             }
         };
-        if let cost @ 1.. = poll_window::cost(&request.operation) {
-            self.admission.open_polls.fetch_add(cost, Ordering::Relaxed);
+        if let cost @ 1.. = poll_cost(&request.operation) {
+            self.shared.open_polls.fetch_add(cost, Ordering::Relaxed);
         }
-        let call = Call { request: Some(request), connection, admission: self.admission.clone() };
+        let call = Call { request: Some(request), connection, shared: self.shared.clone() };
         self.queue.send(call).map(|()| connection).map_err(|mut refused| {
             // The task has ended. The call must not report to its mailbox, because the caller is told here.
             let request = refused.0.request.take();
-            self.admission.add_cleanup(request.and_then(|request| Some(*request.cleanup?)));
-            self.admission.open_calls.0.fetch_sub(1, Ordering::SeqCst);
+            self.shared.add_cleanup(request.and_then(|request| Some(*request.cleanup?)));
+            self.shared.open_calls.0.fetch_sub(1, Ordering::SeqCst);
             NotSent::Closed
         })
     }
 
-    /// Like [`Node::send`], but refuses a poll that does not fit into the [`poll_window`].
-    pub(crate) fn send_for_waiter(
-        &self,
-        request: Outgoing,
-        quorum: impl FnOnce() -> Option<Delay>,
-    ) -> Result<ConnectionId, NotSent> {
-        let Admission { open_polls, poll_window: window, .. } = &*self.admission;
-        let is_full = open_polls.load(Ordering::Relaxed) >= window.load(Ordering::Relaxed);
-        if is_full && poll_window::cost(&request.operation) > 0 && self.is_usable() {
-            // After `Backlog` the waiter tries again here, and after any other refusal it moves to the next node.
-            return Err(if self.lags(quorum) { NotSent::Suspect } else { NotSent::Backlog });
-        }
-        self.send(request)
+    /// See [`InFlight::shed`]. An unusable node has its own reason to refuse a call.
+    pub(crate) fn shed(&self, traffic: Traffic, quorum: impl FnOnce() -> Option<Delay>) -> Option<NotSent> {
+        let NodeState { open_calls, open_polls, poll_window, .. } = &*self.shared;
+        let in_flight = InFlight {
+            calls: open_calls.0.load(Ordering::Relaxed),
+            polls: open_polls.load(Ordering::Relaxed),
+            poll_window: poll_window.load(Ordering::Relaxed),
+        };
+        in_flight.shed(traffic, self.delay()?, quorum).filter(|_| self.is_usable())
     }
 
     /// Reserves a place in the backlog. Calls that cannot create a key have twice the limit, so
-    /// that overload never blocks the release of an admitted set.
-    fn admit(&self, creates: bool) -> Result<ConnectionId, NotSent> {
-        let admission = &*self.admission;
-        let connection = admission.connection.load(Ordering::Acquire);
+    /// that overload never blocks the release of an accepted set.
+    fn accept(&self, creates: bool) -> Result<ConnectionId, NotSent> {
+        let shared = &*self.shared;
+        let connection = shared.connection.load(Ordering::Acquire);
         if connection == 0 {
             if self.queue.is_closed() {
                 return Err(NotSent::Closed);
             }
-            return Err(NotSent::Down(admission.error()));
+            return Err(NotSent::Down(shared.error()));
         }
-        if admission.suspect.load(Ordering::Relaxed) {
+        if shared.suspect.load(Ordering::Relaxed) {
             return Err(NotSent::Suspect);
         }
-        let limit = if creates { admission.limits.backlog } else { 2 * admission.limits.backlog };
-        if admission.open_calls.0.fetch_add(1, Ordering::SeqCst) >= limit {
-            admission.open_calls.0.fetch_sub(1, Ordering::SeqCst);
+        let limit = if creates { shared.limits.backlog } else { 2 * shared.limits.backlog };
+        if shared.open_calls.0.fetch_add(1, Ordering::SeqCst) >= limit {
+            shared.open_calls.0.fetch_sub(1, Ordering::SeqCst);
             return Err(NotSent::Backlog);
         }
         Ok(ConnectionId(connection))
     }
 
     pub(crate) fn has_missed_lock(&self) -> bool {
-        self.admission.missed_lock.load(Ordering::Relaxed)
+        self.shared.missed_lock.load(Ordering::Relaxed)
     }
 
     /// The node's address, without secrets.
     pub(crate) fn address(&self) -> &Arc<str> {
-        &self.admission.address
+        &self.shared.address
     }
 
     /// Whether the node's task has stopped accepting calls permanently.
@@ -301,58 +296,51 @@ impl Node {
         self.queue.is_closed()
     }
 
-    /// Whether every admitted call has been answered, and its cleanup, if any, passed to the [`CleanupChannel`].
+    /// Whether every accepted call has been answered, and its cleanup, if any, passed to the [`CleanupChannel`].
     pub(crate) fn is_idle(&self) -> bool {
-        self.admission.open_calls.0.load(Ordering::SeqCst) == 0
+        self.shared.open_calls.0.load(Ordering::SeqCst) == 0
     }
 
     /// Unlike the smoothed round trip, this shows at once that calls are piling up. `None` before the first reply.
     pub(crate) fn delay(&self) -> Option<Delay> {
-        let Admission { latest_round_trip, shortest_round_trip, .. } = &*self.admission;
+        let NodeState { latest_round_trip, shortest_round_trip, .. } = &*self.shared;
         Some(Delay { latest: latest_round_trip.get()?, shortest: shortest_round_trip.get()? })
-    }
-
-    /// See [`Delay::lags`].
-    pub(crate) fn lags(&self, quorum: impl FnOnce() -> Option<Delay>) -> bool {
-        let open_calls = self.admission.open_calls.0.load(Ordering::Relaxed);
-        self.delay().is_some_and(|delay| delay.lags(open_calls, quorum))
     }
 
     /// The node's name, which is the same for all clients; `None` before the first connection.
     pub(crate) fn name(&self) -> Option<NodeName> {
-        let bits = self.admission.name.load(Ordering::Relaxed);
+        let bits = self.shared.name.load(Ordering::Relaxed);
         (bits != 0).then(|| NodeName::from_bits(bits))
     }
 
     /// Whether wake-ups from this node cannot reach this client, so that its waiters must poll.
     pub(crate) fn needs_polling(&self) -> bool {
-        self.admission.needs_polling.load(Ordering::Relaxed)
+        self.shared.needs_polling.load(Ordering::Relaxed)
     }
 
     /// Whether the node has a connection and is not suspect.
     pub(crate) fn is_usable(&self) -> bool {
-        self.admission.connection.load(Ordering::Relaxed) != 0
-            && !self.admission.suspect.load(Ordering::Relaxed)
+        self.shared.connection.load(Ordering::Relaxed) != 0 && !self.shared.suspect.load(Ordering::Relaxed)
     }
 
     /// Stops reporting this node's state in the metrics, because a newer epoch has taken over.
     pub(crate) fn replace(&self) {
-        self.admission.unlist();
+        self.shared.unlist();
     }
 
     /// Subscribes to the connection's state.
     pub(crate) fn state(&self) -> watch::Receiver<State> {
-        self.admission.state.subscribe()
+        self.shared.state.subscribe()
     }
 }
 
-impl Drop for Admission {
+impl Drop for NodeState {
     fn drop(&mut self) {
         self.unlist();
     }
 }
 
-impl Admission {
+impl NodeState {
     fn unlist(&self) {
         if !self.replaced.swap(true, Ordering::Relaxed) {
             metrics::node_listed(&self.address, false);
@@ -385,24 +373,28 @@ impl Admission {
 }
 
 impl Inbox {
-    /// Starts admitting calls to a new connection, and returns its ID. `name` identifies the node
+    /// Starts accepting calls to a new connection, and returns its ID. `name` identifies the node
     /// to all clients. `needs_polling` means that the connection receives no wake-ups.
     pub(crate) fn open(&mut self, name: NodeName, needs_polling: bool) -> ConnectionId {
         self.connections += 1;
-        let admission = &*self.admission;
-        admission.name.store(name.to_bits(), Ordering::Relaxed);
-        admission.needs_polling.store(needs_polling, Ordering::Relaxed);
-        admission.suspect.store(false, Ordering::Relaxed);
-        admission.connection.store(self.connections, Ordering::Release);
-        admission.set_state(State::Up);
-        admission.cleanups.send(Notice::Usable(admission.id));
+        // The handshake has measured the distance, which the ranking needs before the first call.
+        if let Some(round_trip) = self.round_trip().smoothed().filter(|_| self.connections == 1) {
+            self.note_delay(round_trip, Instant::default());
+        }
+        let shared = &*self.shared;
+        shared.name.store(name.to_bits(), Ordering::Relaxed);
+        shared.needs_polling.store(needs_polling, Ordering::Relaxed);
+        shared.suspect.store(false, Ordering::Relaxed);
+        shared.connection.store(self.connections, Ordering::Release);
+        shared.set_state(State::Up);
+        shared.cleanups.send(Notice::Usable(shared.id));
         ConnectionId(self.connections)
     }
 
     /// Records in the metrics whether the node votes. Call it regularly while connected, since a restart delay ends without
     /// an event.
     pub(crate) fn report_vote(&self, now: Instant) {
-        let Admission { id, address, replaced, suspect, node_table, .. } = &*self.admission;
+        let NodeState { id, address, replaced, suspect, node_table, .. } = &*self.shared;
         if !replaced.load(Ordering::Relaxed) {
             metrics::node_votes(address, !suspect.load(Ordering::Relaxed) && node_table.votes(*id, now));
         }
@@ -410,12 +402,12 @@ impl Inbox {
 
     /// Updates the node's name after its marker has changed.
     pub(crate) fn rename(&mut self, name: NodeName) {
-        self.admission.name.store(name.to_bits(), Ordering::Relaxed);
+        self.shared.name.store(name.to_bits(), Ordering::Relaxed);
     }
 
     #[cfg(feature = "testing")]
     pub(crate) fn set_eligibility(&mut self, eligibility: Eligibility) {
-        self.admission.node_table.set_eligibility(self.admission.id, eligibility);
+        self.shared.node_table.set_eligibility(self.shared.id, eligibility);
     }
 
     /// Records a call's round-trip time in the node's estimate and in the metrics.
@@ -424,90 +416,89 @@ impl Inbox {
         // request that it delayed.
         if now.before(round_trip) >= self.sampled {
             self.sampled = now;
-            self.admission.node_table.note_round_trip(self.admission.id, round_trip);
+            self.shared.node_table.note_round_trip(self.shared.id, round_trip);
         }
         self.note_delay(round_trip, now);
-        metrics::round_trip(&self.admission.address, round_trip);
+        metrics::round_trip(&self.shared.address, round_trip);
     }
 
     /// Records how long a call took as a sign of load, but not for the timeouts.
     pub(crate) fn note_delay(&mut self, took: Duration, now: Instant) {
-        let Admission { latest_round_trip, shortest_round_trip, poll_window: window, .. } = &*self.admission;
+        let NodeState { latest_round_trip, shortest_round_trip, poll_window: window, .. } = &*self.shared;
         let delay = Delay { latest: took, shortest: self.shortest.handle_reply(took, now) };
         latest_round_trip.set(delay.latest);
         shortest_round_trip.set(delay.shortest);
-        window.store(poll_window::after_reply(window.load(Ordering::Relaxed), delay), Ordering::Relaxed);
+        window.store(poll_window_after(window.load(Ordering::Relaxed), delay), Ordering::Relaxed);
     }
 
     /// The node's round-trip estimate.
-    #[cfg(feature = "testing")]
     pub(crate) fn round_trip(&self) -> RoundTrip {
-        self.admission.node_table.round_trip(self.admission.id)
+        self.shared.node_table.round_trip(self.shared.id)
     }
 
-    /// The connection has ended and the next one is being opened. New calls are admitted to that one, and wait in the
+    /// The connection has ended and the next one is being opened. New calls are accepted to that one, and wait in the
     /// inbox until [`Inbox::open`] or [`Inbox::close`].
     pub(crate) fn reconnect(&mut self, error: ServerMessage) {
         self.set_down(error, self.connections + 1);
     }
 
-    /// Stops admitting calls. Callers are given `error` as the reason.
+    /// Stops accepting calls. Callers are given `error` as the reason.
     pub(crate) fn close(&mut self, error: ServerMessage) {
-        // If calls were admitted to a connection that never came up, its ID must not be reused.
-        self.connections = self.connections.max(self.admission.connection.load(Ordering::Relaxed));
+        // If calls were accepted to a connection that never came up, its ID must not be reused.
+        self.connections = self.connections.max(self.shared.connection.load(Ordering::Relaxed));
         self.set_down(error, 0);
     }
 
     fn set_down(&mut self, error: ServerMessage, next: u64) {
-        let admission = &*self.admission;
-        *admission.error.lock().unwrap_or_else(PoisonError::into_inner) = error.clone();
-        admission.connection.store(next, Ordering::Release);
-        admission.suspect.store(false, Ordering::Relaxed);
-        admission.set_state(State::Down(error));
+        let shared = &*self.shared;
+        *shared.error.lock().unwrap_or_else(PoisonError::into_inner) = error.clone();
+        shared.connection.store(next, Ordering::Release);
+        shared.suspect.store(false, Ordering::Relaxed);
+        shared.set_state(State::Down(error));
     }
 
     /// Marks the node as unresponsive, or as replying again.
     pub(crate) fn set_suspect(&mut self, suspect: bool) {
-        let admission = &*self.admission;
-        if admission.suspect.swap(suspect, Ordering::Relaxed) == suspect {
+        let shared = &*self.shared;
+        if shared.suspect.swap(suspect, Ordering::Relaxed) == suspect {
             return;
         }
         if suspect {
-            tracing::warn!(node = %admission.id, address = %admission.address, "node is silent: not used until it answers");
-            admission.set_state(State::Suspect);
+            tracing::warn!(node = %shared.id, address = %shared.address, "node is silent: not used until it answers");
+            shared.set_state(State::Suspect);
         } else {
-            tracing::info!(node = %admission.id, address = %admission.address, "node answers again");
-            admission.set_state(State::Up);
-            admission.cleanups.send(Notice::Usable(admission.id));
+            tracing::info!(node = %shared.id, address = %shared.address, "node answers again");
+            shared.set_state(State::Up);
+            shared.cleanups.send(Notice::Usable(shared.id));
         }
     }
 
     /// Tells the janitor that the server has closed this client's earlier connections.
     pub(crate) fn report_old_connections_closed(&self) {
         let before = ConnectionId(self.connections);
-        self.admission.cleanups.send(Notice::Forgotten(self.admission.id, before));
+        self.shared.cleanups.send(Notice::Forgotten(self.shared.id, before));
     }
 
     /// Tells the janitor that nothing listens at the node's address.
     pub(crate) fn report_nobody_listens(&self) {
-        self.admission.cleanups.send(Notice::Gone(self.admission.id));
+        self.shared.cleanups.send(Notice::Gone(self.shared.id));
     }
 
-    /// The next admitted call; `None` once all callers are gone.
+    /// The next accepted call; `None` once all callers are gone.
     pub(crate) fn poll_call(&mut self, cx: &mut Context<'_>) -> Poll<Option<Call>> {
         self.queue.poll_recv(cx)
     }
 
-    /// The next admitted call; `None` once all callers are gone.
+    /// The next accepted call; `None` once all callers are gone.
     pub(crate) async fn call(&mut self) -> Option<Call> {
         self.queue.recv().await
     }
 
     /// Whether a [`Cork`] holds the calls back. If so, the task is woken when it is dropped.
     pub(crate) fn is_corked(&self, cx: &Context<'_>) -> bool {
-        let is_corked = || self.admission.corked.load(Ordering::SeqCst);
+        let is_corked = || self.shared.corked.load(Ordering::SeqCst);
         is_corked() && {
-            self.admission.uncorked.register(cx.waker());
+            self.shared.uncorked.register(cx.waker());
             is_corked()
         }
     }
@@ -519,23 +510,23 @@ impl Inbox {
 
     /// How many calls are queued or in flight.
     pub(crate) fn open_calls(&self) -> usize {
-        self.admission.open_calls.0.load(Ordering::Relaxed)
+        self.shared.open_calls.0.load(Ordering::Relaxed)
     }
 
-    /// Stops admitting calls. Those already admitted can still be received.
+    /// Stops accepting calls. Those already accepted can still be received.
     pub(crate) fn shut(&mut self) {
-        self.admission.connection.store(0, Ordering::Release);
+        self.shared.connection.store(0, Ordering::Release);
         self.queue.close();
     }
 
     #[cfg(feature = "testing")]
     pub(crate) fn id(&self) -> NodeId {
-        self.admission.id
+        self.shared.id
     }
 }
 
 impl Drop for Inbox {
-    /// A caller may have been admitted without having queued its call yet. That call arrives within a few instructions
+    /// A caller may have been accepted without having queued its call yet. That call arrives within a few instructions
     /// and must be answered too, so drain until the channel is disconnected.
     fn drop(&mut self) {
         self.shut();
@@ -588,17 +579,17 @@ impl Call {
         let awaited = *reply == Reply::Awaited;
         let cleanup = self.request.as_mut().filter(|_| awaited)?.cleanup.take()?;
         let cleanup = cleanup.after(self.connection, reply, at)?;
-        self.admission.open_calls.0.fetch_add(1, Ordering::SeqCst);
+        self.shared.open_calls.0.fetch_add(1, Ordering::SeqCst);
         let operation = cleanup.operation();
         let mailbox = Mailbox::new();
         let call = CallId::default();
         let request = Some(Outgoing { operation, cleanup: Some(Box::new(cleanup)), mailbox, call });
-        Some(Call { request, connection: self.connection, admission: self.admission.clone() })
+        Some(Call { request, connection: self.connection, shared: self.shared.clone() })
     }
 
     /// Replies [`NotSent::Down`], because the call's connection has ended or never came up.
     pub(crate) fn refuse(self, at: Instant) {
-        let error = self.admission.error();
+        let error = self.shared.error();
         self.finish(Reply::NotSent(NotSent::Down(error)), at);
     }
 
@@ -610,23 +601,23 @@ impl Call {
     /// Like [`Call::finish`], but by reference. Afterwards [`Call::request`] is `None`.
     pub(crate) fn answer(&mut self, reply: Reply, at: Instant) {
         let Some(request) = self.request.take() else { return };
-        if let cost @ 1.. = poll_window::cost(&request.operation) {
-            self.admission.open_polls.fetch_sub(cost, Ordering::Relaxed);
+        if let cost @ 1.. = poll_cost(&request.operation) {
+            self.shared.open_polls.fetch_sub(cost, Ordering::Relaxed);
         }
-        self.admission
+        self.shared
             .add_cleanup(request.cleanup.and_then(|cleanup| cleanup.after(self.connection, &reply, at)));
         if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } =
             &request.operation
         {
-            self.admission.contended_keys.released(key, self.admission.id, as_hint(request.call, &reply));
+            self.shared.contended_keys.released(key, self.shared.id, as_hint(request.call, &reply));
         }
-        if let Some(mut slow_nodes) = self.admission.contended_keys.slow_nodes.any() {
+        if let Some(mut slow_nodes) = self.shared.contended_keys.slow_nodes.any() {
             slow_nodes.handle_reply(request.operation.key(), &reply, at);
         }
-        let node = self.admission.id;
+        let node = self.shared.id;
         let connection = self.connection;
-        let eligibility = self.admission.node_table.eligibility(node, at);
-        metrics::answered(&self.admission.address, request.operation.name(), &reply);
+        let eligibility = self.shared.node_table.eligibility(node, at);
+        metrics::answered(&self.shared.address, request.operation.name(), &reply);
         request.mailbox.deliver(Answer {
             node,
             call: request.call,
@@ -637,7 +628,7 @@ impl Call {
             read: at,
         });
         // Decrement last, so that the node does not appear idle before the cleanup is queued.
-        self.admission.open_calls.0.fetch_sub(1, Ordering::SeqCst);
+        self.shared.open_calls.0.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

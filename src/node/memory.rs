@@ -387,14 +387,14 @@ impl Session<'_> {
                 () = shutdown.cancelled() => {
                     self.inbox.shut();
                     while let Some(call) = self.inbox.call().await {
-                        self.admit(call);
+                        self.accept(call);
                     }
                     self.execute_due();
                     self.end("client closed");
                     return true;
                 }
                 call = self.inbox.call() => match call {
-                    Some(call) if call.connection == connection => self.admit(call),
+                    Some(call) if call.connection == connection => self.accept(call),
                     Some(stale) => {
                         stale.finish(Reply::NotSent(NotSent::Down("connection lost".into())), now);
                     }
@@ -413,7 +413,7 @@ impl Session<'_> {
         self.timeouts.adapted(self.inbox.round_trip())
     }
 
-    fn admit(&mut self, call: Call) {
+    fn accept(&mut self, call: Call) {
         let since = self.clock.now();
         let not_before = self.server.schedule(since).max(self.server.arrival(since));
         self.waiting.push_back(Waiting { call, since, progress: Progress::Sent { not_before } });
@@ -453,7 +453,7 @@ impl Session<'_> {
             call.finish(reply, now);
         }
         if !next.is_empty() {
-            next.into_iter().for_each(|call| self.admit(call));
+            next.into_iter().for_each(|call| self.accept(call));
             self.execute_due();
         }
     }
@@ -503,7 +503,7 @@ mod tests {
     #[test]
     fn closed_connections_leave_no_state() {
         let clock = Clock::Tokio(tokio::time::Instant::now());
-        let server = Server::new("n1", clock.clone());
+        let server = Server::new("n1".to_owned(), clock.clone(), 0);
         let wakeups = Wakeups::new(ClientId::from_bytes([1; 16]), clock, CleanupChannel::channel().0);
         server.subscribe(&wakeups, NodeId::new(0));
         assert_eq!(Arc::strong_count(&wakeups), 2);

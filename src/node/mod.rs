@@ -1,6 +1,6 @@
-//! The connection to one server: a handle that admits calls, and a task that serves them.
+//! The connection to one server: a handle that accepts calls, and a task that serves them.
 //!
-//! A `Node` admits or rejects a call immediately, and names the connection that will carry it. The node's task then
+//! A `Node` accepts or rejects a call immediately, and names the connection that will carry it. The node's task then
 //! owns the call until its reply arrives, so dropping a future changes nothing on the wire. The task talks to a real
 //! server (`redis`) or an in-memory one (`memory`); the layers above cannot tell which.
 //!

@@ -1,17 +1,20 @@
-//! Signs of load in the time that nodes take to reply.
+//! The one model of a node's delay, and what it says about the load.
+//!
+//! Admission, shedding, the pacer and the ranking of queue nodes all ask [`Delay`] for a verdict. With a threshold of its own,
+//! a mechanism would disagree with the others in some range. Timeouts are no part of this: see [`timeout`](super::timeout).
 
 use std::time::Duration;
 
+use crate::protocol::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
 use crate::protocol::time::Instant;
 
-/// So much queueing is normal on a busy node.
-pub const QUEUEING_ALLOWANCE: Duration = Duration::from_millis(25);
+/// What a delay may add to one and a half times the usual one before the node is slow, congested or saturated.
+pub const SLOW_MARGIN: Duration = Duration::from_millis(15);
+const CONGESTED_MARGIN: Duration = Duration::from_millis(100);
+const SATURATED_MARGIN: Duration = Duration::from_millis(400);
 
-/// With so much more, calls are piling up.
-const CONGESTION_ALLOWANCE: Duration = Duration::from_millis(100);
-
-/// A node with no more open calls than this does not lag, however slow it is.
-const FEW_CALLS: usize = 16;
+/// A longer delay soon costs attempts and renewals, whatever its cause.
+const HARMFUL_DELAY: Duration = Duration::from_secs(1);
 
 /// A queue changes when the clients hold back. So a delay that stays within an eighth for this long, and for so many round
 /// trips, is distance.
@@ -32,22 +35,67 @@ pub struct Delay {
     pub shortest: Duration,
 }
 
+/// How a delay compares with the usual one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Load {
+    Normal,
+    /// More load would only queue.
+    Slow,
+    /// Calls are piling up, unless this is jitter.
+    Congested,
+    /// The delay is beyond common jitter.
+    Saturated,
+}
+
+impl Load {
+    fn of(delay: Duration, usual: Duration) -> Self {
+        match delay.saturating_sub(usual + usual / 2) {
+            excess if excess > SATURATED_MARGIN => Self::Saturated,
+            excess if excess > CONGESTED_MARGIN => Self::Congested,
+            excess if excess > SLOW_MARGIN => Self::Slow,
+            _ => Self::Normal,
+        }
+    }
+}
+
 impl Delay {
-    pub fn is_slow(self) -> bool {
-        self.latest > slow_after(self.shortest)
+    /// The delay of the quickest quorum among the nodes that have one.
+    pub fn of_quorum(quorum: Quorum, nodes: NodeSet, delay: impl Fn(NodeId) -> Option<Self>) -> Option<Self> {
+        let of_quorum = |part: fn(Self) -> Duration| {
+            let mut delays = [(Duration::ZERO, NodeId::new(0)); MAX_NODES];
+            let mut count = 0;
+            for known in nodes.filter_map(|node| Some((part(delay(node)?), node))) {
+                delays[count] = known;
+                count += 1;
+            }
+            quorum.reached_at_in_place(NodeSet::EMPTY, &mut delays[..count])
+        };
+        Some(Self { latest: of_quorum(|delay| delay.latest)?, shortest: of_quorum(|delay| delay.shortest)? })
     }
 
-    pub fn is_congested(self) -> bool {
-        self.latest > congested_after(self.shortest)
+    pub fn load(self) -> Load {
+        Load::of(self.latest, self.shortest)
     }
 
-    /// Whether this node has fallen behind a quorum that does not need it. It then gets no new work. Nothing else would limit
-    /// its backlog, and renewals would wait behind that as soon as another node fails.
-    pub fn lags(self, open_calls: usize, quorum: impl FnOnce() -> Option<Self>) -> bool {
-        let is_behind = |normal| self.latest > congested_after(normal).saturating_add(CONGESTION_ALLOWANCE);
-        open_calls > FEW_CALLS
-            && is_behind(self.shortest)
-            && quorum().is_some_and(|quorum| is_behind(quorum.latest))
+    /// The share of the present calls that would be in flight at the onset of congestion.
+    pub fn share_that_fits(self) -> f64 {
+        (self.shortest + self.shortest / 2 + CONGESTED_MARGIN).div_duration_f64(self.latest)
+    }
+
+    pub fn is_harmful(self) -> bool {
+        self.latest > HARMFUL_DELAY
+    }
+
+    /// Whether this node has fallen behind a quorum that does not need it.
+    pub fn lags(self, quorum: impl FnOnce() -> Option<Self>) -> bool {
+        self.load() == Load::Saturated
+            && quorum().is_some_and(|quorum| Load::of(self.latest, quorum.latest) == Load::Saturated)
+    }
+
+    /// Whether this node is slower than a quorum even at its best. One stall does not make it so.
+    pub fn is_distant(self, quorum: impl FnOnce() -> Option<Self>) -> bool {
+        self.shortest > SLOW_MARGIN
+            && quorum().is_some_and(|quorum| Load::of(self.shortest, quorum.shortest) >= Load::Slow)
     }
 }
 
@@ -55,7 +103,7 @@ impl Delay {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShortestDelay {
     shortest: Option<Duration>,
-    /// The latest replies, as far as all were congested.
+    /// The latest replies, as far as all were slow.
     lasting: Option<Span>,
     /// The same, as far as they were also alike.
     steady: Option<Span>,
@@ -82,7 +130,7 @@ impl ShortestDelay {
     /// Takes a round trip, and returns the shortest.
     pub fn handle_reply(&mut self, latest: Duration, now: Instant) -> Duration {
         let shortest = self.shortest.unwrap_or(latest).min(latest);
-        if latest <= congested_after(shortest) {
+        if Load::of(latest, shortest) == Load::Normal {
             return self.restart(shortest);
         }
         let reply = Span { since: now, shortest: latest, longest: latest };
@@ -110,16 +158,6 @@ impl ShortestDelay {
     }
 }
 
-/// A longer delay than this shows that more load would only queue.
-pub fn slow_after(normal: Duration) -> Duration {
-    normal.saturating_add(normal / 4).saturating_add(QUEUEING_ALLOWANCE)
-}
-
-/// A longer delay than this shows that the load must fall.
-pub fn congested_after(normal: Duration) -> Duration {
-    normal.saturating_add(normal / 2).saturating_add(CONGESTION_ALLOWANCE)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -140,16 +178,46 @@ mod tests {
         assert_eq!(shortest_after(60, &[900, 500]), Some(ms(1)));
         assert_eq!(shortest_after(9, &[400, 300]), Some(ms(1)));
         assert_eq!(shortest_after(10, &[400, 300]), Some(ms(300)));
-        assert_eq!(shortest_after(60, &[400, 400, 400, 90]), Some(ms(1)));
+        assert_eq!(shortest_after(60, &[400, 400, 400, 10]), Some(ms(1)));
+        assert_eq!(shortest_after(3, &[31, 30]), Some(ms(30)));
         assert_eq!(shortest_after(60, &[1_600]), Some(ms(1)));
     }
 
+    fn delay(latest: u64, shortest: u64) -> Delay {
+        Delay { latest: ms(latest), shortest: ms(shortest) }
+    }
+
     #[test]
-    fn a_node_does_not_lag_if_it_is_only_distant_or_needed_or_almost_idle() {
-        let delay = |latest, shortest| Delay { latest: ms(latest), shortest: ms(shortest) };
-        assert!(delay(300, 1).lags(17, || Some(delay(1, 1))));
-        assert!(!delay(300, 290).lags(17, || Some(delay(1, 1))));
-        assert!(!delay(300, 1).lags(17, || Some(delay(300, 1))));
-        assert!(!delay(300, 1).lags(16, || Some(delay(1, 1))));
+    fn the_load_rises_with_the_excess_over_the_shortest_delay() {
+        let loads = [165, 166, 251, 551].map(|latest| delay(latest, 100).load());
+        assert_eq!(loads, [Load::Normal, Load::Slow, Load::Congested, Load::Saturated]);
+    }
+
+    #[test]
+    fn a_node_does_not_lag_if_it_is_only_distant_or_needed() {
+        assert!(delay(500, 1).lags(|| Some(delay(1, 1))));
+        assert!(!delay(500, 490).lags(|| Some(delay(1, 1))));
+        assert!(!delay(500, 1).lags(|| Some(delay(500, 1))));
+    }
+
+    #[test]
+    fn a_node_is_distant_if_a_quorum_is_much_faster_at_its_best() {
+        let cases: [(&[u64], &[usize]); 5] = [
+            (&[1, 100, 1, 1, 1], &[1]),
+            (&[1, 100, 1, 40, 1], &[1, 3]),
+            (&[1, 15, 1], &[]),
+            (&[1, 80, 120], &[]),
+            (&[100], &[]),
+        ];
+        for (shortest, expected) in cases {
+            let quorum = Quorum::of(shortest.len()).unwrap();
+            // The first node has just stalled.
+            let of =
+                |node: NodeId| delay(if node.index() == 0 { 1_000 } else { 120 }, shortest[node.index()]);
+            let of_quorum = || Delay::of_quorum(quorum, quorum.all(), |node| Some(of(node)));
+            let distant: Vec<_> =
+                quorum.all().filter(|node| of(*node).is_distant(of_quorum)).map(NodeId::index).collect();
+            assert_eq!(distant, expected, "{shortest:?}");
+        }
     }
 }

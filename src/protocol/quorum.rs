@@ -244,7 +244,7 @@ impl Quorum {
     }
 
     /// The highest node index plus one, which is the length that an array with an element per node needs.
-    pub fn places(self) -> usize {
+    pub fn node_count(self) -> usize {
         MAX_NODES - self.all().0.leading_zeros() as usize
     }
 }
@@ -324,7 +324,10 @@ mod tests {
                 && joint.may_hold(set(&[2, 3, 4]))
                 && !joint.may_hold(set(&[0, 3, 4]))
         );
-        assert_eq!((joint.all().len(), joint.places(), joint.fewest(), joint.is_joint()), (7, 7, 4, true));
+        assert_eq!(
+            (joint.all().len(), joint.node_count(), joint.fewest(), joint.is_joint()),
+            (7, 7, 4, true)
+        );
         assert_eq!(joint.lists().map(majority).collect::<Vec<_>>(), [2, 3]);
         assert_eq!(joint.to_string(), "2 of the 3 present and 3 of the 5 next");
         assert_eq!(Quorum::of(5).unwrap().to_string(), "3");

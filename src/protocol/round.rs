@@ -63,7 +63,7 @@ impl Round {
             quorum,
             started,
             verdict: Verdict::Pending,
-            votes: PerNode::new(quorum.places()),
+            votes: PerNode::new(quorum.node_count()),
             others: Vec::new(),
         }
     }

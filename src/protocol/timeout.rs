@@ -41,11 +41,6 @@ impl RoundTrip {
         (self.smoothed > 0).then(|| Duration::from_micros(self.smoothed.into()))
     }
 
-    /// The part of the round trip that every reply takes. A single stall does not raise it.
-    pub fn steady(self) -> Duration {
-        Duration::from_micros(self.smoothed.saturating_sub(self.variation).into())
-    }
-
     /// How long a reply may take before it is overdue. This is at least two round trips, because the variation of a
     /// steady link decays to zero and a request may need a second command.
     pub fn timeout(self) -> Duration {

@@ -46,7 +46,7 @@ pub(crate) type Records = Vec<Option<Arc<Record>>>;
 
 impl ListsInUse {
     pub(crate) fn new(quorum: Quorum, addresses: Vec<Arc<str>>, announces: bool) -> Arc<Self> {
-        let seen = vec![Seen::default(); quorum.places()].into_boxed_slice();
+        let seen = vec![Seen::default(); quorum.node_count()].into_boxed_slice();
         Arc::new(Self {
             quorum,
             addresses: addresses.into(),

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | [`NodeTable`] | Each node's server info and vote eligibility |
 //! | [`ContendedKeys`] | Recently contended keys, and the nodes that are too slow for their queues |
-//! | [`Turns`] | The attempts in flight, and the requests that wait to make one |
+//! | [`Backlog`] | The attempts in flight, and the requests that wait to make one |
 //! | [`Wakeups`] | The client's waiters, and the routing of wake-ups to them |
 //! | [`CleanupChannel`] | Unsettled releases on their way to the janitor |
 //! | [`ListsInUse`] | The node lists that other clients use |
@@ -12,21 +12,21 @@
 //!
 //! These types add synchronization to the state machines of [`protocol`](crate::protocol), which make the decisions.
 
+mod backlog;
 mod cleanups;
 mod contended_keys;
 mod lists_in_use;
 mod mailbox;
 mod node_table;
 mod slow_nodes;
-mod turns;
 mod wakeups;
 
+pub(crate) use backlog::Backlog;
 pub(crate) use cleanups::{CleanupChannel, Notice};
 pub(crate) use contended_keys::{Attempt, ContendedKeys};
 pub(crate) use lists_in_use::ListsInUse;
 pub(crate) use mailbox::{Answers, Mailbox};
 pub(crate) use node_table::{GroupInfo, NodeTable, Remembered, Replica, ScriptUse, ServerInfo};
-pub(crate) use turns::Turns;
 pub(crate) use wakeups::{Listening, Wakeups};
 
 #[cfg(test)]

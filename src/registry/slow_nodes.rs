@@ -19,15 +19,9 @@ impl SlowNodes {
         self.is_any_slow.load(Ordering::Relaxed).then(|| self.lock())
     }
 
-    /// Replaces the slow nodes with those that `find` makes of the present ones.
-    pub(crate) fn update(
-        &self,
-        find: impl FnOnce(NodeSet) -> NodeSet,
-        name: impl Fn(NodeId) -> Option<NodeName>,
-    ) {
-        let earlier = self.any().map_or(NodeSet::EMPTY, |state| state.nodes());
-        let nodes = find(earlier);
-        if !(earlier | nodes).is_empty() {
+    /// Replaces the slow nodes.
+    pub(crate) fn update(&self, nodes: NodeSet, name: impl Fn(NodeId) -> Option<NodeName>) {
+        if !nodes.is_empty() || self.is_any_slow.load(Ordering::Relaxed) {
             let mut state = self.lock();
             state.set(nodes, name);
             self.is_any_slow.store(!nodes.is_empty(), Ordering::Relaxed);

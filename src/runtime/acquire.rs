@@ -32,7 +32,7 @@ pub(crate) fn acquire(
         // Without a connected node a request fails immediately. Yield, so that a retry loop cannot starve the tasks
         // that reconnect.
         consume_budget().await;
-        // A lock that comes from the shared places has been offered to earlier callers already.
+        // A lock that comes from the shared places has been ceded to earlier callers already.
         let mut was_shared = false;
         loop {
             running.host.check()?;

@@ -1,4 +1,4 @@
-//! Waiting for a request's first turn, and the task that keeps the time for all who do.
+//! Waiting for a request's first pass, and the task that keeps the time for all who do.
 //!
 //! Under overload most calls get no further than this, so what each costs here is taken from those that are served. A call
 //! therefore has no request state and no timer of its own until its wait in the backlog is over.
@@ -14,31 +14,31 @@ use crate::clock::Clock;
 use crate::protocol::admission::Ticket;
 use crate::protocol::request::{Entry, Spec};
 use crate::protocol::time::Instant;
-use crate::registry::Turns;
+use crate::registry::Backlog;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Asks for the first turn of a request whose wait began at `started`.
+/// Asks for the first pass of a request whose wait began at `started`.
 pub(crate) fn enter(shared: &Shared, spec: &Spec, started: Instant) -> Entry {
     let now = shared.clock.now();
-    shared.turns.change(None, |admission| Entry::new(spec, started, admission, now))
+    shared.backlog.change(None, |admission| Entry::new(spec, started, admission, now))
 }
 
 /// A ticket that no request has yet. Dropping this gives it up.
 pub(crate) struct Backlogged<'a> {
-    turns: &'a Turns,
+    backlog: &'a Backlog,
     clock: &'a Clock,
     ticket: Ticket,
 }
 
 impl<'a> Backlogged<'a> {
-    pub(crate) fn new(turns: &'a Turns, clock: &'a Clock, ticket: Ticket) -> Self {
-        Self { turns, clock, ticket }
+    pub(crate) fn new(backlog: &'a Backlog, clock: &'a Clock, ticket: Ticket) -> Self {
+        Self { backlog, clock, ticket }
     }
 
-    /// Sleeps until the turn has come, `until` has passed, or the client stops. The request finds out which.
+    /// Sleeps until the pass has come, `until` has passed, or the client stops. The request finds out which.
     pub(crate) fn wait(&self, until: Instant) -> impl Future<Output = ()> {
-        poll_fn(move |cx| self.turns.poll_turn(self.ticket, Some(until), cx))
+        poll_fn(move |cx| self.backlog.poll_admitted(self.ticket, Some(until), cx))
     }
 
     /// Leaves the ticket to a request that starts with it now.
@@ -50,12 +50,12 @@ impl<'a> Backlogged<'a> {
 impl Drop for Backlogged<'_> {
     fn drop(&mut self) {
         let now = self.clock.now();
-        self.turns.change(Some(self.ticket), |admission| admission.leave(self.ticket, now));
+        self.backlog.change(Some(self.ticket), |admission| admission.leave(self.ticket, now));
     }
 }
 
 /// Ends every present and later [`Backlogged::wait`] when it is dropped, as nobody keeps their time any more.
-struct Timekeeper(Arc<Turns>);
+struct Timekeeper(Arc<Backlog>);
 
 impl Drop for Timekeeper {
     fn drop(&mut self) {
@@ -63,35 +63,35 @@ impl Drop for Timekeeper {
     }
 }
 
-/// Runs the backlog's timer and warns of overload, until requests must stop waiting. It sleeps while none waits for a turn.
+/// Runs the backlog's timer and warns of overload, until requests must stop waiting. It sleeps while none waits for a pass.
 pub(super) fn run(
-    turns: Arc<Turns>,
+    backlog: Arc<Backlog>,
     clock: Clock,
     stop_waiting: CancellationToken,
 ) -> impl Future<Output = ()> {
-    let timekeeper = Timekeeper(turns);
+    let timekeeper = Timekeeper(backlog);
     async move {
         stop_waiting.run_until_cancelled(keep_time(&timekeeper.0, &clock)).await;
         drop(timekeeper);
     }
 }
 
-async fn keep_time(turns: &Turns, clock: &Clock) {
+async fn keep_time(backlog: &Backlog, clock: &Clock) {
     let mut next_warning = Instant::default();
     loop {
-        let Some(due) = turns.timeout() else {
-            turns.notified().await;
+        let Some(due) = backlog.timeout() else {
+            backlog.notified().await;
             continue;
         };
         tokio::select! {
             biased;
             // With deadlines microseconds apart, this task would otherwise keep the nodes' tasks from running.
             () = clock.sleep_until(due) => tokio::task::yield_now().await,
-            () = turns.notified() => continue,
+            () = backlog.notified() => continue,
         }
         let now = clock.now();
-        turns.pass_deadlines(now);
-        let overload = turns.change(None, |admission| {
+        backlog.pass_deadlines(now);
+        let overload = backlog.change(None, |admission| {
             admission.handle_timeout(now);
             admission.is_overloaded(now).then(|| (admission.backlog(), admission.limit()))
         });

@@ -6,8 +6,9 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 
 use crate::node::Outgoing;
-use crate::protocol::message::{Auxiliary, CallId, Key, NotSent, Operation, Reply, Unknown};
-use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::admission::shedding::Traffic;
+use crate::protocol::message::{Auxiliary, CallId, Key, Operation, Reply, Unknown};
+use crate::protocol::quorum::NodeSet;
 use crate::protocol::timeout::Timeouts;
 use crate::registry::Mailbox;
 use crate::runtime::shared::Shared;
@@ -57,18 +58,16 @@ impl<'a> Broadcast<'a> {
         let mailbox = Mailbox::new();
         let mut replies = vec![Reply::Unknown(Unknown::Timeout(timeouts.reply)); shared.nodes.len()];
         let mut pending = NodeSet::EMPTY;
-        for (index, node) in
-            shared.nodes.iter().enumerate().filter(|(index, _)| nodes.contains(NodeId::new(*index)))
-        {
-            if operation.may_skip_a_node() && node.lags(|| shared.quorum_delay()) {
-                replies[index] = Reply::NotSent(NotSent::Backlog);
-                continue;
-            }
-            let operation = operation.clone();
-            let mailbox = mailbox.clone();
-            match node.send(Outgoing { operation, cleanup: None, mailbox, call: CallId::default() }) {
-                Ok(_) => pending.insert(NodeId::new(index)),
-                Err(reason) => replies[index] = Reply::NotSent(reason),
+        for node in nodes & shared.quorum.all() {
+            let call = Outgoing {
+                operation: operation.clone(),
+                cleanup: None,
+                mailbox: mailbox.clone(),
+                call: CallId::default(),
+            };
+            match shared.send(node, Traffic::of(operation), call) {
+                Ok(_) => pending.insert(node),
+                Err(reason) => replies[node.index()] = Reply::NotSent(reason),
             }
         }
         Self { shared, mailbox, pending, replies, timeouts, voters_only: true }

@@ -2,7 +2,7 @@
 //!
 //! A driver moves from the request to a slot, which its guard shares with the renewal task. Dropping it releases
 //! everything that may have been written. Cancellation needs nothing more, because the node tasks finish the calls that
-//! they admitted, and each release carries its own cleanup.
+//! they accepted, and each release carries its own cleanup.
 
 mod extras;
 mod loss_log;
@@ -21,7 +21,7 @@ use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
 use crate::protocol::lease::{End, Event, Lease, NotExtended};
-use crate::protocol::message::{NotSent, Operation};
+use crate::protocol::message::Operation;
 use crate::protocol::obstacle::Obstacle;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::round::{Round, Verdict};
@@ -34,9 +34,8 @@ pub(crate) struct Driver {
     lease: Box<Lease>,
     /// `None` while no call is in flight, to save memory.
     mailbox: Option<Arc<Mailbox>>,
-    /// The admitted calls whose replies have not been processed.
+    /// The accepted calls whose replies have not been processed.
     open_calls: u32,
-    decided_at: Instant,
     watched: Arc<Watched>,
     hold: metrics::Hold,
     /// Keeps an owner that has queued registered for wake-ups until its releases have been handed to the nodes.
@@ -64,7 +63,6 @@ impl Driver {
             lease,
             mailbox,
             open_calls: 0,
-            decided_at: Instant::default(),
             watched: Arc::default(),
             hold,
             listening,
@@ -111,11 +109,6 @@ impl Driver {
 
     pub(crate) fn lease(&self) -> &Lease {
         &self.lease
-    }
-
-    /// When the last reply arrived that the latest round was still waiting for.
-    pub(super) fn decided_at(&self) -> Instant {
-        self.decided_at
     }
 
     /// The current round, including replies that are still in the mailbox.
@@ -295,9 +288,6 @@ impl Driver {
             let node = answer.node;
             let key = self.lease.key();
             tracing::debug!(%node, %key, reply = %self.lease.weighed(&answer), "vote");
-            if self.lease.round().verdict() == Verdict::Pending {
-                self.decided_at = self.decided_at.max(answer.read);
-            }
             self.lease.handle_answer(answer, now);
             if self.lease.has_unsent() {
                 self.pump();
@@ -330,14 +320,15 @@ impl Driver {
                 self.listening.get_or_insert_with(listen);
             }
             let cleanup = send.cleanup.map(Box::new);
-            let admitted = if self.lease.is_attempt(&operation) && node.lags(|| self.shared.quorum_delay()) {
-                Err(NotSent::Backlog)
-            } else {
-                node.send(Outgoing { operation, cleanup, mailbox, call: send.call })
-            };
-            self.open_calls += u32::from(admitted.is_ok());
+            let traffic = self.lease.traffic(&operation);
+            let accepted = self.shared.send(
+                send.node,
+                traffic,
+                Outgoing { operation, cleanup, mailbox, call: send.call },
+            );
+            self.open_calls += u32::from(accepted.is_ok());
             let now = *now.get_or_insert_with(|| self.shared.clock.now());
-            self.lease.handle_sent(send.node, send.call, admitted, now);
+            self.lease.handle_sent(send.node, send.call, accepted, now);
         }
     }
 }

@@ -14,11 +14,12 @@ use super::shared::{Counted, Shared};
 use super::timer::Timer;
 use crate::metrics;
 use crate::node::{Node, Outgoing, State};
+use crate::protocol::admission::shedding::Traffic;
 use crate::protocol::admission::{Admission, Ticket};
 use crate::protocol::delay::Delay;
 use crate::protocol::fencing::Fence;
 use crate::protocol::lease::{Event, Lease, Options};
-use crate::protocol::message::{Auxiliary, ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
+use crate::protocol::message::{Auxiliary, ClientId, ConnectionId, Key, NotSent, Owner, Position, Reply};
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::quorum::{NodeId, NodeSet};
@@ -171,9 +172,9 @@ impl RequestHost {
         let mut progress = Poll::Pending;
         if let Some(ticket) = request.ticket() {
             self.ticket = Some(ticket);
-            if self.shared.turns.poll_turn(ticket, None, cx).is_ready() {
+            if self.shared.backlog.poll_admitted(ticket, None, cx).is_ready() {
                 self.ticket = None;
-                request.handle_turn(self);
+                request.handle_admitted(self);
                 progress = Poll::Ready(());
             }
         }
@@ -221,15 +222,15 @@ impl RequestHost {
         None
     }
 
-    fn report_place(&mut self, key: &Key, place: &Place) {
+    fn report_position(&mut self, key: &Key, position: &Position) {
         let shared = &self.shared;
         let now = self.now();
         shared.update_slow_nodes();
-        shared.check_holder_ttl(key, place.holder.as_ref());
-        if place.entered {
-            metrics::queue_position(place.before.saturating_add(1));
+        shared.check_holder_ttl(key, position.holder.as_ref());
+        if position.entered {
+            metrics::queue_position(position.before.saturating_add(1));
         }
-        let is_own = || place.holder.as_ref().is_some_and(|holder| shared.holds(&holder.value));
+        let is_own = || position.holder.as_ref().is_some_and(|holder| shared.holds(&holder.value));
         let Some(waiting) = &mut self.waiting else { return };
         if waiting.since.take_if(|since| now.since(*since) >= LONG_WAIT_FOR_OWN_LOCK && is_own()).is_some() {
             tracing::info!(
@@ -298,7 +299,7 @@ impl Host for RequestHost {
     }
 
     fn delay(&self, node: NodeId) -> Option<Delay> {
-        self.node(node)?.delay()
+        self.shared.delay(node)
     }
 
     fn quorum_delay(&self) -> Option<Delay> {
@@ -348,11 +349,6 @@ impl Host for RequestHost {
         Some(self.leases.get(index)?.as_ref()?.driver.lease())
     }
 
-    fn decided_at(&self, index: usize) -> Instant {
-        let Some(Some(running)) = self.leases.get(index) else { return self.now() };
-        running.driver.decided_at()
-    }
-
     fn update_lease<T>(&mut self, index: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T> {
         let driver = &mut self.leases.get_mut(index)?.as_mut()?.driver;
         driver.take_answers();
@@ -389,13 +385,9 @@ impl Host for RequestHost {
         &mut self,
         ToSend { node, call, operation, cleanup, .. }: ToSend,
     ) -> Result<ConnectionId, NotSent> {
-        let (Some(node), Some(waiting)) = (self.node(node), &self.waiting) else {
-            return Err(NotSent::Closed);
-        };
+        let mailbox = self.waiting.as_ref().ok_or(NotSent::Closed)?.mailbox.clone();
         let cleanup = cleanup.map(Box::new);
-        node.send_for_waiter(Outgoing { operation, cleanup, mailbox: waiting.mailbox.clone(), call }, || {
-            self.shared.quorum_delay()
-        })
+        self.shared.send(node, Traffic::of(&operation), Outgoing { operation, cleanup, mailbox, call })
     }
 
     fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T {
@@ -403,8 +395,8 @@ impl Host for RequestHost {
     }
 
     fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T {
-        // A request that waits for a turn changes the admission only to stop waiting.
-        self.shared.turns.change(self.ticket.take(), change)
+        // A request that is in the backlog changes the admission only to stop waiting.
+        self.shared.backlog.change(self.ticket.take(), change)
     }
 
     fn probe(&mut self, keys: Vec<Key>) {
@@ -419,7 +411,7 @@ impl Host for RequestHost {
 
     fn observe(&mut self, observation: Observation<'_>) {
         match observation {
-            Observation::Queued { waiter, place, .. } => self.report_place(waiter.key(), place),
+            Observation::Queued { waiter, position, .. } => self.report_position(waiter.key(), position),
             Observation::QueueUnavailable(key, reply) => {
                 tracing::debug!(%key, %reply, "no node keeps a queue, asking again at random moments");
             }

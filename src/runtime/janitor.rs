@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
-use crate::protocol::delay::Delay;
+use crate::protocol::delay::Load;
 use crate::protocol::in_doubt::{CleanupCounts, CleanupId, CleanupQueue};
 use crate::protocol::message::{CallId, ConnectionId, Reply};
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
@@ -106,7 +106,7 @@ fn take(queue: &mut CleanupQueue, wakeups: &Wakeups, notice: Notice, now: Instan
 
 fn settle(queue: &mut CleanupQueue, nodes: &[Node], mailbox: &Arc<Mailbox>, now: Instant) {
     for (index, node) in nodes.iter().enumerate() {
-        if node.delay().is_some_and(Delay::is_congested) {
+        if node.delay().is_some_and(|delay| delay.load() >= Load::Congested) {
             queue.handle_congestion(NodeId::new(index));
         }
     }

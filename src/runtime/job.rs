@@ -35,14 +35,14 @@ pub(crate) fn has_volatile_records(shared: &Shared) -> bool {
 }
 
 /// Carries out [`Step::Connect`], and the read that may save the job its lock. The job does without that read if it gets
-/// no turn by `deadline`, or the client is overloaded with attempts.
+/// no admission by `deadline`, or the client is overloaded with attempts.
 pub(crate) async fn begin(shared: &Shared, job: &mut Job, deadline: Instant) -> Step {
     first_connections(shared).await;
     let step = job.handle_connected(context(shared, Duration::ZERO));
     let Step::Send(batch) = step else { return step };
     let calls = batch.calls.len();
     // Reads for jobs that then get no lock would take the capacity from those that do.
-    let read = if shared.turns.change(None, |attempts| attempts.is_overloaded(shared.clock.now())) {
+    let read = if shared.backlog.change(None, |attempts| attempts.is_overloaded(shared.clock.now())) {
         Err(unasked(shared))
     } else {
         admitted_by(shared, deadline, calls as u32, || exchange(shared, batch)).await

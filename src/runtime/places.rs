@@ -17,7 +17,7 @@ use super::timer::Timer;
 use crate::metrics;
 use crate::protocol::request::Spec;
 use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::places::{Id, Places, Removed, offer_timeout};
+use crate::protocol::wait_queue::places::{Id, Places, Removed, cede_timeout};
 use crate::protocol::wait_strategy::Wait;
 
 /// All groups of one epoch.
@@ -61,8 +61,8 @@ struct Place {
     /// The caller whose wait the request has.
     caller: Id,
     has_news: bool,
-    /// Set while the request has won, and is offered to an earlier caller.
-    offered_until: Option<Instant>,
+    /// Set while the request has won, and is ceded to an earlier caller.
+    ceded_until: Option<Instant>,
     waker: Waker,
 }
 
@@ -70,8 +70,8 @@ struct Borrowed {
     id: Id,
     running: Box<Running>,
     waker: Waker,
-    /// Whether it was offered to the borrower.
-    is_offer: bool,
+    /// Whether it was ceded to the borrower.
+    is_ceded: bool,
 }
 
 struct PlaceWaker {
@@ -137,7 +137,7 @@ impl SharedPlaces {
             let timer = if place.step(is_due) {
                 Some(place.running.prepare_to_wait(metadata))
             } else {
-                caller.offer(&place, now).map(|until| Timer::new(Some(until), true))
+                caller.cede(&place, now).map(|until| Timer::new(Some(until), true))
             };
             let Some(timer) = timer.filter(|_| now < wait_end && !shared.stop_waiting.is_cancelled()) else {
                 let mut running = caller.finish(place);
@@ -170,7 +170,7 @@ impl SharedPlaces {
             running: Some(running),
             caller: id,
             has_news: false,
-            offered_until: None,
+            ceded_until: None,
             waker: Arc::new(PlaceWaker { group: Arc::downgrade(&group), place: id }).into(),
         });
         // Until its first step it has no waker, and it may pass to another caller before that.
@@ -205,12 +205,12 @@ struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    /// Borrows the place that is offered to the caller, or else its own, and calls `adopt` if another caller had it last. If
+    /// Borrows the place that is ceded to the caller, or else its own, and calls `adopt` if another caller had it last. If
     /// another thread still uses it, tries again at once: a step is short, and the caller has no timer yet.
     fn poll_borrow(&mut self, cx: &mut Context<'_>, adopt: impl FnOnce(&mut Running)) -> Poll<Borrowed> {
         let mut state = lock(&self.group.state);
-        let offered = state.places.offer_to(self.id).filter(|place| state.places.of_place(*place).is_some());
-        let pair = match offered {
+        let ceded = state.places.ceded_to(self.id).filter(|place| state.places.of_place(*place).is_some());
+        let pair = match ceded {
             Some(place) => state.places.of_place(place),
             None => state.places.of_caller(self.id),
         };
@@ -228,25 +228,25 @@ impl Caller<'_> {
             id: pair.place_id,
             running,
             waker: pair.place.waker.clone(),
-            is_offer: offered.is_some(),
+            is_ceded: ceded.is_some(),
         };
-        state.places.clear_offer(self.id);
+        state.places.clear_ceded(self.id);
         state.active.insert(borrowed.id);
         Poll::Ready(borrowed)
     }
 
-    /// Offers a place that has won to an earlier caller. Returns when that offer ends, or `None` if this caller keeps the place.
-    fn offer(&self, place: &Borrowed, now: Instant) -> Option<Instant> {
-        if !place.running.request.has_won() || place.is_offer {
+    /// Cedes a place that has won to an earlier caller. Returns until when that caller may take it, or `None` if this caller keeps the place.
+    fn cede(&self, place: &Borrowed, now: Instant) -> Option<Instant> {
+        if !place.running.request.has_won() || place.is_ceded {
             return None;
         }
         let mut state = lock(&self.group.state);
-        if let Some(until) = state.places.of_place(place.id)?.place.offered_until {
+        if let Some(until) = state.places.of_place(place.id)?.place.ceded_until {
             return (now < until).then_some(until);
         }
-        let until = now.after(offer_timeout(self.group.key.spec.params.ttl));
-        state.places.of_place(place.id)?.place.offered_until = Some(until);
-        let earlier = state.places.offer(self.id, place.id)?.take();
+        let until = now.after(cede_timeout(self.group.key.spec.params.ttl));
+        state.places.of_place(place.id)?.place.ceded_until = Some(until);
+        let earlier = state.places.cede(self.id, place.id)?.take();
         drop(state);
         earlier.into_iter().for_each(Waker::wake);
         Some(until)
@@ -270,12 +270,12 @@ impl Caller<'_> {
         }
     }
 
-    /// Ready if the caller's present place has news, or another is offered to it.
+    /// Ready if the caller's present place has news, or another is ceded to it.
     fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut state = lock(&self.group.state);
-        let has_offer = state.places.offer_to(self.id).is_some();
+        let has_ceded_place = state.places.ceded_to(self.id).is_some();
         let Some(pair) = state.places.of_caller(self.id) else { return Poll::Pending };
-        if pair.place.has_news || has_offer {
+        if pair.place.has_news || has_ceded_place {
             return Poll::Ready(());
         }
         let earlier = pair.caller.replace(cx.waker().clone());
@@ -318,8 +318,8 @@ impl Caller<'_> {
         if let Some(shifted) = removed.shifted {
             changed.extend(state.active.range(shifted));
         }
-        if let Some(declined) = removed.offer.and_then(|place| state.places.of_place(place)) {
-            declined.place.offered_until = None;
+        if let Some(declined) = removed.ceded.and_then(|place| state.places.of_place(place)) {
+            declined.place.ceded_until = None;
             changed.push(declined.place_id);
         }
         let new_callers: Vec<_> = changed.into_iter().filter_map(|place| state.notify(place)).collect();

@@ -1,20 +1,19 @@
 //! Admission for queries: reads that callers can start at any rate, without a lock.
 //!
-//! A flood of them would delay renewals just as attempts would. They have turns of their own, so that a client that is
+//! A flood of them would delay renewals just as attempts would. They have passes of their own, so that a client that is
 //! overloaded with locks still answers them, and the other way round.
 
 use super::backlog::Backlogged;
 use super::shared::Shared;
-use crate::protocol::admission::{Demand, Turn, Use};
+use crate::protocol::admission::{Demand, Pass, Use};
 use crate::protocol::message::{NotSent, Reply};
-use crate::protocol::request::NodeStates;
 use crate::protocol::time::Instant;
 
-/// Runs `query` when its turn comes. It costs a node about as much as so many `attempts`.
+/// Runs `query` when its pass comes. It costs a node about as much as so many `attempts`.
 ///
 /// # Errors
 ///
-/// The replies of [`unasked`], if no turn came within the quorum timeout.
+/// The replies of [`unasked`], if no pass came within the quorum timeout.
 pub(crate) async fn admitted<F: Future>(
     shared: &Shared,
     attempts: u32,
@@ -31,11 +30,11 @@ pub(crate) async fn admitted_by<F: Future>(
     query: impl FnOnce() -> F,
 ) -> Result<F::Output, Vec<Reply>> {
     let timeout = shared.clock.now().after(shared.timeouts().longest());
-    let turn = wait_for_turn(shared, attempts, deadline.min(timeout)).await;
-    if turn.is_none() && !shared.stop_waiting.is_cancelled() {
+    let pass = wait_for_pass(shared, attempts, deadline.min(timeout)).await;
+    if pass.is_none() && !shared.stop_waiting.is_cancelled() {
         return Err(unasked(shared));
     }
-    Ok(run(shared, turn, query).await)
+    Ok(run(shared, pass, query).await)
 }
 
 /// One reply for each node, which says that it was not asked.
@@ -49,13 +48,13 @@ pub(crate) async fn admitted_eventually<F: Future>(
     attempts: u32,
     query: impl FnOnce() -> F,
 ) -> F::Output {
-    let turn = wait_for_turn(shared, attempts, Instant::FAR_FUTURE).await;
-    run(shared, turn, query).await
+    let pass = wait_for_pass(shared, attempts, Instant::FAR_FUTURE).await;
+    run(shared, pass, query).await
 }
 
-/// A client that stops ends all waits without a turn. The query itself then finds out whether the nodes still reply.
-async fn run<F: Future>(shared: &Shared, turn: Option<Turn>, query: impl FnOnce() -> F) -> F::Output {
-    let mut held = turn.map(|turn| HeldTurn { shared, turn, is_finished: false });
+/// A client that stops ends all waits without a pass. The query itself then finds out whether the nodes still reply.
+async fn run<F: Future>(shared: &Shared, pass: Option<Pass>, query: impl FnOnce() -> F) -> F::Output {
+    let mut held = pass.map(|pass| HeldPass { shared, pass, is_finished: false });
     // Boxed, so that a call in the backlog needs no room for it.
     let output = Box::pin(query()).await;
     if let Some(held) = &mut held {
@@ -64,38 +63,32 @@ async fn run<F: Future>(shared: &Shared, turn: Option<Turn>, query: impl FnOnce(
     output
 }
 
-async fn wait_for_turn(shared: &Shared, attempts: u32, until: Instant) -> Option<Turn> {
-    let Shared { query_turns: turns, clock, .. } = shared;
+async fn wait_for_pass(shared: &Shared, attempts: u32, until: Instant) -> Option<Pass> {
+    let Shared { query_backlog: backlog, clock, .. } = shared;
     // Queries need no order, not even those for one key.
     let demand = Demand { key: shared.random.number(), attempts, follows_outage: false };
     let now = clock.now();
-    let ticket = match turns.change(None, |admission| admission.enter(demand, now)) {
-        Ok(turn) => return Some(turn),
+    let ticket = match backlog.change(None, |admission| admission.enter(demand, now)) {
+        Ok(pass) => return Some(pass),
         Err(ticket) => ticket,
     };
-    let backlogged = Backlogged::new(turns, clock, ticket);
+    let backlogged = Backlogged::new(backlog, clock, ticket);
     backlogged.wait(until).await;
-    turns.change(None, |admission| admission.take(ticket))
+    backlog.change(None, |admission| admission.take(ticket))
 }
 
-/// Returns its turn when it is dropped.
-struct HeldTurn<'a> {
+/// Returns its pass when it is dropped.
+struct HeldPass<'a> {
     shared: &'a Shared,
-    turn: Turn,
+    pass: Pass,
     is_finished: bool,
 }
 
-impl Drop for HeldTurn<'_> {
+impl Drop for HeldPass<'_> {
     fn drop(&mut self) {
-        // A query's own duration says little about the load: it may have several rounds, and waits for a slow minority.
         let delay = self.shared.quorum_delay();
-        let used = match delay {
-            _ if self.is_finished && !self.shared.has_usable(self.shared.quorum) => Use::Unserved,
-            Some(delay) if self.is_finished => Use::Answered(delay.latest),
-            Some(_) => Use::Wasted,
-            None => Use::Other,
-        };
+        let used = if self.is_finished { Use::Served } else { Use::Wasted };
         let now = self.shared.clock.now();
-        self.shared.query_turns.change(None, |admission| admission.finish(self.turn, used, delay, now));
+        self.shared.query_backlog.change(None, |admission| admission.finish(self.pass, used, delay, now));
     }
 }

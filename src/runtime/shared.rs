@@ -4,7 +4,6 @@
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use smallvec::SmallVec;
 use tokio::sync::watch;
@@ -12,21 +11,21 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock::Clock;
 use crate::config::Config;
-use crate::node::{Node, State};
+use crate::node::{Node, Outgoing, State};
+use crate::protocol::admission::shedding::Traffic;
 use crate::protocol::delay::Delay;
 use crate::protocol::fencing;
 use crate::protocol::holder_view::HolderView;
 use crate::protocol::in_doubt::CleanupCounts;
-use crate::protocol::message::{Holder, HolderValue, Key, Owner};
+use crate::protocol::message::{ConnectionId, Holder, HolderValue, Key, NotSent, Owner};
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::request::NodeStates;
 use crate::protocol::restart::RestartDelay;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::wait_queue::rank::{self, QueueNodes, Ranks};
-use crate::protocol::wait_queue::slow_nodes;
 use crate::protocol::wait_strategy::Availability;
-use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Turns, Wakeups};
+use crate::registry::{Backlog, CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::executor::Executor;
 use crate::runtime::leftovers::Leftovers;
 use crate::runtime::loss::{Lost, Watched};
@@ -81,8 +80,8 @@ pub(crate) struct Shared {
     pub(crate) cleanups: Arc<CleanupChannel>,
     pub(crate) balance: watch::Receiver<CleanupCounts>,
     /// The admission of attempts, and that of [queries](super::query).
-    pub(crate) turns: Arc<Turns>,
-    pub(crate) query_turns: Arc<Turns>,
+    pub(crate) backlog: Arc<Backlog>,
+    pub(crate) query_backlog: Arc<Backlog>,
     pub(crate) wakeups: Arc<Wakeups>,
     pub(crate) contended_keys: Arc<ContendedKeys>,
     pub(crate) node_table: Arc<NodeTable>,
@@ -118,13 +117,26 @@ impl Shared {
         if !self.quorum.is_reached_by(nodes) {
             nodes = nodes | self.quorum.all().filter(|node| self.is_suspect(*node)).collect();
         }
-        let of_quorum = |round_trip: fn(Delay) -> Duration| {
-            let mut trips: SmallVec<[_; 8]> = nodes
-                .filter_map(|node| Some((round_trip(self.nodes.get(node.index())?.delay()?), node)))
-                .collect();
-            self.quorum.reached_at_in_place(NodeSet::EMPTY, &mut trips)
-        };
-        Some(Delay { latest: of_quorum(|delay| delay.latest)?, shortest: of_quorum(|delay| delay.shortest)? })
+        Delay::of_quorum(self.quorum, nodes, |node| self.delay(node))
+    }
+
+    /// `None` before the node's first reply.
+    pub(crate) fn delay(&self, node: NodeId) -> Option<Delay> {
+        self.nodes.get(node.index())?.delay()
+    }
+
+    /// Hands a call to a node, unless that node is spared such traffic.
+    pub(super) fn send(
+        &self,
+        node: NodeId,
+        traffic: Traffic,
+        call: Outgoing,
+    ) -> Result<ConnectionId, NotSent> {
+        let node = self.nodes.get(node.index()).ok_or(NotSent::Closed)?;
+        match node.shed(traffic, || self.quorum_delay()) {
+            Some(reason) => Err(reason),
+            None => node.send(call),
+        }
     }
 
     /// The timeouts of a request that has no TTL of its own.
@@ -146,9 +158,12 @@ impl Shared {
 
     /// Finds the nodes that are much slower than a quorum, for [`Shared::ranks`].
     pub(crate) fn update_slow_nodes(&self) {
-        let round_trip = |node| self.is_usable(node).then(|| self.node_table.round_trip(node));
-        let find = |earlier| slow_nodes::find(self.quorum, earlier, round_trip);
-        self.contended_keys.slow_nodes.update(find, |node| self.nodes.get(node.index())?.name());
+        let is_distant = |delay: Delay| delay.is_distant(|| self.quorum_delay());
+        let slow = self
+            .quorum
+            .all()
+            .filter(|node| self.delay(*node).is_some_and(is_distant) && self.is_usable(*node));
+        self.contended_keys.slow_nodes.update(slow.collect(), |node| self.nodes.get(node.index())?.name());
     }
 
     /// The queue nodes that a lease's release must notify.

@@ -20,7 +20,7 @@ use crate::protocol::in_doubt::CleanupCounts;
 use crate::protocol::message::ClientId;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::RestartDelay;
-use crate::registry::{CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Turns, Wakeups};
+use crate::registry::{Backlog, CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::backlog;
 use crate::runtime::data_loss;
 use crate::runtime::executor::Executor;
@@ -154,10 +154,10 @@ pub(crate) fn start(
     // If the runtime ends, it drops the task and this guard, which cancels `stop_waiting`.
     let alive = stop_waiting.clone().drop_guard();
     tasks.add(overdue::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
-    let turns = Arc::new(Turns::default());
-    tasks.add(backlog::run(turns.clone(), clock.clone(), stop_waiting.clone()));
-    let query_turns = Arc::new(Turns::default());
-    tasks.add(backlog::run(query_turns.clone(), clock.clone(), stop_waiting.clone()));
+    let backlog = Arc::new(Backlog::new(config.max_in_flight));
+    tasks.add(backlog::run(backlog.clone(), clock.clone(), stop_waiting.clone()));
+    let query_backlog = Arc::new(Backlog::new(config.max_in_flight));
+    tasks.add(backlog::run(query_backlog.clone(), clock.clone(), stop_waiting.clone()));
     let (renewal, orders) = Renewal::channel(clock.clone());
     tasks.add(renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
     let watching =
@@ -182,8 +182,8 @@ pub(crate) fn start(
         transferred_until: AtomicU64::new(0),
         cleanups,
         balance: balance_seen,
-        turns,
-        query_turns,
+        backlog,
+        query_backlog,
         wakeups,
         contended_keys,
         node_table,

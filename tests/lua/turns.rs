@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use redquorum::node::store::Store;
-use redquorum::protocol::message::{Auxiliary, ClientId, Key, Operation, Owner, Place, Reply};
+use redquorum::protocol::message::{Auxiliary, ClientId, Key, Operation, Owner, Position, Reply};
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
 use redquorum::protocol::time::Instant;
@@ -93,10 +93,11 @@ fn draw(scene: Scene, random: &mut StdRng) -> Operation {
 
 /// Without the TTLs of keys. Among reservations and offers of the same length, either may be reported.
 fn comparable(mut reply: Reply, scene: Scene) -> Reply {
-    if let Reply::Held(holder) | Reply::Queued(Place { holder: Some(holder), .. }) = &mut reply {
+    if let Reply::Held(holder) | Reply::Queued(Position { holder: Some(holder), .. }) = &mut reply {
         holder.remaining = holder.remaining.filter(|left| *left < HOUR / 2);
     }
-    if let (Reply::Queued(Place { holder: Some(holder), .. }), Scene::MixedSemaphore) = (&mut reply, scene) {
+    if let (Reply::Queued(Position { holder: Some(holder), .. }), Scene::MixedSemaphore) = (&mut reply, scene)
+    {
         holder.value = redquorum::protocol::message::HolderValue::Unnamed;
     }
     reply

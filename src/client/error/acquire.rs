@@ -143,11 +143,16 @@ impl fmt::Display for AcquireError {
                 write!(f, "lock \"{key}\" is held by readers")?;
             }
             Self::Held { key, .. } => write!(f, "lock \"{key}\" is held by another")?,
-            Self::NoQuorum { key, report } if report.is_overload => write!(
-                f,
-                "lock \"{key}\" was not requested in time, because this client is overloaded: it is asked for more locks \
-                 than this process or its nodes can serve"
-            )?,
+            Self::NoQuorum { key, report } if report.is_overload => {
+                write!(
+                    f,
+                    "lock \"{key}\" was not requested in time, because this client is overloaded: it is asked for more \
+                     locks than this process or its nodes can serve"
+                )?;
+                if let Some(delay) = report.quorum_delay {
+                    write!(f, ", and the nodes now take {delay:.1?} to reply")?;
+                }
+            }
             Self::NoQuorum { key, report } if report.unconnected().is_some() => {
                 let nodes = report.nodes().len();
                 let needed = report.needed();
@@ -354,6 +359,9 @@ impl AcquireError {
     fn of_failure(failed: &Failed, key: Key, params: &Params, shared: &Shared) -> Self {
         let mut report = Report::new(&failed.round, &shared.nodes);
         report.is_overload = failed.is_overload();
+        if report.is_overload {
+            report.quorum_delay = shared.quorum_delay().map(|delay| delay.latest);
+        }
         let report = report.with_hint(super::hint::of(failed, params, shared));
         match failed.failure {
             Failure::Contended => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::history::JobRun;
 use crate::client::error::{AcquireError, Error, InvalidRequest, NodeTroubles, WithLockError};
 use crate::client::guards::impl_guard;
+use crate::client::target::Kind;
 use crate::client::with_lock::{finish, watched};
 use crate::client::{LockGuard, LockRequest, job_retries};
 use crate::protocol::fencing::{FencingToken, Retention};
@@ -369,6 +370,9 @@ impl OnceRequest {
     /// The lock; `None` if another client has it. Outages and split votes are waited out, as in any acquire.
     async fn unless_held(&self, wait: Wait) -> Result<Option<LockGuard>, AcquireError> {
         let LockRequest { redlock, mut target, .. } = self.lock.clone().keep_alive();
+        if let Kind::Plain = target.kind {
+            target.kind = Kind::Job;
+        }
         let stands_by = self.stands_by || target.options.wait.is_some();
         target.options.wait = Some(if stands_by { wait } else { Wait::No });
         match job_retries::acquire(&redlock, target, wait).await {

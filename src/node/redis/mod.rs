@@ -135,7 +135,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
 }
 
 /// Resolves when a connection is no longer needed. If `calls_wait`, the last releases of a dropped client get
-/// [`LINGER`] to reach the node. Otherwise this refuses the calls that were admitted before the node went down.
+/// [`LINGER`] to reach the node. Otherwise this refuses the calls that were accepted before the node went down.
 async fn until_client_is_gone(
     inbox: &mut Inbox,
     calls_wait: bool,

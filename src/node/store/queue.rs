@@ -5,7 +5,7 @@ mod turns;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Store, StoredValue, millis};
-use crate::protocol::message::{ClientId, GATE_SUFFIX, Holder, Key, Owner, Place, Reply};
+use crate::protocol::message::{ClientId, GATE_SUFFIX, Holder, Key, Owner, Position, Reply};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::{QUEUE_TTL, SILENT_AFTER};
@@ -224,12 +224,12 @@ impl WaitQueue {
     }
 
     /// An entry's position in the queue. The caller fills in the holder.
-    fn place(&self, member: Member, entered: bool, now: Instant) -> Place {
+    fn position(&self, member: Member, entered: bool, now: Instant) -> Position {
         let score = self.scores.get(&member).copied().unwrap_or_default();
         let mut earlier = self.order.range(..(score, member));
         let before = earlier.clone().count() as u32;
         let ahead = earlier.next_back().map(|(_, (owner, _))| *owner);
-        Place { before, ahead, score, entered, time: millis(now), holder: None, unfinished: false }
+        Position { before, ahead, score, entered, time: millis(now), holder: None, unfinished: false }
     }
 
     fn is_empty(&self) -> bool {
@@ -280,9 +280,10 @@ impl Store {
                 Turn::Unfinished => unfinished = true,
             }
         }
-        let place = Place { holder: self.holder(key, now), unfinished, ..queue.place(member, entered, now) };
+        let position =
+            Position { holder: self.holder(key, now), unfinished, ..queue.position(member, entered, now) };
         self.store_queue(key, queue);
-        Reply::Queued(place)
+        Reply::Queued(position)
     }
 
     /// Reserves the free key for the first live waiter, and wakes it. If that waiter is `asking`, the one whose poll is
@@ -563,8 +564,10 @@ mod tests {
     fn release_hands_the_key_to_the_longest_waiter() {
         let mut store = held();
         for (later, who) in [3, 1, 2].into_iter().enumerate() {
-            let Reply::Queued(place) = queue(&mut store, who, who, at(1)) else { panic!("not in the queue") };
-            assert_eq!(place.score, 100_001_000 + later as u64, "the microsecond in which it came");
+            let Reply::Queued(position) = queue(&mut store, who, who, at(1)) else {
+                panic!("not in the queue")
+            };
+            assert_eq!(position.score, 100_001_000 + later as u64, "the microsecond in which it came");
         }
 
         assert_eq!(release(&mut store, 99, 9, at(2)), Reply::HandedOver);
@@ -608,17 +611,17 @@ mod tests {
     fn a_client_that_lets_a_reservation_expire_loses_its_other_queue_entries() {
         let mut store = held();
         queue(&mut store, 10, 5, at(1));
-        let Reply::Queued(place) = queue(&mut store, 11, 5, at(1)) else { panic!("not in the queue") };
+        let Reply::Queued(position) = queue(&mut store, 11, 5, at(1)) else { panic!("not in the queue") };
         queue(&mut store, 1, 1, at(1));
         release(&mut store, 99, 9, at(2));
         assert_eq!(holder(&mut store, at(2)), Some(HolderValue::Owner(owner(10))));
 
         assert_eq!(queue(&mut store, 1, 1, at(2 + HAND_OVER + 1)), Reply::Reserved, "client 5 hangs");
-        let request = PollRequest { score: Some(place.score), ..plain_request(11, 5) };
+        let request = PollRequest { score: Some(position.score), ..plain_request(11, 5) };
         let Reply::Queued(back) = store.queue(&Key::new(*b"k"), &request, at(600)) else {
             panic!("not back")
         };
-        assert!(back.entered && back.score == place.score);
+        assert!(back.entered && back.score == position.score);
     }
 
     #[test]
@@ -680,7 +683,7 @@ mod tests {
         assert_eq!(release(&mut store, 99, 9, at(1)), Reply::Granted);
         assert!(matches!(
             queue(&mut store, 2, 2, at(2)),
-            Reply::Queued(Place { before: 1, holder: None, .. })
+            Reply::Queued(Position { before: 1, holder: None, .. })
         ));
         assert_eq!(queue(&mut store, 1, 1, at(2)), Reply::Reserved);
     }

@@ -1,14 +1,14 @@
 //! Admission control: which of a client's requests may make an attempt now.
 //!
 //! Without it, each node would reject calls by itself, so that attempts reach a minority and must be undone, and every
-//! failure would add a retry. Instead, a request needs a [`Turn`] for its attempt, and sleeps in the *backlog* until it has
-//! one. It returns the turn when the attempt is decided or it enters a key's queue. Extensions, releases, cleanups and the
+//! failure would add a retry. Instead, a request needs a [`Pass`] for its attempt, and sleeps in the *backlog* until it has
+//! one. It returns the pass when the attempt is decided or it enters a key's queue. Extensions, releases, cleanups and the
 //! claims of queued waiters need none.
 //!
-//! Nothing here affects safety, since a lease starts only after its turn.
+//! Nothing here affects safety, since a lease starts only after its pass.
 
 mod limit;
-mod proven_rate;
+pub mod shedding;
 #[cfg(test)]
 mod tests;
 mod tickets;
@@ -16,14 +16,14 @@ mod tickets;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use self::limit::Limit;
+use self::limit::{Ended, Limit};
 pub use self::limit::{MAX_ATTEMPTS, MIN_ATTEMPTS};
 use self::tickets::{Entry, State, Tickets};
 pub use self::tickets::{IDLE_CAPACITY, Ticket};
-use crate::protocol::delay::{Delay, QUEUEING_ALLOWANCE};
+use crate::protocol::delay::{Delay, SLOW_MARGIN};
 use crate::protocol::time::Instant;
 
-/// Time is divided into periods of this length, or of a longer round trip up to a second. A turn that is not returned
+/// Time is divided into periods of this length, or of a longer round trip up to a second. A pass that is not returned
 /// lapses at the end of the next period, so that futures which are no longer polled cannot block the client.
 pub const PERIOD: Duration = Duration::from_millis(250);
 const MAX_PERIOD: Duration = Duration::from_secs(1);
@@ -32,18 +32,18 @@ const MAX_PERIOD: Duration = Duration::from_secs(1);
 const RETRIES_PER_PERIOD: u32 = 128;
 
 /// Once the oldest request has waited this long, the client is *overloaded* and serves the newest first. Otherwise each
-/// turn would go to a request whose caller is about to give up (Maurer, "Fail at Scale", 2015).
+/// pass would go to a request whose caller is about to give up (Maurer, "Fail at Scale", 2015).
 pub const OVERLOADED_AFTER: Duration = Duration::from_millis(100);
 
-/// Even then, one turn in this many goes to the oldest request, so that none starves.
-const TURNS_PER_OLDEST: u32 = 64;
+/// Even then, one pass in this many goes to the oldest request, so that none starves.
+const PASSES_PER_OLDEST: u32 = 64;
 
-/// What a request needs a turn for.
+/// What a request needs a pass for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Demand {
     /// A hash of its first key. The requests for one key are admitted in order.
     pub key: u64,
-    /// How many keys it tries at once.
+    /// Its cost, in attempts for one key.
     pub attempts: u32,
     /// Whether its last attempt failed because too few nodes replied or could vote.
     pub follows_outage: bool,
@@ -51,7 +51,7 @@ pub struct Demand {
 
 /// The permission to make an attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Turn {
+pub struct Pass {
     period: u64,
     attempts: u32,
     /// The attempts that were in flight before it.
@@ -60,22 +60,20 @@ pub struct Turn {
     has_overtaken: bool,
 }
 
-/// What a request did with its turn.
+/// What a request did with its pass.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Use {
-    /// A quorum decided its attempt after this time.
-    Answered(Duration),
+    /// A quorum decided its attempt.
+    Served,
     /// It found that the outage is over, and entered a queue.
     Recovered,
     /// Its attempt timed out, or its caller left.
     Wasted,
-    /// It ended while too few nodes took requests.
-    Unserved,
     /// Anything else, which says nothing about the load.
     Other,
 }
 
-/// One client's turns and backlog. The backlog is bounded by the open requests.
+/// One client's passes and backlog. The backlog is bounded by the open requests.
 ///
 /// # Contract
 ///
@@ -90,11 +88,11 @@ pub struct Admission {
     /// The attempts in flight that were admitted in this period, and in the one before.
     in_flight: u32,
     earlier_in_flight: u32,
-    /// The turns that were returned before their replies, and until when each still counts as in flight. If they were free
+    /// The passes that were returned before their replies, and until when each still counts as in flight. If they were free
     /// at once, callers that cancel could flood the nodes.
-    unanswered: VecDeque<(Instant, Turn)>,
+    unanswered: VecDeque<(Instant, Pass)>,
     tickets: Tickets,
-    /// How many turns may still go to the newest request before the oldest gets one.
+    /// How many passes may still go to the newest request before the oldest gets one.
     overtakes_left: u32,
     retries_per_period: u32,
     retries_left: u32,
@@ -103,8 +101,15 @@ pub struct Admission {
 
 impl Default for Admission {
     fn default() -> Self {
+        Self::new(None)
+    }
+}
+
+impl Admission {
+    /// A `fixed_limit` on the attempts in flight replaces the adaptive one.
+    pub fn new(fixed_limit: Option<u32>) -> Self {
         Self {
-            limit: Limit::default(),
+            limit: Limit::new(fixed_limit),
             period: 0,
             period_began: Instant::default(),
             period_length: PERIOD,
@@ -118,83 +123,70 @@ impl Default for Admission {
             to_wake: VecDeque::new(),
         }
     }
-}
 
-impl Admission {
     /// For tests with few requests: at most `limit` attempts in flight, and as many retries in a period.
     pub fn with_limit(limit: u32) -> Self {
-        Self {
-            limit: Limit::new(1, limit),
-            retries_per_period: limit,
-            retries_left: limit,
-            ..Self::default()
-        }
+        Self { retries_per_period: limit, retries_left: limit, ..Self::new(Some(limit)) }
     }
 
-    /// Returns a turn, or else the ticket with which the request waits for one.
-    pub fn enter(&mut self, demand: Demand, now: Instant) -> Result<Turn, Ticket> {
+    /// Returns a pass, or else the ticket with which the request waits for one.
+    pub fn enter(&mut self, demand: Demand, now: Instant) -> Result<Pass, Ticket> {
         self.handle_timeout(now);
         let is_deferred = demand.follows_outage && self.retries_left == 0;
         if demand.follows_outage && !is_deferred {
             self.retries_left -= 1;
         }
         if !is_deferred && self.has_room() {
-            return Ok(self.turn(demand));
+            return Ok(self.pass(demand));
         }
         let state = if is_deferred { State::Deferred } else { State::Waiting { since: now } };
         Err(self.tickets.add(demand, state))
     }
 
-    /// The ticket's turn, once it has come.
-    pub fn take(&mut self, ticket: Ticket) -> Option<Turn> {
-        let State::Admitted(turn) = self.tickets.get(ticket)?.state else { return None };
+    /// The ticket's pass, once it has come.
+    pub fn take(&mut self, ticket: Ticket) -> Option<Pass> {
+        let State::Admitted(pass) = self.tickets.get(ticket)?.state else { return None };
         self.tickets.remove(ticket);
-        Some(turn)
+        Some(pass)
     }
 
     pub fn is_admitted(&self, ticket: Ticket) -> bool {
         matches!(self.tickets.get(ticket), Some(Entry { state: State::Admitted(_), .. }))
     }
 
-    /// Gives up a ticket, and its turn if that has come.
+    /// Gives up a ticket, and its pass if that has come.
     pub fn leave(&mut self, ticket: Ticket, now: Instant) {
-        if let Some(State::Admitted(turn)) = self.tickets.remove(ticket) {
-            self.free(turn);
+        if let Some(State::Admitted(pass)) = self.tickets.remove(ticket) {
+            self.free(pass);
             self.handle_timeout(now);
         }
     }
 
-    /// Returns a turn. `delay` is `None` while no quorum replies.
-    pub fn finish(&mut self, turn: Turn, used: Use, delay: Option<Delay>, now: Instant) {
-        // The first turns of a burst began alone, but the delay is that of the whole burst.
-        let load = turn.load.max(self.load().saturating_sub(turn.attempts));
-        match delay {
-            // Silent nodes still show their last delay, and such turns end at any rate.
-            Some(delay) if used == Use::Unserved && !delay.is_congested() => {}
-            Some(delay) => {
-                self.limit.handle_turn(Turn { load, ..turn }, used, delay, self.is_overloaded(now), now)
-            }
-            None => self.limit.handle_turn_without_quorum(now),
+    /// Returns a pass. `delay` is `None` while no quorum replies.
+    pub fn finish(&mut self, pass: Pass, used: Use, delay: Option<Delay>, now: Instant) {
+        // The first passes of a burst began alone, but the delay is that of the whole burst.
+        let in_flight = (pass.load + pass.attempts).max(self.load());
+        if let Some(delay) = delay {
+            let ended = Ended { attempts: pass.attempts, used, in_flight, has_backlog: self.backlog() > 0 };
+            self.limit.handle_end(ended, delay, now);
         }
         self.period_length = delay.map_or(PERIOD, |delay| delay.latest.clamp(PERIOD, MAX_PERIOD));
         match used {
-            Use::Answered(_) => self.free(turn),
+            Use::Served => self.free(pass),
             Use::Wasted => {
-                if turn.has_overtaken {
+                if pass.has_overtaken {
                     // The newest callers leave too soon, while the oldest has shown that it waits.
                     self.overtakes_left = 0;
                 }
-                self.free_after(delay, turn, now);
+                self.free_after(delay, pass, now);
             }
             // Entering a queue adds to the congestion too.
-            Use::Recovered | Use::Unserved | Use::Other
-                if delay.is_some() && self.limit.has_seen_congestion(now) =>
-            {
-                self.free_after(delay, turn, now)
+            Use::Recovered | Use::Other if delay.is_some() && self.limit.has_seen_congestion(now) => {
+                self.free_after(delay, pass, now)
             }
-            Use::Recovered | Use::Unserved | Use::Other => self.free(turn),
+            Use::Recovered | Use::Other => self.free(pass),
         }
-        if matches!(used, Use::Answered(_) | Use::Recovered) {
+        if matches!(used, Use::Served | Use::Recovered) {
             while let Some(retry) = self.tickets.oldest_deferred() {
                 self.tickets.set_state(retry.ticket, State::Waiting { since: now });
             }
@@ -220,11 +212,11 @@ impl Admission {
                 self.tickets.set_state(retry.ticket, State::Waiting { since: now });
             }
         }
-        while let Some(&(until, turn)) = self.unanswered.front()
+        while let Some(&(until, pass)) = self.unanswered.front()
             && until <= now
         {
             self.unanswered.pop_front();
-            self.free(turn);
+            self.free(pass);
         }
         while self.has_room() {
             let has_overtaken = self.overtakes_left > 0 && self.is_overloaded(now);
@@ -232,27 +224,26 @@ impl Admission {
                 if has_overtaken { self.tickets.newest_waiting() } else { self.tickets.oldest_waiting() };
             let next = chosen.and_then(|chosen| self.tickets.yield_to_first_for_key(chosen));
             let Some(Entry { ticket, demand, .. }) = next else { break };
-            let turn = Turn { has_overtaken, ..self.turn(demand) };
-            self.overtakes_left = if has_overtaken { self.overtakes_left - 1 } else { TURNS_PER_OLDEST - 1 };
-            self.tickets.set_state(ticket, State::Admitted(turn));
+            let pass = Pass { has_overtaken, ..self.pass(demand) };
+            self.overtakes_left = if has_overtaken { self.overtakes_left - 1 } else { PASSES_PER_OLDEST - 1 };
+            self.tickets.set_state(ticket, State::Admitted(pass));
             self.to_wake.push_back(ticket);
         }
     }
 
-    /// When a turn can next become free by itself, if any request waits.
+    /// When a pass can next become free by itself, if any request waits.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let end = self.period_began.after(self.period_length);
         let answered = self.unanswered.front().map_or(end, |(until, _)| *until);
-        let due = end.min(answered).min(self.limit.paused_until.unwrap_or(end));
-        (self.backlog() > 0 || self.tickets.oldest_deferred().is_some()).then_some(due)
+        (self.backlog() > 0 || self.tickets.oldest_deferred().is_some()).then_some(end.min(answered))
     }
 
-    /// The next ticket whose turn has come.
+    /// The next ticket whose pass has come.
     pub fn poll_admitted(&mut self) -> Option<Ticket> {
         self.to_wake.pop_front()
     }
 
-    /// The requests that wait for a turn, other than those that wait for the end of an outage.
+    /// The requests that wait for a pass, other than those that wait for the end of an outage.
     pub fn backlog(&self) -> usize {
         self.tickets.waiting_count()
     }
@@ -262,8 +253,8 @@ impl Admission {
         self.limit.has_seen_congestion(now)
     }
 
-    /// Whether a turn that was returned before its replies still counts as in flight.
-    pub fn has_unanswered_turns(&self) -> bool {
+    /// Whether a pass that was returned before its replies still counts as in flight.
+    pub fn has_unanswered_passes(&self) -> bool {
         !self.unanswered.is_empty()
     }
 
@@ -286,24 +277,24 @@ impl Admission {
         self.load() < self.limit()
     }
 
-    fn turn(&mut self, demand: Demand) -> Turn {
-        let turn =
-            Turn { period: self.period, attempts: demand.attempts, load: self.load(), has_overtaken: false };
+    fn pass(&mut self, demand: Demand) -> Pass {
+        let pass =
+            Pass { period: self.period, attempts: demand.attempts, load: self.load(), has_overtaken: false };
         self.in_flight += demand.attempts;
-        turn
+        pass
     }
 
-    fn free_after(&mut self, delay: Option<Delay>, turn: Turn, now: Instant) {
+    fn free_after(&mut self, delay: Option<Delay>, pass: Pass, now: Instant) {
         let round_trip = delay.map_or(Duration::ZERO, |delay| delay.latest.min(MAX_PERIOD));
-        self.unanswered.push_back((now.after(round_trip + QUEUEING_ALLOWANCE), turn));
+        self.unanswered.push_back((now.after(round_trip + SLOW_MARGIN), pass));
     }
 
-    /// Ends a turn, unless it has lapsed.
-    fn free(&mut self, turn: Turn) {
-        if turn.period == self.period {
-            self.in_flight = self.in_flight.saturating_sub(turn.attempts);
-        } else if turn.period + 1 == self.period {
-            self.earlier_in_flight = self.earlier_in_flight.saturating_sub(turn.attempts);
+    /// Ends a pass, unless it has lapsed.
+    fn free(&mut self, pass: Pass) {
+        if pass.period == self.period {
+            self.in_flight = self.in_flight.saturating_sub(pass.attempts);
+        } else if pass.period + 1 == self.period {
+            self.earlier_in_flight = self.earlier_in_flight.saturating_sub(pass.attempts);
         }
     }
 }

@@ -8,16 +8,16 @@ fn demand(key: u64) -> Demand {
     Demand { key, attempts: 1, follows_outage: false }
 }
 
-/// The order in which requests for these keys, which arrive at time 0, get the only turn at `now`.
+/// The order in which requests for these keys, which arrive at time 0, get the only pass at `now`.
 fn order(keys: &[u64], now: Instant) -> Vec<usize> {
     let mut admission = Admission::with_limit(1);
-    let mut turn = admission.enter(demand(u64::MAX), at(0)).unwrap();
+    let mut pass = admission.enter(demand(u64::MAX), at(0)).unwrap();
     let tickets: Vec<_> = keys.iter().map(|key| admission.enter(demand(*key), at(0)).unwrap_err()).collect();
     let next = |_| {
-        admission.finish(turn, Use::Other, None, now);
+        admission.finish(pass, Use::Other, None, now);
         let ticket = admission.poll_admitted().unwrap();
         assert_eq!(admission.poll_admitted(), None);
-        turn = admission.take(ticket).unwrap();
+        pass = admission.take(ticket).unwrap();
         tickets.iter().position(|other| *other == ticket).unwrap()
     };
     keys.iter().map(next).collect()
@@ -82,7 +82,7 @@ fn the_linked_lists_agree_with_a_plain_one() {
 }
 
 #[test]
-fn a_turn_that_is_not_returned_lapses() {
+fn a_pass_that_is_not_returned_lapses() {
     let mut admission = Admission::with_limit(1);
     let leaked = admission.enter(demand(0), at(0)).unwrap();
     let ticket = admission.enter(demand(1), at(0)).unwrap_err();
@@ -93,27 +93,27 @@ fn a_turn_that_is_not_returned_lapses() {
     assert!(admission.take(ticket).is_some() && admission.poll_timeout().is_none());
 
     admission.finish(leaked, Use::Other, None, at(501));
-    assert!(admission.enter(demand(2), at(501)).is_err(), "a lapsed turn frees no second one");
+    assert!(admission.enter(demand(2), at(501)).is_err(), "a lapsed pass frees no second one");
 }
 
 #[test]
-fn a_wasted_attempt_keeps_its_turn_while_the_nodes_undo_it() {
+fn a_wasted_attempt_keeps_its_pass_while_the_nodes_undo_it() {
     let mut admission = Admission::with_limit(1);
-    let turn = admission.enter(demand(0), at(0)).unwrap();
-    admission.finish(turn, Use::Wasted, Some(Delay { latest: ms(40), shortest: ms(1) }), at(1));
-    let ticket = admission.enter(demand(1), at(65)).unwrap_err();
-    assert_eq!(admission.poll_timeout(), Some(at(66)));
+    let pass = admission.enter(demand(0), at(0)).unwrap();
+    admission.finish(pass, Use::Wasted, Some(Delay { latest: ms(40), shortest: ms(1) }), at(1));
+    let ticket = admission.enter(demand(1), at(55)).unwrap_err();
+    assert_eq!(admission.poll_timeout(), Some(at(56)));
 
-    admission.handle_timeout(at(66));
-    assert!(admission.is_admitted(ticket) && !admission.has_unanswered_turns());
+    admission.handle_timeout(at(56));
+    assert!(admission.is_admitted(ticket) && !admission.has_unanswered_passes());
 }
 
 #[test]
-fn a_request_that_leaves_passes_its_turn_on() {
+fn a_request_that_leaves_passes_its_pass_on() {
     let mut admission = Admission::with_limit(1);
-    let turn = admission.enter(demand(0), at(0)).unwrap();
+    let pass = admission.enter(demand(0), at(0)).unwrap();
     let [first, second, third] = [1, 2, 3].map(|key| admission.enter(demand(key), at(0)).unwrap_err());
-    admission.finish(turn, Use::Other, None, at(1));
+    admission.finish(pass, Use::Other, None, at(1));
     admission.leave(second, at(1));
     admission.leave(first, at(1));
     assert!(admission.is_admitted(third) && admission.backlog() == 0);
@@ -126,7 +126,7 @@ fn retries_in_an_outage_are_rationed_until_a_quorum_answers() {
     let mut deferred = 0;
     for _ in 0..500 {
         match admission.enter(retry, at(0)) {
-            Ok(turn) => admission.finish(turn, Use::Other, None, at(0)),
+            Ok(pass) => admission.finish(pass, Use::Other, None, at(0)),
             Err(_) => deferred += 1,
         }
     }
@@ -135,66 +135,75 @@ fn retries_in_an_outage_are_rationed_until_a_quorum_answers() {
     admission.handle_timeout(at(250));
     assert_eq!(std::iter::from_fn(|| admission.poll_admitted()).count(), 128);
     let first_attempt = admission.enter(demand(1), at(251)).unwrap();
-    admission.finish(first_attempt, Use::Answered(ms(1)), None, at(252));
+    admission.finish(first_attempt, Use::Served, None, at(252));
     assert_eq!(std::iter::from_fn(|| admission.poll_admitted()).count(), 500 - 256);
 }
 
-#[test]
-fn congestion_lowers_the_limit_in_proportion_and_only_for_a_while() {
-    let mut admission = Admission::default();
-    let turns: Vec<_> = (0..401).map(|key| admission.enter(demand(key), at(0)).unwrap()).collect();
-    let mut finish = |turn: usize, latest| {
-        let delay = Delay { latest: ms(latest), shortest: ms(100) };
-        admission.finish(turns[turn], Use::Answered(ms(100)), Some(delay), at(200));
-        admission.limit()
-    };
-    assert_eq!([finish(0, 100), finish(1, 500), finish(2, 100_000)], [512, 100, 1]);
-    assert_eq!([3, 4, 5, 6].map(|turn| finish(turn, 100)), [1, 2, 2, 3]);
-
-    admission.handle_timeout(at(10_000));
-    assert_eq!(admission.limit(), 3, "a silence may be an outage");
-    admission.handle_timeout(at(60_000));
-    assert_eq!(admission.limit(), 512);
+/// Ends one attempt beside so many others, on nodes whose shortest delay is 100 ms.
+fn end(limit: &mut Limit, used: Use, in_flight: u32, has_backlog: bool, latest: u64, now: u64) -> u32 {
+    let ended = Ended { attempts: 1, used, in_flight, has_backlog };
+    limit.handle_end(ended, Delay { latest: ms(latest), shortest: ms(100) }, at(now));
+    limit.handle_timeout(at(now));
+    limit.get()
 }
 
 #[test]
-fn the_limit_starts_low_after_an_outage_but_not_in_a_new_client() {
-    let mut admission = Admission::default();
-    let mut finish = |used, delay| {
-        let turn = admission.enter(demand(0), at(0)).unwrap();
-        admission.finish(turn, used, delay, at(0));
-        admission.limit()
-    };
-    assert_eq!(finish(Use::Other, None), 512);
-    assert_eq!(finish(Use::Answered(ms(1)), Some(Delay { latest: ms(1), shortest: ms(1) })), 512);
-    assert_eq!(finish(Use::Other, None), 4);
-}
+fn congestion_cuts_the_window_in_proportion_and_only_for_a_while() {
+    let mut limit = Limit::new(None);
+    let limits = [100, 500, 100_000].map(|latest| end(&mut limit, Use::Served, 400, false, latest, 0));
+    assert_eq!(limits, [512, 100, MIN_ATTEMPTS]);
 
-/// Ends a turn beside so many others.
-fn end_turn(limit: &mut Limit, load: u32, used: Use, delay: Delay) {
-    limit.handle_turn(Turn { period: 0, attempts: 1, load, has_overtaken: false }, used, delay, true, at(0));
-}
-
-/// Runs a saturated client for twenty round trips, on nodes at this distance that serve `per_second` attempts.
-fn saturate(limit: &mut Limit, shortest: Duration, per_second: u32) {
-    end_turn(limit, 0, Use::Answered(shortest), Delay { latest: shortest, shortest });
-    for _ in 0..20 {
-        let load = limit.get();
-        let latest = shortest.max(Duration::from_secs(1) * load / per_second);
-        (0..load).for_each(|_| end_turn(limit, load - 1, Use::Answered(latest), Delay { latest, shortest }));
-    }
-}
-
-#[test]
-fn the_limit_fills_a_long_round_trip_and_keeps_a_saturated_node_quick() {
-    let mut limit = Limit::default();
-    saturate(&mut limit, ms(1), 2_000);
-    assert!((MIN_ATTEMPTS..100).contains(&limit.get()), "{limit:?}");
-
-    saturate(&mut limit, ms(100), 1_000_000);
-    assert_eq!(limit.get(), MAX_ATTEMPTS);
-
-    (0..MAX_ATTEMPTS)
-        .for_each(|_| end_turn(&mut limit, 0, Use::Wasted, Delay { latest: ms(100), shortest: ms(100) }));
+    limit.handle_timeout(at(1_999));
     assert_eq!(limit.get(), MIN_ATTEMPTS);
+    limit.handle_timeout(at(2_000));
+    assert_eq!(limit.get(), 512);
+}
+
+#[test]
+fn the_window_grows_to_fill_a_long_round_trip() {
+    let mut limit = Limit::new(None);
+    let last = (0..4_000).map(|_| end(&mut limit, Use::Served, 512, true, 100, 0)).last();
+    assert_eq!(last, Some(MAX_ATTEMPTS));
+}
+
+#[test]
+fn a_slow_spell_leaves_a_client_its_usual_load_until_that_does_harm() {
+    let mut limit = Limit::new(None);
+    (1..=1_000).for_each(|now| _ = end(&mut limit, Use::Served, 100, false, 100, now));
+
+    assert_eq!(end(&mut limit, Use::Served, 100, false, 900, 1_001), 1_000);
+    assert_eq!(end(&mut limit, Use::Served, 900, false, 900, 2_002), 1_000);
+    assert_eq!(end(&mut limit, Use::Wasted, 900, true, 900, 2_003), 998);
+    assert_eq!(end(&mut limit, Use::Served, 900, true, 1_100, 2_004), 62);
+}
+
+#[test]
+fn harm_lowers_the_minimum_down_to_one_attempt() {
+    let mut limit = Limit::new(None);
+    let limits = [40, 40, 3, 2, 1].map(|in_flight| end(&mut limit, Use::Wasted, in_flight, true, 900, 0));
+    assert_eq!(limits, [39, 38, 2, 1, 1]);
+}
+
+#[test]
+fn without_a_backlog_the_minimum_falls_only_if_most_attempts_are_wasted() {
+    let mut limit = Limit::new(None);
+    let uses = [Use::Wasted, Use::Served, Use::Wasted, Use::Wasted, Use::Served];
+    assert_eq!(uses.map(|used| end(&mut limit, used, 3, false, 900, 0)), [63, 64, 63, 62, 63]);
+}
+
+#[test]
+fn a_fixed_limit_ignores_the_delay() {
+    let mut limit = Limit::new(Some(100));
+    assert_eq!(end(&mut limit, Use::Wasted, 100, true, 5_000, 0), 100);
+}
+
+#[test]
+fn a_lagging_node_is_spared_new_work_unless_it_is_almost_idle() {
+    use super::shedding::{InFlight, Traffic};
+    let delay = |latest| Delay { latest: ms(latest), shortest: ms(1) };
+    let shed = |calls, traffic| {
+        InFlight { calls, polls: 0, poll_window: 16 }.shed(traffic, delay(500), || Some(delay(1))).is_some()
+    };
+    assert!(shed(17, Traffic::NewWork) && !shed(16, Traffic::NewWork));
+    assert!(!shed(17, Traffic::Essential) && !shed(17, Traffic::Poll));
 }

@@ -6,13 +6,13 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry as MapEntry;
 
-use super::{Demand, Turn};
+use super::{Demand, Pass};
 use crate::protocol::time::Instant;
 
 /// The entries that an empty table keeps room for. The rest of a burst's memory is freed.
 pub const IDLE_CAPACITY: usize = 1_024;
 
-/// Identifies a request that waits for a turn.
+/// Identifies a request that waits for a pass.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Ticket {
     /// Tells it from earlier tickets with the same slot.
@@ -33,8 +33,8 @@ pub(super) enum State {
     Deferred,
     /// In the backlog.
     Waiting { since: Instant },
-    /// Its turn has come, and it has not taken it yet.
-    Admitted(Turn),
+    /// Its pass has come, and it has not taken it yet.
+    Admitted(Pass),
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -184,7 +184,7 @@ impl CleanupQueue {
         node.due.insert((due, id));
     }
 
-    /// The node is [congested](crate::protocol::delay::Delay::is_congested), so retries would delay its renewals.
+    /// The node is [congested](crate::protocol::delay::Load::Congested), so retries would delay its renewals.
     pub fn handle_congestion(&mut self, node: NodeId) {
         if let Some(cleanups) = self.nodes.get_mut(&node) {
             cleanups.slow_down();

@@ -24,6 +24,7 @@ mod transfer;
 use std::fmt;
 use std::time::Duration;
 
+use crate::protocol::admission::shedding::Traffic;
 use crate::protocol::answer::{Answer, DeferrableGrants};
 use crate::protocol::fencing::{Carry, Fence, Fencing};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
@@ -320,7 +321,7 @@ impl Lease {
         options: Options,
         now: Instant,
     ) -> Self {
-        let mut doubts = PerNode::<Doubt>::new(params.quorum.places());
+        let mut doubts = PerNode::<Doubt>::new(params.quorum.node_count());
         let reservation = options
             .reservation
             .and_then(|reservation| Some((reservation, doubts.get_mut(reservation.node.index())?)));
@@ -459,15 +460,15 @@ impl Lease {
         Some(node)
     }
 
-    /// Reports whether the node admitted a call: on which connection, or why not.
+    /// Reports whether the node accepted a call: on which connection, or why not.
     pub fn handle_sent(
         &mut self,
         node: NodeId,
         call: CallId,
-        admitted: Result<ConnectionId, NotSent>,
+        accepted: Result<ConnectionId, NotSent>,
         now: Instant,
     ) {
-        let connection = match admitted {
+        let connection = match accepted {
             Ok(connection) => connection,
             Err(reason) => return self.record(node, call, Reply::NotSent(reason), now),
         };
@@ -735,9 +736,10 @@ impl Lease {
         }
     }
 
-    /// Whether this operation of the lease asks for a new lock, and so is not needed to keep or release one.
-    pub fn is_attempt(&self, operation: &Operation) -> bool {
-        matches!(self.request, Purpose::Acquire(_)) && operation.creates()
+    /// What one of the lease's operations is for.
+    pub fn traffic(&self, operation: &Operation) -> Traffic {
+        let is_attempt = matches!(self.request, Purpose::Acquire(_)) && operation.creates();
+        if is_attempt { Traffic::NewWork } else { Traffic::Essential }
     }
 
     /// See [`Options::skipped`].

@@ -54,7 +54,7 @@ struct Refused {
 
 impl RetryBudget {
     pub(super) fn new(quorum: Quorum, started: Instant, deadline: Instant) -> Self {
-        let nodes = vec![Node::default(); quorum.places()].into_boxed_slice();
+        let nodes = vec![Node::default(); quorum.node_count()].into_boxed_slice();
         Self { quorum, started, answered: NodeSet::EMPTY, until: deadline, nodes }
     }
 

@@ -16,4 +16,4 @@ pub use auxiliary::{
 };
 pub use names::*;
 pub use operation::{Operation, ReaderAction};
-pub use reply::{Found, Holder, HolderValue, NotSent, Place, Reply, ServerMessage, Uncounted, Unknown};
+pub use reply::{Found, Holder, HolderValue, NotSent, Position, Reply, ServerMessage, Uncounted, Unknown};

@@ -119,24 +119,6 @@ impl Operation {
         ) || matches!(self, Self::Auxiliary { request, .. } if request.writes_record())
     }
 
-    /// Whether this is a read or a record, for which a node that [lags](crate::protocol::delay::Delay::lags) counts as down.
-    pub fn may_skip_a_node(&self) -> bool {
-        match self {
-            Self::Inspect { .. } => true,
-            Self::Auxiliary { request, .. } => {
-                request.writes_record()
-                    || matches!(
-                        request,
-                        Auxiliary::ReadRecord
-                            | Auxiliary::ReadLongRecord
-                            | Auxiliary::ReadTtl
-                            | Auxiliary::Probe(_)
-                    )
-            }
-            _ => false,
-        }
-    }
-
     /// Whether the operation extends an exclusive or a reader's lease.
     pub fn extends(&self) -> bool {
         matches!(self, Self::Extend { .. } | Self::Reader { action: ReaderAction::Extend { .. }, .. })

@@ -46,7 +46,7 @@ pub enum Reply {
     /// individual slots. The waiter must join one of those instead.
     SlotQueuesInUse,
     /// The waiter is in the queue.
-    Queued(Place),
+    Queued(Position),
     QueueFull,
     /// The state of the key (inspect).
     Found(Found),
@@ -96,7 +96,7 @@ impl fmt::Display for Reply {
             Self::Awaited => f.write_str("released, and another client may wait"),
             Self::HandedOver => f.write_str("handed over"),
             Self::Reserved => f.write_str("voted for the waiter"),
-            Self::Queued(place) => write!(f, "in the queue, behind {}", place.before),
+            Self::Queued(position) => write!(f, "in the queue, behind {}", position.before),
             Self::Offered { slot, .. } => write!(f, "offered slot {slot}"),
             Self::SlotQueuesInUse => f.write_str("other clients wait for single slots"),
             Self::QueueFull => f.write_str("the queue is full"),
@@ -149,7 +149,7 @@ impl fmt::Display for Uncounted {
 
 /// A waiter's position in a queue, as the queue node reports it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Place {
+pub struct Position {
     /// The number of entries before this one. Some of them may be dead.
     pub before: u32,
     /// The owner of the entry directly ahead of this one, if the node reports it.

@@ -93,8 +93,15 @@ fn operations_report_their_name_key_owner_and_effect() {
 
 #[test]
 fn reply_predicates_classify_each_reply() {
-    let place =
-        Place { before: 0, ahead: None, score: 1, entered: true, time: 0, holder: None, unfinished: false };
+    let place = Position {
+        before: 0,
+        ahead: None,
+        score: 1,
+        entered: true,
+        time: 0,
+        holder: None,
+        unfinished: false,
+    };
     for (reply, answer, released, granted, denied) in [
         (Reply::Granted, true, true, true, false),
         (Reply::Fenced(FencingToken::new(1)), true, false, true, false),

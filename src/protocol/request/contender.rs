@@ -97,7 +97,7 @@ impl Contender {
     }
 
     /// Whether an attempt or a search for a free slot is in flight.
-    pub(super) fn is_using_turn(&self) -> bool {
+    pub(super) fn is_using_pass(&self) -> bool {
         matches!(self.activity, Activity::Attempting | Activity::Probing(_))
     }
 
@@ -405,9 +405,9 @@ impl Contender {
                     None => self.activity = Activity::Stopped,
                 }
             }
-            (Some(WaiterEvent::Queued { place, dropped }), _) => {
-                queued.join_cohort(&place, dropped, host);
-                self.acquisition.handle_queued(queued.waiter.node(), place.holder);
+            (Some(WaiterEvent::Queued { position, dropped }), _) => {
+                queued.join_cohort(&position, dropped, host);
+                self.acquisition.handle_queued(queued.waiter.node(), position.holder);
             }
             (Some(WaiterEvent::Unable(Reply::SlotQueuesInUse)), Role::Permit(semaphore)) => {
                 let score = self.leave_queue(host);

@@ -3,9 +3,9 @@
 use crate::protocol::admission::Admission;
 use crate::protocol::delay::Delay;
 use crate::protocol::lease::{Lease, Options};
-use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Owner, Place, Reply};
+use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Owner, Position, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
+use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::RoundTrip;
@@ -18,10 +18,6 @@ use crate::protocol::wait_strategy::Availability;
 pub trait NodeStates {
     /// Whether the node takes calls.
     fn is_usable(&self, node: NodeId) -> bool;
-
-    fn has_usable(&self, quorum: Quorum) -> bool {
-        quorum.is_reached_by(quorum.all().filter(|node| self.is_usable(*node)).collect())
-    }
 
     /// Whether the node is connected but has stopped replying.
     fn is_suspect(&self, node: NodeId) -> bool;
@@ -90,11 +86,6 @@ pub trait Host: NodeStates {
     /// The lease at `index`, if it was started and has not been dropped.
     fn lease(&self, index: usize) -> Option<&Lease>;
 
-    /// When the reply that decided the round of lease `index` arrived. A busy client may have processed it much later.
-    fn decided_at(&self, _index: usize) -> Instant {
-        self.now()
-    }
-
     /// Changes a lease, and sends its commands.
     fn update_lease<T>(&mut self, index: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T>;
 
@@ -115,7 +106,7 @@ pub trait Host: NodeStates {
     fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T;
 
     /// Changes the client's admission control, and wakes the requests that it admits.
-    /// [`Request::handle_turn`](super::Request::handle_turn) follows for each.
+    /// [`Request::handle_admitted`](super::Request::handle_admitted) follows for each.
     fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T;
 
     /// Asks all nodes which of these keys exist. [`Request::handle_probe`](super::Request::handle_probe) follows.
@@ -133,7 +124,7 @@ pub enum Observation<'a> {
     /// The queue node reported the waiter's position.
     Queued {
         waiter: &'a Waiter,
-        place: &'a Place,
+        position: &'a Position,
         /// Whether the node had dropped the waiter's entry.
         dropped: bool,
     },

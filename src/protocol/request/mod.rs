@@ -8,10 +8,11 @@
 //! | this one | The order of the keys, renewal of the held ones, and the end of the request |
 //! | `contender` | One key: attempts, immediate retries and the search for a free slot |
 //! | `queued` | Waiting in a queue |
-//! | `turn` | Waiting for the client's permission to attempt |
+//! | `admission` | Waiting for the client's permission to attempt |
 //! | `spec` | What each primitive asks for |
 //! | `host` | What the client around the request provides |
 
+mod admission;
 mod contender;
 mod host;
 mod queued;
@@ -19,14 +20,13 @@ mod retries;
 mod spec;
 #[cfg(test)]
 mod tests;
-mod turn;
 
+use self::admission::AdmissionState;
+pub use self::admission::Entry;
 use self::contender::Contender;
 pub use self::host::{Host, NodeStates, Observation};
 pub use self::retries::{Retries, Retry};
 pub use self::spec::{MAX_KEYS, Spec, Target};
-pub use self::turn::Entry;
-use self::turn::TurnState;
 use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Event, Failure, Lease};
 use crate::protocol::message::Reply;
@@ -51,7 +51,7 @@ const ATTEMPTS_PER_KEY: usize = 2;
 /// # Contract
 ///
 /// After [`Request::start`] and each `handle_*` call, take [`Request::poll_outcome`]. If there is none, wait for a
-/// reply, a signal, a [turn](Request::ticket) or [`Request::poll_timeout`]. To give up, call [`Request::abandon`].
+/// reply, a signal, its [admission](Request::ticket) or [`Request::poll_timeout`]. To give up, call [`Request::abandon`].
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Request {
     spec: Spec,
@@ -63,7 +63,7 @@ pub struct Request {
     /// The remaining budget of parallel attempts. See [`ATTEMPTS_PER_KEY`].
     budget: usize,
     phase: Phase,
-    turn: TurnState,
+    admission: AdmissionState,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -114,14 +114,21 @@ impl Request {
         Self::start_with(entry, spec, started, host)
     }
 
-    /// The same, for a request that has asked for its turn already. One in the backlog does nothing until its turn or its
-    /// time has come, so a client may put this call off until then.
+    /// The same, for a request that has asked for admission already. One in the backlog does nothing until it is admitted or
+    /// its time is up, so a client may put this call off until then.
     pub fn start_with(entry: Entry, spec: Spec, started: Instant, host: &mut impl Host) -> Self {
         let keys = spec.target.leases();
         let parts = Vec::with_capacity(keys);
         let budget = ATTEMPTS_PER_KEY * keys;
-        let mut request =
-            Self { spec, started, parts, held: 0, budget, phase: Phase::Acquiring, turn: TurnState::None };
+        let mut request = Self {
+            spec,
+            started,
+            parts,
+            held: 0,
+            budget,
+            phase: Phase::Acquiring,
+            admission: AdmissionState::None,
+        };
         request.set_entry(entry);
         request.advance(host);
         request
@@ -162,7 +169,7 @@ impl Request {
 
     /// When to call [`Request::handle_timeout`]. The leases have timeouts of their own.
     pub fn poll_timeout(&self, host: &impl Host) -> Option<Instant> {
-        if let TurnState::Waiting { until, .. } = self.turn {
+        if let AdmissionState::Waiting { until, .. } = self.admission {
             return Some(until);
         }
         match self.phase {
@@ -257,10 +264,10 @@ impl Request {
         let ends_backoff = matches!(self.phase, Phase::Acquiring)
             && self.held == 0
             && self.head().is_some_and(|head| head.ends_backoff(&self.spec, host, now));
-        let goes_on = match self.turn {
-            TurnState::Waiting { ticket, until } => until <= now && self.stop_waiting_for_turn(ticket, host),
-            TurnState::None if ends_backoff => self.ask_for_turn(host),
-            TurnState::None | TurnState::Held { .. } => true,
+        let goes_on = match self.admission {
+            AdmissionState::Waiting { ticket, until } => until <= now && self.leave_backlog(ticket, host),
+            AdmissionState::None if ends_backoff => self.request_admission(host),
+            AdmissionState::None | AdmissionState::Held { .. } => true,
         };
         if goes_on {
             self.handle_due_parts(host);
@@ -290,7 +297,7 @@ impl Request {
             head.donate_turn(host);
         }
         self.truncate(0, host);
-        self.give_up_turn(host);
+        self.give_up_admission(host);
         self.phase = Phase::Over(None);
     }
 
@@ -391,7 +398,7 @@ impl Request {
                 Phase::Over(_) | Phase::Acquired => false,
             };
             if !progressed {
-                return self.return_unneeded_turn(host);
+                return self.return_unneeded_pass(host);
             }
         }
     }

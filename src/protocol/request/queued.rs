@@ -7,7 +7,7 @@ use super::spec::{Role, Spec};
 use super::{Host, Observation};
 use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Asking, Lease};
-use crate::protocol::message::{Key, Operation, Place};
+use crate::protocol::message::{Key, Operation, Position};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
@@ -79,11 +79,8 @@ impl Queued {
             let now = host.now();
             host.cohorts(|cohorts| cohorts.move_on(earlier, node, now));
             host.listen(owner, self.waiter.key(), node);
-            let is_new = self.waiter.wants_turn() && self.waiter.is_new();
-            let at_once = host.cohorts(|cohorts| {
-                let is_deferred = cohorts.add_waiter(owner, node, is_new, now);
-                !is_deferred && (!self.waiter.wants_turn() || cohorts.enter(owner, node, now))
-            });
+            let at_once =
+                !self.waiter.needs_pacing() || host.cohorts(|cohorts| cohorts.enter(owner, node, now));
             self.waiter.supply(owner, !host.hears_wake_ups(node), at_once, now);
             self.send(host);
         }
@@ -101,12 +98,12 @@ impl Queued {
             if let Operation::Queue { .. } = send.operation {
                 host.cohorts(|cohorts| cohorts.handle_send(&send.operation, now));
             }
-            let admitted = host.send(send);
+            let accepted = host.send(send);
             if leaves {
-                has_left = admitted.is_ok();
+                has_left = accepted.is_ok();
                 host.stop_listening();
             }
-            self.waiter.handle_sent(call, admitted, now);
+            self.waiter.handle_sent(call, accepted, now);
         }
         has_left
     }
@@ -129,8 +126,7 @@ impl Queued {
     pub(super) fn handle_reply(&mut self, answer: Answer, spec: &Spec, role: Role<'_>, host: &mut impl Host) {
         self.is_releasing &= answer.creates;
         if let Some(delay) = host.delay(answer.node) {
-            let now = host.now();
-            host.cohorts(|cohorts| cohorts.handle_delay(answer.node, delay, now));
+            host.cohorts(|cohorts| cohorts.handle_delay(answer.node, delay));
         }
         self.refresh(spec, role, host);
         if let Some(took) = self.waiter.handle_reply(answer.call, answer.connection, answer.reply, host.now())
@@ -157,10 +153,10 @@ impl Queued {
 
     /// Reports a poll's result to the client's `Cohorts`, which groups the client's waiters for one key and chooses one
     /// of them to poll for all.
-    pub(super) fn join_cohort(&mut self, place: &Place, dropped: bool, host: &mut impl Host) {
-        host.observe(Observation::Queued { waiter: &self.waiter, place, dropped });
+    pub(super) fn join_cohort(&mut self, position: &Position, dropped: bool, host: &mut impl Host) {
+        host.observe(Observation::Queued { waiter: &self.waiter, position, dropped });
         let usable = self.waiter.better().filter(|node| host.is_usable(*node)).collect();
-        let result = PollResult::of(place, dropped, usable);
+        let result = PollResult::of(position, dropped, usable);
         let now = host.now();
         host.cohorts(|cohorts| cohorts.handle_poll(&mut self.waiter, result, now));
     }
@@ -230,7 +226,6 @@ impl Queued {
         let had_reservation = self.waiter.keeps_reservation();
         let owner = self.waiter.owner();
         let now = host.now();
-        host.cohorts(|cohorts| cohorts.make_room(&self.waiter, now));
         self.waiter.give_up();
         self.is_releasing |= self.send(host) && had_reservation;
         host.cohorts(|cohorts| cohorts.leave(owner, now));

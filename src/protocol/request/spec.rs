@@ -38,6 +38,8 @@ pub struct Spec {
     pub max_hold: Option<Duration>,
     /// Whether to assume that the key has waiters, as in an election.
     pub contended: bool,
+    /// Whether the lock is for a job, whose records follow it.
+    pub is_job: bool,
 }
 
 /// The kind of lock that a request asks for, with its keys.

@@ -10,7 +10,9 @@ use super::*;
 use crate::protocol::backoff::Backoff;
 use crate::protocol::fixtures::{at, ms, owner, ttl};
 use crate::protocol::lease::{Options, Params};
-use crate::protocol::message::{Data, Holder, HolderValue, Key, NotSent, Operation, Owner, Place, Unknown};
+use crate::protocol::message::{
+    Data, Holder, HolderValue, Key, NotSent, Operation, Owner, Position, Unknown,
+};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::restart::Eligibility;
@@ -35,7 +37,17 @@ fn spec(target: Target, wait: Wait) -> Spec {
         timeouts: ADAPTIVE,
     };
     let backoff = Backoff::new(ms(100), ms(100));
-    Spec { target, params, wait, queues: true, backoff, fenced: false, max_hold: None, contended: false }
+    Spec {
+        target,
+        params,
+        wait,
+        queues: true,
+        backoff,
+        fenced: false,
+        max_hold: None,
+        contended: false,
+        is_job: false,
+    }
 }
 
 fn lock(wait: Wait) -> Spec {

@@ -100,7 +100,7 @@ pub struct ClientClock {
 
 impl ClientClock {
     pub fn new(quorum: Quorum) -> Self {
-        Self { quorum, jumps: PerNode::new(quorum.places()), last_pause: None }
+        Self { quorum, jumps: PerNode::new(quorum.node_count()), last_pause: None }
     }
 
     /// Records a node's jump. Returns the pause once a quorum shows the same jump; each pause is returned once.

@@ -24,7 +24,6 @@ use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::small::SmallMap;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
-use crate::protocol::wait_queue::deferral::{Arrival, Deferral, SPARE_WAITERS};
 use crate::protocol::wait_queue::pacer::{EnqueuePacer, MAX_BURST, QueueRequest};
 use crate::protocol::wait_queue::rank::QUEUE_TTL;
 use crate::protocol::wait_queue::signal::Signal;
@@ -73,13 +72,13 @@ pub struct PollResult {
 
 impl PollResult {
     /// Extracts the result from a node's reply.
-    pub fn of(place: &message::Place, dropped: bool, usable: NodeSet) -> Self {
-        let holder = match &place.holder {
+    pub fn of(position: &message::Position, dropped: bool, usable: NodeSet) -> Self {
+        let holder = match &position.holder {
             Some(message::Holder { value: message::HolderValue::Owner(owner), .. }) => Some(*owner),
             _ => None,
         };
-        let predecessor = if place.before == 0 { holder } else { place.ahead };
-        Self { score: place.score, dropped, time: place.time, usable, predecessor }
+        let predecessor = if position.before == 0 { holder } else { position.ahead };
+        Self { score: position.score, dropped, time: position.time, usable, predecessor }
     }
 }
 
@@ -98,7 +97,6 @@ pub struct Cohorts {
     /// For each node on which this client has had a waiter: the rate limiter for entering that node's queues.
     pacers: SmallMap<NodeId, EnqueuePacer>,
     burst: u32,
-    deferral: Deferral,
     clocks: SmallMap<NodeId, NodeClock>,
     /// No cohort's leader can be overdue before this time. It is a lower bound, so that the timer need not be
     /// recomputed on every poll.
@@ -118,8 +116,6 @@ type CohortName = (NodeId, Key);
 struct OwnerState {
     /// The key that the owner waits for. `None` once the owner's last release has been handed to the nodes.
     listens: Option<Key>,
-    /// Set while the [`Deferral`] counts this owner.
-    arrival: Option<Arrival>,
     /// From which node and when the last wake-up for this owner was accepted. A holder may be queued on several nodes.
     woken: Option<(NodeId, Instant)>,
     /// The cohort that the owner belongs to, and its position in the queue. This stays set for a leader that was
@@ -243,7 +239,6 @@ impl Cohorts {
             cohorts,
             pacers: SmallMap::default(),
             burst: MAX_BURST,
-            deferral: Deferral::new(SPARE_WAITERS),
             clocks: SmallMap::default(),
             overdue_from: Instant::FAR_FUTURE,
             signals,
@@ -254,10 +249,9 @@ impl Cohorts {
         }
     }
 
-    /// Overrides [`MAX_BURST`], so that tests need only a few waiters to exercise the pacer and to be deferred. Call it first.
+    /// Overrides [`MAX_BURST`], so that tests need only a few waiters to exercise the pacer. Call it first.
     pub fn set_burst(&mut self, burst: u32) {
         self.burst = burst;
-        self.deferral = Deferral::new(SPARE_WAITERS.min(burst as usize));
     }
 
     fn pacer(&mut self, node: NodeId) -> &mut EnqueuePacer {
@@ -272,7 +266,6 @@ impl Cohorts {
 
     /// Unregisters `owner`, once its last release has been handed to the nodes.
     pub fn forget(&mut self, owner: Owner, now: Instant) {
-        self.uncount(owner);
         if let Some(state) = self.owners.get_mut(&owner) {
             if let Some(key) = state.listens.take() {
                 self.retired.insert(owner, key, state.woken_early, now);
@@ -429,7 +422,6 @@ impl Cohorts {
         // Members that were about to leave this node stay.
         self.cohorts.entry(name.clone()).and_modify(|cohort| cohort.follows = None);
         self.gather_cohorts(name.0, &name.1, now);
-        self.admit_deferred(&name.1, now);
         if leads && waiter.wants_back(now) {
             for node in better.filter(|node| result.usable.contains(*node)) {
                 self.signals.push_back((owner, Signal::Usable(node)));
@@ -499,46 +491,9 @@ impl Cohorts {
         self.run_pacers(now);
     }
 
-    /// Counts the [registered](Cohorts::listen) `owner` among its key's waiters. Returns whether it is
-    /// [deferred](super::deferral), and so gets a signal to enter later.
-    pub fn add_waiter(&mut self, owner: Owner, node: NodeId, is_new: bool, now: Instant) -> bool {
-        let Some(OwnerState { listens: Some(key), arrival, .. }) = self.owners.get_mut(&owner) else {
-            return false;
-        };
-        let arrival = *arrival.insert(self.deferral.add(key, owner, node, is_new, now));
-        self.deferral.is_deferred(key, arrival)
-    }
-
     /// Records a queue node's delay at the time of its reply.
-    pub fn handle_delay(&mut self, node: NodeId, delay: Delay, now: Instant) {
+    pub fn handle_delay(&mut self, node: NodeId, delay: Delay) {
         self.pacer(node).handle_delay(delay);
-        if delay.is_slow() {
-            self.deferral.handle_slow_reply(now);
-        }
-    }
-
-    /// Undoes [`Cohorts::add_waiter`], at most once.
-    fn uncount(&mut self, owner: Owner) {
-        if let Some(OwnerState { listens: Some(key), arrival, .. }) = self.owners.get_mut(&owner)
-            && let Some(arrival) = arrival.take()
-        {
-            self.deferral.remove(key, arrival);
-        }
-    }
-
-    /// Lets a deferred waiter enter in place of one that claims the key or gives up.
-    pub fn make_room(&mut self, leaving: &Waiter, now: Instant) {
-        self.uncount(leaving.owner());
-        self.admit_deferred(leaving.key(), now);
-    }
-
-    /// Admits two at a time, so that the entries double in each round trip once the node is quick again.
-    fn admit_deferred(&mut self, key: &Key, now: Instant) {
-        for _ in 0..2 {
-            let Some((owner, node)) = self.deferral.admit(key, now) else { return };
-            self.pacer(node).push(key, owner, QueueRequest::Enter);
-            self.run_pacers(now);
-        }
     }
 
     /// Whether the [registered](Cohorts::listen) `owner` may enter this node's queue immediately. If the rate limit
@@ -639,8 +594,6 @@ impl Cohorts {
     /// Records that the waiter that used `owner` is re-entering the queue on the node `to`, with a new owner. If it was
     /// its cohort's leader and is failing over to a lower-ranked node, the other members follow it.
     pub fn move_on(&mut self, owner: Owner, to: NodeId, now: Instant) {
-        // The new owner takes its room.
-        self.uncount(owner);
         // This also applies to a former leader. A leader that waits for an unresponsive node becomes overdue, and is
         // replaced, before it fails over to the next node.
         if let Some((name, score)) = self.owners.get(&owner).and_then(|state| state.cohort.clone())
@@ -657,7 +610,6 @@ impl Cohorts {
     /// Records that `waiter` starts to claim the key, and so leaves its cohort. Its node evidently keeps a queue, so
     /// cohorts on lower-ranked nodes move there.
     pub fn handle_claim(&mut self, waiter: &Waiter, now: Instant) {
-        self.make_room(waiter, now);
         self.leave(waiter.owner(), now);
         self.gather_cohorts(waiter.node(), waiter.key(), now);
     }
@@ -710,9 +662,6 @@ impl Cohorts {
             let overdue = self.cohorts.values().filter_map(Cohort::overdue).min();
             self.overdue_from = overdue.unwrap_or(Instant::FAR_FUTURE);
         }
-        for (key, (owner, node)) in self.deferral.handle_timeout(now) {
-            self.pacer(node).push(&key, owner, QueueRequest::Enter);
-        }
         self.run_pacers(now);
     }
 
@@ -733,11 +682,7 @@ impl Cohorts {
     /// When a cohort's leader may be overdue, or the next rate-limited request is due.
     pub fn poll_timeout(&self) -> Option<Instant> {
         let turns = self.pacers.values().filter_map(EnqueuePacer::due);
-        turns
-            .chain(self.deferral.poll_timeout())
-            .chain([self.overdue_from])
-            .min()
-            .filter(|due| *due != Instant::FAR_FUTURE)
+        turns.chain([self.overdue_from]).min().filter(|due| *due != Instant::FAR_FUTURE)
     }
 
     /// Updates the timer after a cohort's deadline has changed.

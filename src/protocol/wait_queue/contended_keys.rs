@@ -14,7 +14,7 @@ use crate::protocol::quorum::NodeId;
 const MAX_KEYS: usize = 4_096;
 
 /// With this many attempts of one client in flight for a key, further acquisitions enter the queue directly. Otherwise
-/// a burst of requests would split the votes among themselves, and take the turns of other keys.
+/// a burst of requests would split the votes among themselves, and keep those for other keys in the backlog.
 pub const MAX_DIRECT_ATTEMPTS: u32 = 16;
 
 /// Interprets a queue node's reply to a release as a hint for [`ContendedKeys::released`].

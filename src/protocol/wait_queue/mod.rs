@@ -6,10 +6,8 @@
 
 pub mod cohort;
 pub mod contended_keys;
-pub mod deferral;
 pub mod pacer;
 pub mod places;
-pub mod poll_window;
 pub mod rank;
 pub mod signal;
 pub mod slow_nodes;

@@ -13,10 +13,10 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use crate::protocol::delay::Delay;
+use crate::protocol::admission::shedding::poll_size;
+use crate::protocol::delay::{Delay, Load};
 use crate::protocol::message::{Key, Owner};
 use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::poll_window;
 
 const MIN_IN_FLIGHT: u32 = 16;
 const MAX_IN_FLIGHT: u32 = 1_024;
@@ -118,7 +118,7 @@ impl EnqueuePacer {
     /// Counts a request as sent, which postpones the time at which the next one is allowed.
     pub fn gone(&mut self, owner: Owner, now: Instant) {
         // Even the largest request may be sent once in each round trip.
-        self.weight = (poll_window::size(owner) as u32).min(MIN_IN_FLIGHT);
+        self.weight = (poll_size(owner) as u32).min(MIN_IN_FLIGHT);
         let growth = self.in_flight - MIN_IN_FLIGHT;
         self.unanswered = self.unanswered.saturating_add(self.weight);
         if self.unanswered >= MAX_UNANSWERED + growth {
@@ -141,7 +141,8 @@ impl EnqueuePacer {
     /// while requests are held back.
     pub fn handle_delay(&mut self, delay: Delay) {
         // Short of congestion, the delay may be jitter, so as many large requests may wait as small ones.
-        let at_node = if delay.is_congested() { MIN_IN_FLIGHT } else { MIN_IN_FLIGHT * self.weight };
+        let at_node =
+            if delay.load() >= Load::Congested { MIN_IN_FLIGHT } else { MIN_IN_FLIGHT * self.weight };
         let queueing = delay.latest.saturating_sub(delay.shortest);
         let mut fitting = MAX_IN_FLIGHT;
         if !queueing.is_zero() {

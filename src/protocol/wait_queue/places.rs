@@ -7,7 +7,7 @@
 //! Each place still gets one turn, so no other client waits for more turns than there were places before its own.
 //!
 //! Requests do not always win in order: an entry may be delayed or refused, and a newcomer may find the key free meanwhile.
-//! So a caller that has won *offers* its place to the caller that began first, and goes on waiting if that one takes it.
+//! So a caller that has won *cedes* its place to the caller that began first, and goes on waiting if that one takes it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -16,8 +16,8 @@ use std::time::Duration;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 
-/// A caller keeps what it has won if its offer is not taken in this time. The other's future may no longer be polled.
-pub fn offer_timeout(ttl: Ttl) -> Duration {
+/// A caller keeps what it has won if the other does not take it in this time. That one's future may no longer be polled.
+pub fn cede_timeout(ttl: Ttl) -> Duration {
     (ttl.duration() / 50).min(Duration::from_millis(100))
 }
 
@@ -30,7 +30,7 @@ pub struct Id(u64);
 pub struct Places<C, P> {
     callers: VecDeque<(Id, Caller<C>)>,
     places: VecDeque<(Id, P)>,
-    /// The callers without an offer, by the start of their wait. One that ignores an offer thus gets no second.
+    /// The callers to whom nothing is ceded, by the start of their wait. One that ignores a ceded place thus gets no second.
     by_start: BTreeSet<(Instant, Id)>,
     next: u64,
 }
@@ -39,7 +39,7 @@ pub struct Places<C, P> {
 struct Caller<C> {
     value: C,
     started: Instant,
-    offer: Option<Id>,
+    ceded: Option<Id>,
 }
 
 /// What is left of a caller that has gone.
@@ -50,8 +50,8 @@ pub struct Removed<C, P> {
     pub place: P,
     /// The places that now have other callers than before.
     pub shifted: Option<RangeInclusive<Id>>,
-    /// A place that was offered to the caller, and should be offered to the next.
-    pub offer: Option<Id>,
+    /// A place that was ceded to the caller, and should be ceded to the next.
+    pub ceded: Option<Id>,
 }
 
 impl<C, P> Default for Places<C, P> {
@@ -70,7 +70,7 @@ impl<C, P> Places<C, P> {
     pub fn join(&mut self, caller: C, started: Instant, place: impl FnOnce(Id) -> P) -> Id {
         let id = Id(self.next);
         self.next += 1;
-        self.callers.push_back((id, Caller { value: caller, started, offer: None }));
+        self.callers.push_back((id, Caller { value: caller, started, ceded: None }));
         self.by_start.insert((started, id));
         self.places.push_back((id, place(id)));
         id
@@ -90,25 +90,25 @@ impl<C, P> Places<C, P> {
         self.pair(index_of(&self.places, place)?)
     }
 
-    /// Offers a place that has won to the caller that began first, if that was before `winner`. Returns that caller.
-    pub fn offer(&mut self, winner: Id, place: Id) -> Option<&mut C> {
+    /// Cedes a place that has won to the caller that began first, if that was before `winner`. Returns that caller.
+    pub fn cede(&mut self, winner: Id, place: Id) -> Option<&mut C> {
         let (_, winner) = self.callers.get(index_of(&self.callers, winner)?)?;
         self.by_start.first().filter(|(started, _)| *started < winner.started)?;
         let (_, first) = self.by_start.pop_first()?;
         let (_, first) = self.callers.get_mut(index_of(&self.callers, first)?)?;
-        first.offer = Some(place);
+        first.ceded = Some(place);
         Some(&mut first.value)
     }
 
-    /// The place that was offered to the caller. It may have gone since.
-    pub fn offer_to(&self, caller: Id) -> Option<Id> {
-        self.callers.get(index_of(&self.callers, caller)?)?.1.offer
+    /// The place that was ceded to the caller. It may have gone since.
+    pub fn ceded_to(&self, caller: Id) -> Option<Id> {
+        self.callers.get(index_of(&self.callers, caller)?)?.1.ceded
     }
 
-    /// Records that the caller has seen its offer, so that it can get another.
-    pub fn clear_offer(&mut self, id: Id) {
+    /// Records that the caller has seen what was ceded to it, so that it can get another.
+    pub fn clear_ceded(&mut self, id: Id) {
         if let Some((_, caller)) = index_of(&self.callers, id).and_then(|index| self.callers.get_mut(index))
-            && caller.offer.take().is_some()
+            && caller.ceded.take().is_some()
         {
             self.by_start.insert((caller.started, id));
         }
@@ -139,7 +139,7 @@ impl<C, P> Places<C, P> {
         self.by_start.remove(&(caller.started, caller_id));
         let (id, place) = self.places.remove(place_index)?;
         let shifted = (id != own_place).then(|| id.min(own_place)..=id.max(own_place));
-        Some(Removed { caller: caller.value, id, place, shifted, offer: caller.offer })
+        Some(Removed { caller: caller.value, id, place, shifted, ceded: caller.ceded })
     }
 
     fn pair(&mut self, index: usize) -> Option<Pair<'_, C, P>> {
@@ -190,10 +190,10 @@ mod tests {
         let [a, b, c] =
             [('a', 2), ('b', 1), ('c', 3)].map(|(caller, start)| places.join(caller, at(start), |_| ()));
 
-        assert_eq!(places.offer(b, b), None);
-        assert_eq!([(); 3].map(|()| places.offer(c, c).copied()), [Some('b'), Some('a'), None]);
-        places.clear_offer(b);
-        assert_eq!((places.offer_to(b), places.offer(c, c)), (None, Some(&mut 'b')));
-        assert_eq!(places.finish(a, a).unwrap().offer, Some(c));
+        assert_eq!(places.cede(b, b), None);
+        assert_eq!([(); 3].map(|()| places.cede(c, c).copied()), [Some('b'), Some('a'), None]);
+        places.clear_ceded(b);
+        assert_eq!((places.ceded_to(b), places.cede(c, c)), (None, Some(&mut 'b')));
+        assert_eq!(places.finish(a, a).unwrap().ceded, Some(c));
     }
 }

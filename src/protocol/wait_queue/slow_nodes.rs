@@ -11,13 +11,8 @@ use std::time::Duration;
 use super::rank::NodeName;
 use crate::protocol::message::{Holder, HolderValue, Key, Owner, Reply};
 use crate::protocol::primitives::slots::Semaphore;
-use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
+use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
-use crate::protocol::timeout::RoundTrip;
-
-/// A node becomes slow above one and a half times a quorum's round trip plus this margin. It stays so until its excess has
-/// halved, so that queues do not move back and forth.
-const MARGIN: Duration = Duration::from_millis(15);
 
 /// How long a key keeps the plain ranking after another client's tag was seen on it. Waiters poll once a second.
 const DISPUTE: Duration = Duration::from_secs(2);
@@ -27,22 +22,6 @@ const MAX_DISPUTED_KEYS: usize = 4_096;
 
 /// Where an owner has its tag. The primitives use the leading bytes and the last one.
 const TAG: std::ops::Range<usize> = 13..15;
-
-/// The slow nodes among those with a `round_trip`, given the nodes that were slow so far.
-pub fn find(quorum: Quorum, earlier: NodeSet, round_trip: impl Fn(NodeId) -> Option<RoundTrip>) -> NodeSet {
-    let is_distant = |node: &NodeId| round_trip(*node).is_some_and(|trip| trip.steady() > MARGIN / 2);
-    let distant: NodeSet = quorum.all().filter(is_distant).collect();
-    if distant.is_empty() {
-        return distant;
-    }
-    let trips = quorum.all().filter_map(|node| Some((round_trip(node)?.smoothed()?, node)));
-    let Some(usual) = quorum.reached_at(NodeSet::EMPTY, trips) else { return NodeSet::EMPTY };
-    let is_slow = |node: &NodeId| {
-        let excess = (usual / 2 + MARGIN) / if earlier.contains(*node) { 2 } else { 1 };
-        round_trip(*node).is_some_and(|trip| trip.steady() > usual + excess)
-    };
-    distant.filter(is_slow).collect()
-}
 
 /// One client's slow nodes.
 #[derive(Debug, Default)]
@@ -61,7 +40,7 @@ impl SlowNodes {
         self.nodes
     }
 
-    /// Takes the result of [`find`].
+    /// Takes the nodes that are now [distant](crate::protocol::delay::Delay::is_distant).
     pub fn set(&mut self, nodes: NodeSet, name: impl Fn(NodeId) -> Option<NodeName>) {
         let hash = nodes.filter_map(name).fold(0, |hash, name| hash ^ name.to_bits());
         self.nodes = nodes;
@@ -79,7 +58,7 @@ impl SlowNodes {
     pub fn handle_reply(&mut self, key: &Key, reply: &Reply, now: Instant) {
         let owners = match reply {
             Reply::Held(holder) => [owner(holder), None],
-            Reply::Queued(place) => [place.holder.as_ref().and_then(owner), place.ahead],
+            Reply::Queued(position) => [position.holder.as_ref().and_then(owner), position.ahead],
             _ => return,
         };
         if self.nodes.is_empty() || owners.iter().flatten().all(|owner| owner.to_bytes()[TAG] == self.tag) {
@@ -119,41 +98,7 @@ fn queue_of(key: &Key) -> Key {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::fixtures::{at, ms};
-
-    fn steady(millis: u64) -> RoundTrip {
-        (0..50).fold(RoundTrip::default(), |trip, _| trip.with_sample(ms(millis)))
-    }
-
-    fn slow_among(trips: &[RoundTrip], earlier: NodeSet) -> Vec<usize> {
-        let quorum = Quorum::of(trips.len()).unwrap();
-        find(quorum, earlier, |node| Some(trips[node.index()])).map(NodeId::index).collect()
-    }
-
-    #[test]
-    fn a_node_is_slow_if_a_quorum_is_much_faster() {
-        let cases: [(&[u64], &[usize]); 5] = [
-            (&[1, 100, 1, 1, 1], &[1]),
-            (&[1, 100, 1, 40, 1], &[1, 3]),
-            (&[1, 15, 1], &[]),
-            (&[1, 80, 120], &[]),
-            (&[100], &[]),
-        ];
-        for (millis, slow) in cases {
-            let trips: Vec<_> = millis.iter().map(|millis| steady(*millis)).collect();
-            assert_eq!(slow_among(&trips, NodeSet::EMPTY), slow, "{millis:?}");
-        }
-    }
-
-    #[test]
-    fn neither_one_stall_nor_a_small_change_moves_the_queues() {
-        let stalled = steady(1).with_sample(ms(1_000));
-        assert_eq!(slow_among(&[stalled, steady(1), steady(1)], NodeSet::EMPTY), [0; 0]);
-
-        for (millis, slow) in [(12, &[0][..]), (8, &[])] {
-            assert_eq!(slow_among(&[steady(millis), steady(1), steady(1)], NodeSet::first(1)), slow);
-        }
-    }
+    use crate::protocol::fixtures::at;
 
     fn avoiding(nodes: NodeSet) -> SlowNodes {
         let mut slow = SlowNodes::default();

@@ -29,7 +29,7 @@ use self::donation::LongQueue;
 use self::state::{Entry, FailedClaims, Offers, Pacing, Poll, Polls, QueueNode, Role, State, Target, Want};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::message::{
-    CallId, ClientId, ConnectionId, Key, NotSent, Operation, Owner, Place, Reply, Unknown,
+    CallId, ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply, Unknown,
 };
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::{NodeId, NodeSet};
@@ -98,7 +98,7 @@ pub enum Event {
     Claim(Reservation),
     /// A poll showed the waiter in the queue.
     Queued {
-        place: Place,
+        position: Position,
         /// Whether the node had dropped the entry, and this poll restored it.
         dropped: bool,
     },
@@ -164,11 +164,6 @@ impl Waiter {
     /// The waiter's position in the queue, once a node has assigned one.
     pub fn score(&self) -> Option<u64> {
         self.score
-    }
-
-    /// Whether the waiter has no position, and has not asked any node for one.
-    pub fn is_new(&self) -> bool {
-        self.score.is_none() && self.polls.latest == CallId::default()
     }
 
     /// Declares that this waiter queues under a different key than it locks. That applies to a semaphore's waiter, and
@@ -296,7 +291,7 @@ impl Waiter {
     }
 
     /// Whether the waiter is about to enter a queue, and still needs permission from the client's rate limiter.
-    pub fn wants_turn(&self) -> bool {
+    pub fn needs_pacing(&self) -> bool {
         matches!(self.state, State::Wanting(Want::Enter { pacing: Pacing::Needed, .. }))
     }
 
@@ -307,7 +302,7 @@ impl Waiter {
     pub fn supply(&mut self, owner: Owner, polls: bool, at_once: bool, now: Instant) {
         let State::Wanting(want) = self.state else { return };
         self.node.needs_polling = polls;
-        let at_once = at_once || !self.wants_turn();
+        let at_once = at_once || !self.needs_pacing();
         let poll = match want {
             Want::Enter { rank, .. } => {
                 if rank != self.node.rank {
@@ -363,9 +358,9 @@ impl Waiter {
         send
     }
 
-    /// Reports whether the node admitted a call.
-    pub fn handle_sent(&mut self, call: CallId, admitted: Result<ConnectionId, NotSent>, now: Instant) {
-        match admitted {
+    /// Reports whether the node accepted a call.
+    pub fn handle_sent(&mut self, call: CallId, accepted: Result<ConnectionId, NotSent>, now: Instant) {
+        match accepted {
             Ok(connection) if call >= self.polls.first_of_owner => {
                 self.own.doubt.polled(connection, now, self.settings.hand_over, QUEUE_TTL);
             }

@@ -33,7 +33,7 @@ pub(super) struct Clocks {
 
 impl Clocks {
     pub(super) fn new(quorum: Quorum) -> Self {
-        let offsets = (0..quorum.places()).map(|_| AtomicI64::new(UNREAD)).collect();
+        let offsets = (0..quorum.node_count()).map(|_| AtomicI64::new(UNREAD)).collect();
         Self {
             offsets,
             earlier_offset: UNREAD,

@@ -72,7 +72,7 @@ impl NodeTable {
 
     fn with(quorum: Quorum, clocks: Clocks) -> Arc<Self> {
         fn each<T: Default>(quorum: Quorum) -> Box<[T]> {
-            (0..quorum.places()).map(|_| T::default()).collect()
+            (0..quorum.node_count()).map(|_| T::default()).collect()
         }
         Arc::new(Self {
             quorum,

@@ -18,7 +18,7 @@ use crate::protocol::time::Instant;
 use crate::runtime::driver::Driver;
 use crate::runtime::loss::Lost;
 
-/// The most undecided extensions: about half of a node's admission limit for releases, so that those always find room. At a
+/// The most undecided extensions: about half of a node's limit for releases, so that those always find room. At a
 /// round trip of 10 ms this allows 200,000 a second.
 pub(crate) const MAX_EXTENSIONS_IN_FLIGHT: usize = 2_000;
 

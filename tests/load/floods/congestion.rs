@@ -4,9 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
-use super::traffic::{cycle, job, offer, scatter, work};
+use super::traffic::{SUPPORTED_SPACING, cycle, job, offer, scatter, work};
 use super::*;
 
 /// What 200 calls a second get if, after 2 s, each node's delay changes every 200 ms to that for a random number.
@@ -53,27 +52,49 @@ async fn the_rate_returns_even_at_a_distance_of_over_a_second() {
     assert!(mean(&served[35..]) >= 195, "{served:?}");
 }
 
-/// Its proven rate is then close to the capacity, or far above it.
+/// Its usual load is then close to the capacity, or far above it.
 #[tokio::test(start_paused = true)]
 async fn a_busy_fleet_survives_more_load_and_less_capacity() {
-    for (rate, spacing) in [(1_000, 1), (450, 2), (450, 5)] {
-        let (cluster, clients) = nodes(20, ms(1), ms(1)).await;
+    for (earlier_rate, rate) in [(1_800, 4_000), (3_600, 3_600), (9_000, 9_000)] {
+        let (cluster, clients) = nodes(20, ms(1), Duration::ZERO).await;
         let held = clients[0].lock("held").keep_alive().await.unwrap();
         let call = |name, key| cycle(clients[scatter(key) % 20].lock(format!("{name}{key}")), ms(500));
-        offer(450, 3, |key| call('a', key)).await;
+        offer(earlier_rate, 3, |key| call('a', key)).await;
 
-        cluster.nodes().iter().for_each(|node| node.space_requests(ms(spacing)));
+        cluster.nodes().iter().for_each(|node| node.space_requests(SUPPORTED_SPACING));
         let served = offer(rate, 14, |key| call('b', key)).await;
-        let capacity = 500 / spacing as u32;
-        assert!(held.is_valid() && mean(&served[6..]) >= capacity * 8 / 10, "{served:?} of {capacity}");
+        assert!(held.is_valid() && mean(&served[6..]) >= 1_600, "{served:?} after {earlier_rate}");
     }
+}
+
+/// No client has more attempts in flight than its minimum. Such nodes are far weaker than the supported ones.
+#[tokio::test(start_paused = true)]
+async fn a_fleet_on_very_weak_nodes_reports_its_losses_and_recovers() {
+    let (cluster, clients) = nodes(20, ms(1), ms(5)).await;
+    let held = clients[0].lock("held").ttl(2 * SECOND).keep_alive().await.unwrap();
+    let call = |name, key| cycle(clients[scatter(key) % 20].lock(format!("{name}{key}")), ms(500));
+    let watch = async {
+        while held.is_valid() {
+            assert!(cluster.nodes().iter().filter(|node| node.holder("held").is_some()).count() >= 2);
+            sleep(ms(10)).await;
+        }
+        std::future::pending().await
+    };
+    let load = async {
+        offer(450, 20, |key| call('a', key)).await;
+        offer(50, 20, |key| call('b', key)).await
+    };
+
+    let served: Vec<u32> = tokio::select! { biased; served = load => served, never = watch => never };
+
+    assert!(mean(&served[15..]) >= 49, "{served:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_weak_node_builds_no_backlog_and_can_replace_a_failed_one() {
     let (cluster, clients) = nodes(1, ms(1), Duration::ZERO).await;
-    cluster.node(0).space_requests(ms(3));
-    let load = offer(500, 20, |key| cycle(clients[0].lock(format!("k{key}")), SECOND));
+    cluster.node(0).space_requests(SUPPORTED_SPACING);
+    let load = offer(6_000, 20, |key| cycle(clients[0].lock(format!("k{key}")), SECOND));
     let holder = async {
         let mut held = Vec::new();
         for key in 0..10 {
@@ -85,7 +106,7 @@ async fn a_weak_node_builds_no_backlog_and_can_replace_a_failed_one() {
     };
     let (served, held) = tokio::join!(load, holder);
     assert!(held.iter().all(|guard| guard.is_valid()));
-    assert!(mean(&served[1..8]) >= 495 && mean(&served[10..]) >= 130, "{served:?}");
+    assert!(mean(&served[1..8]) >= 5_940 && mean(&served[10..]) >= 1_600, "{served:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -133,64 +154,32 @@ async fn the_polls_for_many_keys_leave_room_for_renewals() {
 
 #[tokio::test(start_paused = true)]
 async fn patient_waiters_do_not_saturate_their_queue_node() {
-    let (_cluster, clients) = nodes(10, ms(1), ms(3)).await;
+    let (_cluster, clients) = nodes(10, ms(1), SUPPORTED_SPACING).await;
     let held = clients[0].lock("held").ttl(2 * SECOND).keep_alive().await.unwrap();
-    let hot = offer(900, 8, |call| work(clients[scatter(call) % 10].lock("k"), 100 * TTL));
+    let hot = offer(3_000, 8, |call| work(clients[scatter(call) % 10].lock("k"), 100 * TTL));
     let others = offer(10, 8, |key| cycle(clients[key % 10].lock(format!("k{key}")), ms(500)));
     let (hot, others) = tokio::join!(hot, others);
     assert!(held.is_valid() && mean(&hot[3..]) >= 30 && mean(&others[3..]) >= 9, "{hot:?} and {others:?}");
 }
 
-/// A client that holds the key "k" on nodes that have just become slow.
-async fn slowed_holder() -> (MemoryCluster, Redlock, redquorum::LockGuard) {
-    let (cluster, mut clients) = nodes(1, ms(1), Duration::ZERO).await;
-    let held = clients[0].lock("k").keep_alive().await.unwrap();
-    sleep(ms(10)).await;
-    cluster.nodes().iter().for_each(|node| node.delay(ms(40)));
-    (cluster, clients.remove(0), held)
-}
-
-fn queued(cluster: &MemoryCluster) -> usize {
-    cluster.nodes().iter().map(|node| node.waiting("k")).sum()
-}
-
 #[tokio::test(start_paused = true)]
-async fn deferred_waiters_keep_their_order_and_all_enter_once_the_node_is_quick() {
-    let (cluster, redlock, held) = slowed_holder().await;
+async fn waiters_keep_their_order_and_are_counted_after_the_nodes_have_moved_away() {
+    let (cluster, clients) = nodes(3, ms(1), Duration::ZERO).await;
+    let held = clients[0].lock("k").keep_alive().await.unwrap();
+    for client in &clients {
+        client.inspect("k").await.unwrap();
+    }
+    cluster.nodes().iter().for_each(|node| node.delay(ms(31)));
     let (order, mut waiters) = (Arc::new(Mutex::new(Vec::new())), JoinSet::new());
     for number in 0..200 {
         let order = order.clone();
-        let request = redlock.lock("k").into_future();
+        let request = clients[scatter(number) % 10 / 4].lock("k").into_future();
         waiters.spawn(request.map(move |guard| order.lock().unwrap().push(guard.map(|_| number).ok())));
-        sleep(ms(if number == 0 { 200 } else { 1 })).await;
+        sleep(ms(70)).await;
     }
-    assert_eq!(queued(&cluster), 4);
+    assert_eq!(clients[0].inspect("k").await.unwrap().waiting(), 200);
 
     drop(held);
-    sleep(ms(500)).await;
-    let served = order.lock().unwrap().len();
-    assert!(served >= 10 && queued(&cluster) <= 5, "{served} served, {} queued", queued(&cluster));
-
-    cluster.nodes().iter().for_each(|node| node.delay(ms(20)));
-    sleep(ms(1_400)).await;
-    assert!(queued(&cluster) > 100, "{}", queued(&cluster));
     waiters.join_all().await;
     assert_eq!(*order.lock().unwrap(), (0..200).map(Some).collect::<Vec<_>>());
-}
-
-#[tokio::test(start_paused = true)]
-async fn waiters_that_are_no_longer_polled_do_not_block_a_deferred_one() {
-    let (cluster, redlock, held) = slowed_holder().await;
-    let mut unpolled = Vec::new();
-    for _ in 0..4 {
-        let mut request = Box::pin(redlock.lock("k").into_future());
-        assert!(timeout(ms(200), &mut request).await.is_err());
-        unpolled.push(request);
-    }
-    let deferred = tokio::spawn(cycle(redlock.lock("k"), 5 * SECOND));
-    sleep(ms(200)).await;
-    assert_eq!(queued(&cluster), 4);
-
-    drop(held);
-    assert!(deferred.await.unwrap());
 }

@@ -3,6 +3,7 @@
 mod congestion;
 mod order;
 mod overload;
+mod slow_spells;
 #[path = "../../memory/primitives/support.rs"]
 mod support;
 mod throughput;

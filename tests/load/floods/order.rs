@@ -104,7 +104,7 @@ async fn an_earlier_caller_that_is_not_polled_delays_one_grant() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_offer_outlasts_the_caller_that_it_was_made_to() {
+async fn a_ceded_lock_outlasts_the_caller_that_it_was_ceded_to() {
     let (_cluster, [redlock, other]) = start().await;
     let earlier = skipped(&redlock, &other).await;
     let winner = unpolled(&redlock).await;
@@ -114,7 +114,7 @@ async fn an_offer_outlasts_the_caller_that_it_was_made_to() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_that_expired_while_it_was_offered_is_not_granted() {
+async fn a_lock_that_expired_while_it_was_ceded_is_not_granted() {
     for resumed in 0..2 {
         let (_cluster, [redlock, other]) = start().await;
         let mut calls = [skipped(&redlock, &other).await, unpolled(&redlock).await];
@@ -128,7 +128,7 @@ async fn a_lock_that_expired_while_it_was_offered_is_not_granted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_closing_client_releases_an_offered_lock() {
+async fn a_closing_client_releases_a_ceded_lock() {
     let (cluster, [redlock, other]) = start().await;
     let earlier = skipped(&redlock, &other).await;
     let winner = unpolled(&redlock).await;

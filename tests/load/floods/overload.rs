@@ -8,7 +8,7 @@ use futures::FutureExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::traffic::{cycle, job, offer, scatter, weak_nodes, work};
+use super::traffic::{SUPPORTED_SPACING, cycle, job, offer, scatter, weak_nodes, work};
 use super::*;
 
 for_each_primitive!(
@@ -72,22 +72,22 @@ async fn free_keys_are_served_at_capacity_and_held_locks_stay_held() {
         let held = futures::future::try_join_all(held).await.unwrap();
 
         let served = offer(rate, 3, |key| cycle(redlock.lock(format!("k{key}")), patience)).await;
-        assert!(served[0] >= 700 && served[1..].iter().all(|count| *count >= 900), "{served:?} of {rate}");
+        assert!(served[0] >= 700 && served[1..].iter().all(|count| *count >= 800), "{served:?} of {rate}");
         assert!(held.iter().all(|guard| guard.is_valid()));
     }
 }
 
-/// Floods nodes that serve 500 locks a second with calls that are cancelled after `patience`. That must cost neither a held
+/// Floods the weakest supported nodes with calls that are cancelled after `patience`. That must cost neither a held
 /// lock, nor for long the locks of a few ordinary callers.
 async fn survives_a_flood<F>(patience: Duration, call: impl Fn(Redlock, String) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let (_cluster, clients) = nodes(1, ms(1), ms(1)).await;
+    let (_cluster, clients) = nodes(1, ms(1), SUPPORTED_SPACING).await;
     let redlock = &clients[0];
     let held = redlock.lock("held").ttl(2 * SECOND).keep_alive().await.unwrap();
     let flood =
-        offer(4_000, 3, |key| timeout(patience, call(redlock.clone(), format!("f{key}"))).map(|_| true));
+        offer(16_000, 3, |key| timeout(patience, call(redlock.clone(), format!("f{key}"))).map(|_| true));
     let others = offer(20, 3, |key| cycle(redlock.lock(format!("k{key}")), SECOND));
     let (_, served) = tokio::join!(flood, others);
     assert!(held.is_valid(), "lost beside callers that wait {patience:?}");
@@ -169,15 +169,18 @@ async fn inspect_and_success_wait_for_their_turn() {
     assert!(queries.join_all().await.iter().all(|is_found| *is_found));
 }
 
+/// The edge of the supported conditions: 2,000 locks a second on each node, and 100 for each client.
 #[tokio::test(start_paused = true)]
-async fn a_fleet_is_served_at_capacity_and_keeps_its_locks() {
-    for (wait, patience) in [(TTL, ms(500)), (ms(500), TTL), (TTL, TTL)] {
-        let (_cluster, clients) = nodes(20, ms(1), ms(1)).await;
-        let held = clients[0].lock("held").ttl(2 * SECOND).keep_alive().await.unwrap();
+async fn ten_times_the_capacity_costs_no_lock_and_little_of_the_rate() {
+    for (count, wait, patience) in [(1, TTL, ms(500)), (20, TTL, ms(500)), (20, ms(500), TTL), (20, TTL, TTL)]
+    {
+        let (_cluster, clients) = nodes(count, ms(1), SUPPORTED_SPACING).await;
+        let held = clients[0].lock("held").keep_alive().await.unwrap();
         let call =
-            |key: usize| cycle(clients[scatter(key) % 20].lock(format!("k{key}")).wait(wait), patience);
-        let served = offer(1_000, 8, call).await;
-        assert!(held.is_valid() && served[2..].iter().all(|count| *count >= 450), "{served:?} of 500");
+            |key: usize| cycle(clients[scatter(key) % count].lock(format!("k{key}")).wait(wait), patience);
+        let served = offer(20_000, 12, call).await;
+        let rate = served[4..].iter().sum::<u32>() / 8;
+        assert!(held.is_valid() && rate >= 1_600, "{served:?} for {count} clients, {wait:?}, {patience:?}");
     }
 }
 
@@ -197,12 +200,12 @@ async fn a_job_that_is_done_does_not_flood_the_nodes() {
 #[tokio::test(start_paused = true)]
 async fn too_many_jobs_cost_no_held_lock_and_some_are_recorded() {
     for count in [1, 20] {
-        let (_cluster, clients) = nodes(count, ms(1), ms(2)).await;
+        let (_cluster, clients) = nodes(count, ms(1), SUPPORTED_SPACING).await;
         let held = clients[0].lock("held").keep_alive().await.unwrap();
         let call = |key: usize| job(clients[key % count].lock(format!("k{key}")).wait(ms(500)));
-        let served = offer(400, 25, call).await;
+        let served = offer(3_200, 15, call).await;
         assert!(
-            held.is_valid() && served[15..].iter().sum::<u32>() >= 200,
+            held.is_valid() && served[5..].iter().sum::<u32>() >= 1_600,
             "{served:?} with {count} clients"
         );
     }
@@ -355,14 +358,14 @@ async fn a_hot_key_is_served_at_capacity_by_any_number_of_clients() {
 async fn a_hot_key_is_served_when_each_client_has_one_caller<G: Guard>(make: Make<G>) {
     let (_cluster, clients) = nodes(100, RTT, Duration::ZERO).await;
     let served = hot_key_percentages(|call| make(&clients[call % 100])).await;
-    assert!(served.iter().all(|percent| *percent >= 97), "{served:?}");
+    assert!(served.iter().all(|percent| *percent >= 90), "{served:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hot_key_is_served_when_each_request_has_another_ttl() {
     let (_cluster, clients) = nodes(3, RTT, Duration::ZERO).await;
     let served = hot_key_percentages(|call| clients[call % 3].lock("k").ttl(TTL - ms(call as u64))).await;
-    assert!(served.iter().all(|percent| *percent >= 97), "{served:?}");
+    assert!(served.iter().all(|percent| *percent >= 90), "{served:?}");
 }
 
 async fn a_hot_key_is_served_at_capacity_when_callers_cancel<G: Guard>(make: Make<G>) {

@@ -10,6 +10,9 @@ use tokio::time::timeout;
 
 use super::*;
 
+/// The time for each request on the weakest supported node, which serves 2,000 locks a second.
+pub(super) const SUPPORTED_SPACING: Duration = Duration::from_micros(250);
+
 /// Nodes that serve 1,000 locks a second.
 pub(super) async fn weak_nodes() -> (MemoryCluster, Redlock) {
     let (cluster, mut clients) = nodes(1, ms(1), Duration::from_micros(500)).await;

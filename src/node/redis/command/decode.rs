@@ -9,7 +9,7 @@ use super::values::holder;
 use crate::node::redis::server_error::ServerError;
 use crate::protocol::fencing::{END, FencingToken, Retention};
 use crate::protocol::message::{
-    Found, Holder, HolderValue, Operation, Owner, Place, ReaderAction, Reply, Unknown,
+    Found, Holder, HolderValue, Operation, Owner, Position, ReaderAction, Reply, Unknown,
 };
 use crate::protocol::primitives::slots::Semaphore;
 
@@ -81,7 +81,7 @@ fn decode_poll(semaphore: Option<&Semaphore>, value: &Value) -> Option<Reply> {
         [Int(slot), BulkString(score)] => offered(*slot, Some(parse_score(score)?)),
         [Int(before), BulkString(score), Int(entered), Int(time), BulkString(ahead), rest @ ..] => {
             let unfinished = matches!(rest, [Int(1)]);
-            Some(Reply::Queued(Place {
+            Some(Reply::Queued(Position {
                 before: u32::try_from(*before).ok()?,
                 ahead: Owner::from_hex(ahead),
                 score: parse_score(score)?,

@@ -128,7 +128,7 @@ fn poll_replies_decode_to_a_reservation_or_a_queue_position() {
         decode(&poll(), Form::Digest, &Value::Array([&place, rest].concat()))
     };
     let unfinished = |reply| match reply {
-        Reply::Queued(Place { before: 3, score: 17, entered: true, time: 1_000, unfinished, .. }) => {
+        Reply::Queued(Position { before: 3, score: 17, entered: true, time: 1_000, unfinished, .. }) => {
             unfinished
         }
         reply => panic!("{reply:?}"),

@@ -358,7 +358,7 @@ fn config(settings: &Settings, pushes: Option<&Arc<Pushes>>) -> AsyncConnectionC
         // The handshake and the session enforce their own timeouts.
         .set_connection_timeout(None)
         .set_response_timeout(None)
-        // The crate's command buffer must never fill up, or calls could be written out of order. A node admits up to
+        // The crate's command buffer must never fill up, or calls could be written out of order. A node accepts up to
         // twice its backlog limit, and twice that leaves room for probes and fallbacks.
         .set_pipeline_buffer_size(4 * settings.backlog + 16);
     match pushes {

@@ -4,7 +4,7 @@
 //! Three properties of the `redis` crate shape this code:
 //!
 //! - A request is queued on its first poll, if the connection's buffer has room. So the buffer is
-//!   larger than the admission limit, and each write is polled immediately.
+//!   larger than the limit, and each write is polled immediately.
 //! - A request whose future is dropped early may never be sent. So the futures are kept.
 //! - A first poll queues nothing once tokio's cooperative budget is spent. So the session runs
 //!   [unconstrained](tokio::task::unconstrained).

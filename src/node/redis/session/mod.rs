@@ -36,7 +36,7 @@ use crate::node::Inbox;
 use crate::protocol::message::{ConnectionId, Operation, ServerMessage};
 use crate::protocol::wait_queue::rank::NodeName;
 
-/// How long a dropped client keeps serving admitted calls, such as the releases of its last guards.
+/// How long a dropped client keeps serving accepted calls, such as the releases of its last guards.
 pub(crate) const LINGER: Duration = Duration::from_millis(500);
 
 /// Why a node is down whose connection has ended with its client.
@@ -115,7 +115,7 @@ pub(super) struct Session<'a> {
     /// Whether the client's node lists have been recorded, which happens with the first lock.
     has_announced: bool,
     tick: Pin<Box<Sleep>>,
-    /// Until when a dropped client may finish its admitted calls.
+    /// Until when a dropped client may finish its accepted calls.
     linger: Option<TokioInstant>,
 }
 
@@ -133,7 +133,7 @@ impl<'a> Session<'a> {
         let polls = if let Subscription::Absent(why) = &negotiated.subscription { Some(why) } else { None };
         health.log.connected(settings.node_table.server_info(settings.node).version.as_deref(), polls);
         let name = health.name().unwrap_or_else(|| NodeName::of(settings.address.name().as_bytes()));
-        // Publish the confirmation before admitting calls, whose replies depend on it.
+        // Publish the confirmation before accepting calls, whose replies depend on it.
         let monitor = Monitor::new(settings, &link);
         let id = inbox.open(name, polls.is_some());
         link.unread.serve();

@@ -84,7 +84,7 @@ fn send(node: &Node, mailbox: &Arc<Mailbox>, operation: Operation) {
 }
 
 /// Sends an operation, and takes its call from the inbox as a session would.
-async fn admit(node: &Node, inbox: &mut Inbox, mailbox: &Arc<Mailbox>, operation: Operation) -> Call {
+async fn accept(node: &Node, inbox: &mut Inbox, mailbox: &Arc<Mailbox>, operation: Operation) -> Call {
     send(node, mailbox, operation);
     inbox.call().await.unwrap()
 }
@@ -129,7 +129,7 @@ async fn buffered_calls_are_not_written_until_the_cork_is_dropped() {
     assert!(replies_within(1).await);
 }
 
-/// Rule 4: a call is only sent on the connection for which it was admitted.
+/// Rule 4: a call is only sent on the connection for which it was accepted.
 #[tokio::test(start_paused = true)]
 async fn calls_admitted_on_an_old_connection_are_not_sent_on_a_new_one() {
     let mut fixture = Fixture::new();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Member, PollRequest, WaitQueue, WakeUp};
 use crate::node::store::{Store, millis};
-use crate::protocol::message::{ClientId, Holder, HolderValue, Key, Owner, Place, Reply};
+use crate::protocol::message::{ClientId, Holder, HolderValue, Key, Owner, Position, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::time::Instant;
@@ -132,13 +132,15 @@ impl Store {
                 _ => {}
             }
         }
-        let mut place = Place { ahead: None, unfinished: budget == 0, ..queue.place(member, entered, now) };
-        if !place.unfinished {
+        let mut position =
+            Position { ahead: None, unfinished: budget == 0, ..queue.position(member, entered, now) };
+        if !position.unfinished {
             let taken = semaphore.slots().filter_map(|slot| self.holder(&semaphore.slot(slot), now));
-            holders.extend(taken.take(if place.before == 0 { MAX_TTLS_READ } else { 1 }));
-            place.holder = holders.into_iter().min_by_key(|holder| holder.remaining.unwrap_or(Duration::MAX));
+            holders.extend(taken.take(if position.before == 0 { MAX_TTLS_READ } else { 1 }));
+            position.holder =
+                holders.into_iter().min_by_key(|holder| holder.remaining.unwrap_or(Duration::MAX));
         }
-        Reply::Queued(place)
+        Reply::Queued(position)
     }
 
     /// Offers a free slot to the first live waiter that can use it, as `offer.lua` does.

@@ -379,7 +379,7 @@ impl Job {
     /// Begins counting an attempt of a job with an attempt limit. If the quorum depends on replicated groups, their
     /// replicas must first have the lock.
     fn prepare_start(&mut self, delay: Duration, context: Context) -> Step {
-        let granted = vec![Reply::Granted; context.quorum.places()];
+        let granted = vec![Reply::Granted; context.quorum.node_count()];
         match Replication::after_write(&self.keys.lock, &self.owner, &granted, context) {
             Some(replication) => self.replicate(Value::Lock, replication, delay, context),
             None => self.record_start(delay, context),

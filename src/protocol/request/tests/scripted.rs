@@ -79,7 +79,7 @@ impl Client {
     fn usual_reply(&self, operation: &Operation) -> Reply {
         let holder = Holder { value: HolderValue::Owner(owner(127)), remaining: Some(ms(60_000)) };
         match (operation, is_among(operation.key(), &self.taken)) {
-            (Operation::Queue { .. }, true) => Reply::Queued(Place {
+            (Operation::Queue { .. }, true) => Reply::Queued(Position {
                 before: 0,
                 ahead: None,
                 score: SCORE,

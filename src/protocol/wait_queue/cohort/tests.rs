@@ -3,7 +3,7 @@
 use super::*;
 use crate::protocol::fixtures::{at, owner, ttl};
 use crate::protocol::lease::{Asking, Options, Params};
-use crate::protocol::message::{ConnectionId, Holder, Operation, Place as QueuePlace, Reply};
+use crate::protocol::message::{ConnectionId, Holder, Operation, Position, Reply};
 use crate::protocol::quorum::Quorum;
 use crate::protocol::timeout::Timeouts;
 use crate::protocol::wait_queue::rank::{NodeName, Ranks, rank};
@@ -41,7 +41,7 @@ fn answer(waiter: &mut Waiter, score: u64, now: Instant) {
     while let Some(send) = waiter.poll_send() {
         waiter.handle_sent(send.call, Ok(C1), now);
         if let Operation::Queue { .. } = send.operation {
-            let place = QueuePlace {
+            let position = Position {
                 before: 5,
                 ahead: None,
                 score,
@@ -50,7 +50,7 @@ fn answer(waiter: &mut Waiter, score: u64, now: Instant) {
                 holder: Some(Holder::UNNAMED),
                 unfinished: false,
             };
-            waiter.handle_reply(send.call, C1, Reply::Queued(place), now);
+            waiter.handle_reply(send.call, C1, Reply::Queued(position), now);
         }
     }
 }
@@ -588,7 +588,7 @@ fn waiters_follow_the_polling_waiter_to_another_node() {
     }
     let mut cohorts = cohorts();
     cohorts.move_on(owner(1), best, at(0));
-    assert!(signals(&mut cohorts).is_empty(), "it had no place");
+    assert!(signals(&mut cohorts).is_empty(), "it had no position");
 
     let mut first = queued(1, 10, at(0));
     let mut second = queued(2, 20, at(0));
@@ -673,8 +673,9 @@ fn the_first_waiter_follows_the_holder_and_any_other_the_entry_ahead_of_it() {
     let holder = Some(Holder { value: message::HolderValue::Owner(owner(1)), remaining: None });
     for (before, predecessor) in [(0, 1), (1, 2)] {
         let (ahead, holder) = (Some(owner(2)), holder.clone());
-        let place = QueuePlace { before, ahead, score: 7, entered: true, time: 0, holder, unfinished: false };
-        assert_eq!(PollResult::of(&place, false, NodeSet::EMPTY).predecessor, Some(owner(predecessor)));
+        let position =
+            Position { before, ahead, score: 7, entered: true, time: 0, holder, unfinished: false };
+        assert_eq!(PollResult::of(&position, false, NodeSet::EMPTY).predecessor, Some(owner(predecessor)));
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Waiter;
 use super::state::{Poll, State};
-use crate::protocol::message::{Auxiliary, Operation, Place};
+use crate::protocol::message::{Auxiliary, Operation, Position};
 use crate::protocol::time::Instant;
 
 /// A waiter with fewer turns ahead of it never donates, so short queues keep their order whoever gives up.
@@ -27,16 +27,16 @@ pub(super) struct LongQueue {
 
 impl Waiter {
     /// Notes the waiter's first position, whose poll took `round_trip`.
-    pub(super) fn note_first_place(&mut self, place: &Place, round_trip: Duration, now: Instant) {
+    pub(super) fn note_first_position(&mut self, position: &Position, round_trip: Duration, now: Instant) {
         let turns = match self.semaphore() {
-            Some(semaphore) => place.before / semaphore.slots().len() as u32,
+            Some(semaphore) => position.before / semaphore.slots().len() as u32,
             // Readers take their turns together.
             None if self.waits_for_turns() => 0,
-            None => place.before,
+            None => position.before,
         };
         if turns >= MIN_TURNS_AHEAD {
             let least_wait = round_trip.saturating_mul(ROUND_TRIPS_PER_TURN).saturating_mul(turns);
-            self.long_queue = Some(LongQueue { score: place.score, earliest_turn: now.after(least_wait) });
+            self.long_queue = Some(LongQueue { score: position.score, earliest_turn: now.after(least_wait) });
         }
     }
 

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use super::state::{Pacing, Poll, State};
 use super::{Event, FOREIGN_HOLDER_POLL_INTERVAL, POLL_INTERVAL, STRAY_CLAIM_INTERVAL, Waiter};
-use crate::protocol::message::{CallId, ConnectionId, Holder, HolderValue, NotSent, Place, Reply, Unknown};
+use crate::protocol::message::{
+    CallId, ConnectionId, Holder, HolderValue, NotSent, Position, Reply, Unknown,
+};
 use crate::protocol::time::Instant;
 
 /// The poll interval of the first waiter in a queue if its client cannot receive wake-ups. The n-th waiter uses n times
@@ -54,7 +56,7 @@ impl Waiter {
                     self.score = score.or(self.score);
                 }
                 match reply {
-                    Reply::Queued(place) => self.handle_place(place, poll, now),
+                    Reply::Queued(position) => self.handle_position(position, poll, now),
                     _ if poll != Poll::Plain => {
                         self.state = State::Reserved { until: now.after(self.retry_pause()) };
                     }
@@ -80,12 +82,12 @@ impl Waiter {
         took
     }
 
-    fn handle_place(&mut self, place: Place, poll: Poll, now: Instant) {
-        let dropped = place.entered && self.node.had_entry && !poll.yields();
+    fn handle_position(&mut self, position: Position, poll: Poll, now: Instant) {
+        let dropped = position.entered && self.node.had_entry && !poll.yields();
         if self.score.is_none() {
-            self.note_first_place(&place, now.since(self.polls.sent), now);
+            self.note_first_position(&position, now.since(self.polls.sent), now);
         }
-        self.score = Some(place.score);
+        self.score = Some(position.score);
         self.node.had_entry = true;
         if self.semaphore().is_some() {
             // A semaphore's waiter needs no backoff of its own. The queue waits before it offers a failed slot again,
@@ -93,30 +95,30 @@ impl Waiter {
             self.failed_claims.count = 0;
         }
         let mut pause = if self.node.needs_polling {
-            UNWOKEN_POLL_INTERVAL * place.before.saturating_add(1).min(20)
+            UNWOKEN_POLL_INTERVAL * position.before.saturating_add(1).min(20)
         } else {
             POLL_INTERVAL
         };
         pause = pause.min(self.poll_interval());
-        let remaining = place.holder.as_ref().and_then(|holder| holder.remaining);
+        let remaining = position.holder.as_ref().and_then(|holder| holder.remaining);
         // A withheld slot is reported like a held one, and is withheld for at most the length of an offer.
         let is_held =
-            !place.unfinished && remaining.is_none_or(|left| left > self.settings.hand_over.duration());
+            !position.unfinished && remaining.is_none_or(|left| left > self.settings.hand_over.duration());
         if is_held && let Some(offers) = self.offers() {
             offers.withheld.clear();
         }
-        if place.before <= 1 || self.has_withheld_slots() {
+        if position.before <= 1 || self.has_withheld_slots() {
             // Add a millisecond, because a server still shows the key in the millisecond in which it expires.
             pause = remaining.map_or(pause, |left| pause.min(left.saturating_add(Duration::from_millis(1))));
         }
         let foreign =
-            place.holder.as_ref().is_some_and(|holder| !matches!(holder.value, HolderValue::Owner(_)));
-        if place.before == 0 && foreign {
+            position.holder.as_ref().is_some_and(|holder| !matches!(holder.value, HolderValue::Owner(_)));
+        if position.before == 0 && foreign {
             pause = pause.min(FOREIGN_HOLDER_POLL_INTERVAL);
         }
         let may_be_stray =
             |holder: &Holder| holder.remaining.is_none() || matches!(holder.value, HolderValue::Foreign(_));
-        let is_stray = place.before == 0 && place.holder.as_ref().is_some_and(may_be_stray);
+        let is_stray = position.before == 0 && position.holder.as_ref().is_some_and(may_be_stray);
         self.stray_since = is_stray.then(|| self.stray_since.unwrap_or(now));
         if let Some(since) = self.stray_since {
             if now.since(since) >= STRAY_CLAIM_INTERVAL {
@@ -130,15 +132,15 @@ impl Waiter {
             }
             pause = pause.min(since.after(STRAY_CLAIM_INTERVAL).since(now));
         }
-        if poll.yields() && place.holder.is_none() {
+        if poll.yields() && position.holder.is_none() {
             pause = self.yield_pause(now.since(self.polls.sent));
         }
-        if place.unfinished {
+        if position.unfinished {
             pause = UNFINISHED_POLL_PAUSE + Duration::from_micros(self.draw(1_000));
         }
         // Always set the poll timer here. `Cohorts` clears it if another waiter of this client polls for the key.
         self.state = State::Queued { poll: now.after(pause) };
-        self.event = Some(Event::Queued { place, dropped });
+        self.event = Some(Event::Queued { position, dropped });
     }
 
     /// Handles a poll that timed out, could not be sent or was refused temporarily. If the waiter already had an entry

@@ -36,7 +36,7 @@ impl Waiter {
             self.handle_useless(node);
         }
         if let Some(node) = signals.enters {
-            self.handle_turn(node, now);
+            self.handle_paced_entry(node, now);
         }
     }
 
@@ -87,7 +87,7 @@ impl Waiter {
 
     /// Enters this node's queue now that the rate limit allows it, either for the first time or to follow the client's
     /// other waiters.
-    fn handle_turn(&mut self, node: NodeId, now: Instant) {
+    fn handle_paced_entry(&mut self, node: NodeId, now: Instant) {
         let Some(rank) = self.node.rank_of(node) else { return };
         match self.state {
             State::Entering if rank == self.node.rank => self.send_poll(Poll::Plain, now),

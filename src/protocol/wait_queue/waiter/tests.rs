@@ -105,11 +105,18 @@ fn a_waiter_yields_to_a_holder_that_stays() {
     let (claims, call) = claims_until_it_yields(&mut waiter, held_by_one()).expect("it yields");
     assert_eq!(claims, 2);
 
-    let place =
-        Place { before: 0, ahead: None, score: 0, entered: true, time: 0, holder: None, unfinished: false };
+    let position = Position {
+        before: 0,
+        ahead: None,
+        score: 0,
+        entered: true,
+        time: 0,
+        holder: None,
+        unfinished: false,
+    };
     waiter.node.had_entry = true;
-    waiter.handle_reply(call, C1, Reply::Queued(place.clone()), at(103));
-    assert_eq!(waiter.poll_event(), Some(Event::Queued { place, dropped: false }));
+    waiter.handle_reply(call, C1, Reply::Queued(position.clone()), at(103));
+    assert_eq!(waiter.poll_event(), Some(Event::Queued { position, dropped: false }));
     assert_eq!(waiter.poll_timeout(), Some(at(403)));
     waiter.handle_timeout(at(403));
     let (call, operation) = drain(&mut waiter, C1, at(403)).remove(0);
@@ -140,7 +147,7 @@ fn a_waiter_retries_often_while_the_holder_is_foreign() {
 
     let failure = ClaimFailure { foreign: true, ..held_by_one() };
     let (_, call) = claims_until_it_yields(&mut waiter, failure).expect("it yields");
-    waiter.handle_reply(call, C1, Reply::Queued(place(0, None)), at(300));
+    waiter.handle_reply(call, C1, Reply::Queued(position(0, None)), at(300));
     assert_eq!(waiter.poll_timeout(), Some(at(400)));
     waiter.failed_claims.count = 20;
     assert_eq!(waiter.retry_pause(), FOREIGN_HOLDER_POLL_INTERVAL);
@@ -176,7 +183,7 @@ fn a_waiter_that_takes_over_polling_sends_a_due_poll_at_once() {
         waiter.handle_reply(
             call,
             C1,
-            Reply::Queued(Place {
+            Reply::Queued(Position {
                 before: 3,
                 ahead: None,
                 score: 7,
@@ -261,9 +268,16 @@ fn a_waiter_fails_over_from_a_silent_queue_node() {
 fn a_waiter_that_gives_up_sends_one_release() {
     let mut waiter = asking();
     let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
-    let place =
-        Place { before: 3, ahead: None, score: 77, entered: true, time: 0, holder: None, unfinished: false };
-    waiter.handle_reply(call, C1, Reply::Queued(place), at(1));
+    let position = Position {
+        before: 3,
+        ahead: None,
+        score: 77,
+        entered: true,
+        time: 0,
+        holder: None,
+        unfinished: false,
+    };
+    waiter.handle_reply(call, C1, Reply::Queued(position), at(1));
     waiter.give_up();
     assert_eq!(drain(&mut waiter, C1, at(2)).len(), 1);
     waiter.give_up();
@@ -311,8 +325,8 @@ fn repeated_split_votes_make_a_waiter_give_up_its_reservation() {
     }
 }
 
-fn place(before: u32, holder: Option<Holder>) -> Place {
-    Place { before, ahead: None, score: 7, entered: false, time: 0, holder, unfinished: false }
+fn position(before: u32, holder: Option<Holder>) -> Position {
+    Position { before, ahead: None, score: 7, entered: false, time: 0, holder, unfinished: false }
 }
 
 fn held_for(millis: u64, value: HolderValue) -> Option<Holder> {
@@ -320,11 +334,11 @@ fn held_for(millis: u64, value: HolderValue) -> Option<Holder> {
 }
 
 /// A waiter that has been queued on the best node since 1 ms.
-fn queued_waiter(polls: bool, place: Place) -> Waiter {
+fn queued_waiter(polls: bool, position: Position) -> Waiter {
     let mut waiter = asking();
     waiter.set_polls(polls);
     let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
-    waiter.handle_reply(call, C1, Reply::Queued(place), at(1));
+    waiter.handle_reply(call, C1, Reply::Queued(position), at(1));
     waiter
 }
 
@@ -336,7 +350,7 @@ fn at_the_second() -> Waiter {
     waiter.supply(owner(2), false, true, at(500));
     let calls = drain(&mut waiter, C1, at(500));
     let (call, _) = calls.into_iter().find(|(_, operation)| !operation.releases()).expect("a look");
-    waiter.handle_reply(call, C1, Reply::Queued(place(0, None)), at(501));
+    waiter.handle_reply(call, C1, Reply::Queued(position(0, None)), at(501));
     waiter.poll_event();
     waiter
 }
@@ -357,7 +371,7 @@ fn nodes_that_connect_later_are_ranked() {
     let best = ranks.as_slice()[0];
     let mut known = names;
     known[best.index()] = None;
-    let mut waiter = queued_waiter(false, place(0, None));
+    let mut waiter = queued_waiter(false, position(0, None));
     waiter.poll_event();
     waiter.node.ranks = rank(b"k", &known, quorum);
     waiter.node.rank = 0;
@@ -377,7 +391,7 @@ fn a_waiter_uses_the_current_node_ranking_after_a_failed_claim() {
     let names: Vec<_> = (0..3u8).map(|node| Some(NodeName::of(&[node]))).collect();
     let ranks = rank(b"k", &names, Quorum::of(3).unwrap());
     let [best, second] = [ranks.as_slice()[0], ranks.as_slice()[1]];
-    let mut waiter = queued_waiter(false, place(0, None));
+    let mut waiter = queued_waiter(false, position(0, None));
     waiter.poll_event();
     waiter.node.ranks = Ranks::default().and(second).and(best);
     waiter.node.rank = 0;
@@ -400,7 +414,7 @@ fn a_waiter_leaves_a_node_that_drops_out_of_the_top_ranks() {
     let quorum = Quorum::of(3).unwrap();
     let ranks = rank(b"k", &names, quorum);
     let worst = quorum.all().find(|node| !ranks.as_slice().contains(node)).unwrap();
-    let mut waiter = queued_waiter(false, place(0, None));
+    let mut waiter = queued_waiter(false, position(0, None));
     waiter.poll_event();
     waiter.node.ranks = Ranks::default().and(worst);
     waiter.node.rank = 0;
@@ -434,7 +448,7 @@ fn the_poll_interval_depends_on_the_queue_position_and_the_holder() {
         (true, 19, None, (1_000, 1_000)),
         (true, 500, None, (1_000, 1_000)),
     ] {
-        let waiter = queued_waiter(polls, place(before, holder.clone()));
+        let waiter = queued_waiter(polls, position(before, holder.clone()));
         let pause = waiter.poll_timeout().expect("a look").since(at(1)).as_millis() as u64;
         assert!((least..=most).contains(&pause), "polls {polls}, {before} before, {holder:?}: {pause} ms");
     }
@@ -444,14 +458,14 @@ fn the_poll_interval_depends_on_the_queue_position_and_the_holder() {
 /// therefore claims once a second without a reservation, and keeps its position.
 #[test]
 fn the_first_waiter_keeps_claiming_while_the_key_has_no_ttl() {
-    let endless = |before| Place {
+    let endless = |before| Position {
         holder: Some(Holder { value: HolderValue::Owner(owner(8)), remaining: None }),
-        ..place(before, None)
+        ..position(before, None)
     };
-    let poll = |waiter: &mut Waiter, place: Place, now: Instant| {
+    let poll = |waiter: &mut Waiter, position: Position, now: Instant| {
         waiter.handle_timeout(now);
         let (call, _) = drain(waiter, C1, now).remove(0);
-        waiter.handle_reply(call, C1, Reply::Queued(place), now);
+        waiter.handle_reply(call, C1, Reply::Queued(position), now);
     };
     let mut waiter = queued_waiter(false, endless(0));
     assert_eq!(waiter.poll_timeout(), Some(at(1_001)));
@@ -460,7 +474,7 @@ fn the_first_waiter_keeps_claiming_while_the_key_has_no_ttl() {
     for round in 1..4 {
         let now = at(1_001 * round + 5);
         waiter.claim_failed(Doubt::default(), ClaimFailure { endless: true, ..held_by_one() }, now);
-        assert!(waiter.wants_owner() && !waiter.wants_turn(), "its entry goes along");
+        assert!(waiter.wants_owner() && !waiter.needs_pacing(), "its entry goes along");
         waiter.supply(owner(round as u8 + 1), false, true, now);
         let (call, _) = drain(&mut waiter, C1, now).remove(0);
         waiter.handle_reply(call, C1, Reply::Queued(endless(0)), now);
@@ -470,10 +484,12 @@ fn the_first_waiter_keeps_claiming_while_the_key_has_no_ttl() {
         assert_eq!(claimed(&mut waiter), Some(false));
     }
 
-    for place in [endless(1), place(0, held_for(9_000, HolderValue::Owner(owner(8)))), place(0, None)] {
+    for position in
+        [endless(1), position(0, held_for(9_000, HolderValue::Owner(owner(8)))), position(0, None)]
+    {
         let mut waiter = queued_waiter(false, endless(0));
-        poll(&mut waiter, place.clone(), at(1_051));
-        assert_eq!(claimed(&mut waiter), None, "{place:?}");
+        poll(&mut waiter, position.clone(), at(1_051));
+        assert_eq!(claimed(&mut waiter), None, "{position:?}");
         poll(&mut waiter, endless(0), at(2_101));
         assert_eq!(claimed(&mut waiter), None, "only since then");
     }
@@ -511,7 +527,7 @@ fn the_reservation_is_kept_while_a_key_has_no_ttl() {
     for round in 0..4 {
         let now = at(100 + 1_000 * round);
         waiter.claim_failed(waiter.doubt(), ClaimFailure { endless: true, ..held_by_one() }, now);
-        assert!(waiter.wants_owner() && !waiter.wants_turn(), "its entry goes along");
+        assert!(waiter.wants_owner() && !waiter.needs_pacing(), "its entry goes along");
         waiter.supply(owner(round as u8 + 2), false, true, now);
         let (call, operation) = drain(&mut waiter, C1, now).remove(0);
         let Operation::Queue { hand_over, .. } = operation else { panic!("{operation:?}") };
@@ -538,7 +554,7 @@ fn a_poll_answered_between_wake_up_and_claim_counts_as_answered() {
         let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
         waiter.handle_signals(&Signals { woken: true, ..Signals::default() }, at(1));
         if answered {
-            waiter.handle_reply(call, C1, Reply::Queued(place(0, None)), at(2));
+            waiter.handle_reply(call, C1, Reply::Queued(position(0, None)), at(2));
         }
         let Some(Event::Claim(vote)) = waiter.poll_event() else { panic!("no claim") };
         assert_eq!(vote.doubt.is_answered(), answered);
@@ -549,7 +565,7 @@ fn a_poll_answered_between_wake_up_and_claim_counts_as_answered() {
 /// until it is told otherwise.
 #[test]
 fn only_the_waiter_that_polls_for_its_client_has_a_timer() {
-    let mut waiter = queued_waiter(false, place(3, None));
+    let mut waiter = queued_waiter(false, position(3, None));
     assert!(waiter.leads() && waiter.poll_timeout().is_some());
     waiter.set_leads(false, at(1));
     assert!(!waiter.leads() && waiter.poll_timeout().is_none());
@@ -561,7 +577,7 @@ fn only_the_waiter_that_polls_for_its_client_has_a_timer() {
 #[test]
 fn a_poll_that_did_not_skip_all_dead_entries_is_repeated_soon() {
     for polls in [false, true] {
-        let waiter = queued_waiter(polls, Place { unfinished: true, ..place(3, None) });
+        let waiter = queued_waiter(polls, Position { unfinished: true, ..position(3, None) });
         let pause = waiter.poll_timeout().expect("a look").since(at(1));
         assert!((UNFINISHED_POLL_PAUSE..=2 * UNFINISHED_POLL_PAUSE).contains(&pause), "{pause:?}");
     }
@@ -585,7 +601,7 @@ fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
                     for _ in 0..3 {
                         let before = before as u32;
                         let unfinished = holder.is_none() && entered;
-                        let place = Place {
+                        let position = Position {
                             before,
                             ahead: None,
                             score,
@@ -595,13 +611,13 @@ fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
                             unfinished,
                         };
                         let (call, _) = drain(&mut waiter, C1, now).remove(0);
-                        waiter.handle_reply(call, C1, Reply::Queued(place.clone()), now);
-                        assert!(matches!(waiter.poll_event(), Some(Event::Queued { .. })), "{place:?}");
+                        waiter.handle_reply(call, C1, Reply::Queued(position.clone()), now);
+                        assert!(matches!(waiter.poll_event(), Some(Event::Queued { .. })), "{position:?}");
                         let due = waiter.poll_timeout().expect("a look");
                         let pause = due.since(now);
                         assert!(
                             pause >= Duration::from_millis(1) && pause <= POLL_INTERVAL,
-                            "{place:?}: {pause:?}"
+                            "{position:?}: {pause:?}"
                         );
                         now = due;
                         waiter.handle_timeout(now);
@@ -618,16 +634,16 @@ fn a_recreated_queue_entry_is_reported_as_dropped() {
     let mut waiter = asking();
     for (entered, dropped) in [(true, false), (false, false), (true, true)] {
         let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
-        let place = Place { entered, ..place(1, None) };
-        waiter.handle_reply(call, C1, Reply::Queued(place.clone()), at(1));
-        assert_eq!(waiter.poll_event(), Some(Event::Queued { place, dropped }));
+        let position = Position { entered, ..position(1, None) };
+        waiter.handle_reply(call, C1, Reply::Queued(position.clone()), at(1));
+        assert_eq!(waiter.poll_event(), Some(Event::Queued { position, dropped }));
         waiter.handle_nudge(at(2));
     }
 }
 
 #[test]
 fn a_waiter_retries_a_higher_ranked_node_after_two_seconds() {
-    let best = queued_waiter(false, place(0, None));
+    let best = queued_waiter(false, position(0, None));
     assert!(best.better().is_empty() && !best.wants_back(at(60_000)));
 
     let second = at_the_second();
@@ -655,7 +671,7 @@ fn a_waiter_moves_to_a_recovered_node_only_if_it_ranks_higher() {
         assert_eq!(asks(&mut waiter), leads);
     }
 
-    let mut waiter = queued_waiter(false, place(0, None));
+    let mut waiter = queued_waiter(false, position(0, None));
     waiter.handle_usable(*own, at(900));
     assert!(!asks(&mut waiter) && !waiter.wants_owner(), "a worse one");
     waiter.handle_nudge(at(900));
@@ -664,7 +680,7 @@ fn a_waiter_moves_to_a_recovered_node_only_if_it_ranks_higher() {
 
 #[test]
 fn an_early_timer_sends_no_poll() {
-    let mut waiter = queued_waiter(true, place(0, None));
+    let mut waiter = queued_waiter(true, position(0, None));
     waiter.handle_timeout(at(50));
     assert!(!asks(&mut waiter));
     waiter.handle_timeout(at(51));
@@ -675,7 +691,7 @@ fn an_early_timer_sends_no_poll() {
 /// next node.
 #[test]
 fn a_waiter_fails_over_only_after_two_unanswered_polls() {
-    let mut waiter = queued_waiter(true, place(0, None));
+    let mut waiter = queued_waiter(true, position(0, None));
     waiter.handle_timeout(at(51));
     assert!(asks(&mut waiter));
     waiter.handle_timeout(at(251));
@@ -699,7 +715,7 @@ fn a_temporary_refusal_causes_failover_and_a_permanent_one_is_reported() {
         Reply::Granted,
     ];
     for refusal in refusals {
-        let mut waiter = queued_waiter(true, place(0, None));
+        let mut waiter = queued_waiter(true, position(0, None));
         for now in [51, 452] {
             waiter.handle_timeout(at(now));
             let (call, _) = drain(&mut waiter, C1, at(now)).remove(0);
@@ -709,10 +725,10 @@ fn a_temporary_refusal_causes_failover_and_a_permanent_one_is_reported() {
         drain(&mut waiter, C1, at(452));
         waiter.supply(owner(2), false, true, at(453));
         let sent = waiter.poll_send().expect("it enters").operation;
-        assert!(matches!(sent, Operation::Queue { score: Some(7), .. }), "with its place: {sent:?}");
+        assert!(matches!(sent, Operation::Queue { score: Some(7), .. }), "with its position: {sent:?}");
     }
     for refusal in [Reply::Forbidden("NOPERM".into()), Reply::QueueFull] {
-        let mut waiter = queued_waiter(true, place(0, None));
+        let mut waiter = queued_waiter(true, position(0, None));
         waiter.handle_timeout(at(51));
         let (call, _) = drain(&mut waiter, C1, at(51)).remove(0);
         waiter.handle_reply(call, C1, refusal.clone(), at(52));
@@ -728,9 +744,9 @@ fn a_rate_limited_waiter_sends_nothing_until_it_is_signalled() {
         let best = waiter.node.ranks.as_slice()[0];
         waiter.handle_usable(best, at(900));
         drain(&mut waiter, C1, at(900));
-        assert!(waiter.wants_owner() && waiter.wants_turn());
+        assert!(waiter.wants_owner() && waiter.needs_pacing());
         waiter.supply(owner(3), false, false, at(900));
-        assert!(!asks(&mut waiter) && !waiter.wants_turn());
+        assert!(!asks(&mut waiter) && !waiter.needs_pacing());
         waiter
     };
     let enter = |waiter: &mut Waiter, node| {
@@ -745,7 +761,7 @@ fn a_rate_limited_waiter_sends_nothing_until_it_is_signalled() {
 
     let mut waiter = entering();
     enter(&mut waiter, second);
-    assert!(waiter.wants_owner() && !waiter.wants_turn() && waiter.node() == second);
+    assert!(waiter.wants_owner() && !waiter.needs_pacing() && waiter.node() == second);
     waiter.supply(owner(4), false, false, at(1_000));
     assert!(asks(&mut waiter), "its turn has come already");
 
@@ -761,7 +777,7 @@ fn a_rate_limited_waiter_sends_nothing_until_it_is_signalled() {
 
 #[test]
 fn a_waiter_ignores_a_signal_to_move_to_the_node_it_is_queued_on() {
-    let mut waiter = queued_waiter(false, place(1, None));
+    let mut waiter = queued_waiter(false, position(1, None));
     let mut signals = Signals::default();
     signals.add(Signal::Enter(waiter.node()));
     waiter.handle_signals(&signals, at(900));
@@ -786,7 +802,7 @@ fn a_waiter_leaves_a_node_with_a_stopped_clock_unless_it_is_the_last() {
         signals.add(Signal::Useless(node));
         waiter.handle_signals(&signals, at(600));
     };
-    let mut waiter = queued_waiter(false, place(0, None));
+    let mut waiter = queued_waiter(false, position(0, None));
     let [best, second] = *waiter.node.ranks.as_slice() else { panic!("two of three may keep a queue") };
     useless(&mut waiter, second);
     assert!(!waiter.wants_owner(), "another one");
@@ -800,7 +816,7 @@ fn a_waiter_leaves_a_node_with_a_stopped_clock_unless_it_is_the_last() {
 /// `poll_missed` reports a timed-out poll once, with the timeout that applied.
 #[test]
 fn a_timeout_is_reported_once() {
-    let mut waiter = queued_waiter(true, place(0, None));
+    let mut waiter = queued_waiter(true, position(0, None));
     let adapted = Duration::from_millis(600);
     waiter.set_reply_timeout(adapted);
     waiter.handle_timeout(at(51));
@@ -813,7 +829,7 @@ fn a_timeout_is_reported_once() {
 /// If a node's send backlog is full, the waiter polls that node again after an eighth of the poll interval.
 #[test]
 fn a_poll_is_retried_soon_after_a_full_backlog() {
-    let mut waiter = queued_waiter(true, place(0, None));
+    let mut waiter = queued_waiter(true, position(0, None));
     waiter.handle_timeout(at(51));
     let send = waiter.poll_send().expect("a look");
     waiter.handle_sent(send.call, Err(NotSent::Backlog), at(60));
@@ -828,7 +844,7 @@ fn an_entry_that_met_a_full_backlog_is_paced_again() {
     let send = waiter.poll_send().expect("an entry");
     waiter.handle_sent(send.call, Err(NotSent::Backlog), at(0));
     waiter.handle_timeout(at(132));
-    assert!(waiter.poll_send().is_none() && waiter.wants_turn());
+    assert!(waiter.poll_send().is_none() && waiter.needs_pacing());
 }
 
 #[test]
@@ -876,7 +892,7 @@ fn a_claim_failure_reports_refusals_holder_and_better_ranked_nodes() {
         foreign: false,
     };
     assert_eq!(waiter.claim_failure(&round), refused);
-    let first = queued_waiter(false, place(0, None));
+    let first = queued_waiter(false, position(0, None));
     assert!(first.claim_failure(&round).best, "no node is better than the best");
 }
 
@@ -1010,9 +1026,16 @@ fn a_waiter_donates_its_turn_only_if_a_long_queue_has_moved_too_fast() {
     {
         let mut waiter = asking();
         let (call, _) = drain(&mut waiter, C1, at(0)).remove(0);
-        let place =
-            Place { before, ahead: None, score: 7, entered: true, time: 0, holder: None, unfinished: false };
-        waiter.handle_reply(call, C1, Reply::Queued(place), at(10));
+        let position = Position {
+            before,
+            ahead: None,
+            score: 7,
+            entered: true,
+            time: 0,
+            holder: None,
+            unfinished: false,
+        };
+        waiter.handle_reply(call, C1, Reply::Queued(position), at(10));
         waiter.set_leads(leads, at(1_000));
 
         waiter.donate_turn(at(leaves_at));

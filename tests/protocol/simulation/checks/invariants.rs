@@ -28,7 +28,7 @@ pub enum Invariant {
     ShownDeadlineHolds,
     RenewedLockSurvives,
     AttemptsAreBounded,
-    TurnsAreUsed,
+    PassesAreUsed,
     ValidityIsCovered,
     MinimumValidity,
     OnlyGrantsCount,

@@ -102,10 +102,9 @@ pub fn stands_at_the_best_node(waiter: usize, usable_for: Duration, node: NodeId
     require(usable_for <= most, || format!("w{waiter} does not stand at {node}, usable for {usable_for:?}"))
 }
 
-/// The pacer soon lets a waiter enter a queue, since a simulated client has few waiters. Where nodes report congestion, the
-/// waiter may first be deferred: for that second, the one in which it is remembered, and one until the deferral's timer.
-pub fn turn_comes(waiter: usize, waited: Duration, has_congestion: bool) -> Finding {
-    let most = Duration::from_secs(if has_congestion { 4 } else { 1 });
+/// The pacer soon lets a waiter enter a queue, since a simulated client has few waiters.
+pub fn turn_comes(waiter: usize, waited: Duration) -> Finding {
+    let most = Duration::from_secs(1);
     require(waited <= most, || format!("w{waiter} waits for its turn for {waited:?}"))
 }
 

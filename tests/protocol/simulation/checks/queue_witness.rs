@@ -423,7 +423,7 @@ impl World {
         let client = self.waiters[waiter].client;
         let resumed = self.clients[client].clock.at(self.clients[client].paused_until);
         let waited = self.client_now(client).since(since.max(resumed));
-        let finding = queue_invariants::turn_comes(waiter, waited, self.plan.attempt_limit.is_some());
+        let finding = queue_invariants::turn_comes(waiter, waited);
         self.demand(Invariant::TurnComes, finding);
     }
 

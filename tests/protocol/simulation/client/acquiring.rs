@@ -122,6 +122,7 @@ impl World {
             fenced: !reads,
             max_hold: None,
             contended: false,
+            is_job: false,
         };
         let acquiring = Acquiring { target: Some(target), waits, deadline, ..Acquiring::default() };
         let actor = &mut self.tasks[task];

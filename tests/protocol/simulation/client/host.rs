@@ -6,7 +6,7 @@ use redquorum::protocol::admission::Admission;
 use redquorum::protocol::delay::Delay;
 use redquorum::protocol::lease::{Lease, Options};
 use redquorum::protocol::message::{
-    ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Place,
+    ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Position,
 };
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::quorum::{NodeId, NodeSet};
@@ -168,7 +168,7 @@ impl Actor<'_> {
         world.see_queue_entry(task, number);
     }
 
-    fn stand(&mut self, number: usize, waiter: &Waiter, place: &Place, dropped: bool) {
+    fn stand(&mut self, number: usize, waiter: &Waiter, place: &Position, dropped: bool) {
         let (world, node) = (&mut *self.world, waiter.node());
         note!(world, "w{number} is {}. at {node}", place.before);
         if place.holder.as_ref().is_some_and(|holder| !matches!(holder.value, HolderValue::Owner(_))) {
@@ -444,7 +444,7 @@ impl Host for Actor<'_> {
     fn observe(&mut self, observation: Observation<'_>) {
         match (observation, self.waiter()) {
             (Observation::QueueEntered(waiter), _) => self.enter(waiter),
-            (Observation::Queued { waiter, place, dropped }, Some(number)) => {
+            (Observation::Queued { waiter, position: place, dropped }, Some(number)) => {
                 self.stand(number, waiter, place, dropped)
             }
             (Observation::QueueUnavailable(..), _) => self.world.counters.add(Seen::NoQueue),

@@ -107,7 +107,7 @@ pub enum Event {
     Signal(usize),
     RequestTimer(usize),
     /// A request in the backlog has been admitted.
-    Turn {
+    Admitted {
         client: usize,
         ticket: Ticket,
     },
@@ -434,7 +434,7 @@ impl World {
             Event::Cohorts(client) => self.cohorts_timer(client),
             Event::Signal(waiter) => self.drive(self.waiters[waiter].task, |_, _| {}),
             Event::RequestTimer(task) => self.request_timer(task),
-            Event::Turn { client, ticket } => self.give_turn(client, ticket),
+            Event::Admitted { client, ticket } => self.give_pass(client, ticket),
             Event::AdmissionTimer(client) => self.admission_timer(client),
             Event::Surge => self.surge(),
             Event::SlotsProbed(task) => self.slots_probed(task),
@@ -479,7 +479,7 @@ impl World {
             Event::CleanupTimer(client)
             | Event::Cohorts(client)
             | Event::AdmissionTimer(client)
-            | Event::Turn { client, .. } => Some(client),
+            | Event::Admitted { client, .. } => Some(client),
             Event::WakeUp(number) => Some(self.connections[self.publications[number].connection].client),
             Event::BroadcastEnds(number) => Some(self.broadcasts[number].client),
             Event::Signal(waiter) => Some(self.waiters[waiter].client),

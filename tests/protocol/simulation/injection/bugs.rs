@@ -99,7 +99,7 @@ bugs! {
     /// Every request attempts at once.
     AdmitsAll => AttemptsAreBounded,
     /// A cancelled request does not return its turn.
-    CancelKeepsTurn => TurnsAreUsed,
+    CancelKeepsTurn => PassesAreUsed,
     /// Only a confirmed extension heals.
     HealsOnlyIfConfirmed => RenewedLockSurvives,
     /// A lock that is lost before its deadline is released at once.

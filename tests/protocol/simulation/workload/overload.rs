@@ -49,7 +49,7 @@ impl World {
     /// Follows each change of a client's admission.
     pub fn wake_admitted(&mut self, client: usize) {
         while let Some(ticket) = self.clients[client].admission.poll_admitted() {
-            self.schedule(self.now, Event::Turn { client, ticket });
+            self.schedule(self.now, Event::Admitted { client, ticket });
         }
         let Some(due) = self.clients[client].admission.poll_timeout() else { return };
         let at = self.client_when(client, due).max(self.now);
@@ -67,14 +67,14 @@ impl World {
         self.wake_admitted(client);
     }
 
-    pub fn give_turn(&mut self, client: usize, ticket: Ticket) {
+    pub fn give_pass(&mut self, client: usize, ticket: Ticket) {
         let has_it = |task: &Task| task.client == client && task.ticket() == Some(ticket);
         let Some(task) = self.tasks.iter().position(has_it) else { return };
         self.counters.add(Seen::AdmittedFromBacklog);
         if self.clients[client].admission.is_overloaded(self.client_now(client)) {
             self.counters.add(Seen::AdmittedUnderOverload);
         }
-        self.drive(task, |request, host| request.handle_turn(host));
+        self.drive(task, |request, host| request.handle_admitted(host));
     }
 
     /// A caller gives up. The later waiters of its client with the same request each move up one place. Returns the task
@@ -137,7 +137,7 @@ impl World {
             let admission = &self.clients[client].admission;
             let is_stopped = self.clients[client].dead || self.clients[client].paused_until >= self.now;
             let is_on_time = self.clients[client].admission_timer >= self.now;
-            let awaits_timer = (admission.has_unanswered_turns() || admission.limit() == 0) && is_on_time;
+            let awaits_timer = admission.has_unanswered_passes() && is_on_time;
             if admission.backlog() == 0 || is_stopped || awaits_timer {
                 continue;
             }
@@ -148,7 +148,7 @@ impl World {
             };
             let has_attempt = self.tasks.iter().any(|task| task.client == client && is_busy(task));
             let finding = require(has_attempt, || format!("c{client} has a backlog, but attempts nothing"));
-            self.demand(Invariant::TurnsAreUsed, finding);
+            self.demand(Invariant::PassesAreUsed, finding);
         }
     }
 

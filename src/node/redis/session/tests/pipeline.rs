@@ -30,7 +30,7 @@ impl<'a> Run<'a> {
     }
 
     async fn push(&mut self, operation: Operation) {
-        self.pipeline.push(admit(self.node, self.inbox, self.mailbox, operation).await);
+        self.pipeline.push(accept(self.node, self.inbox, self.mailbox, operation).await);
     }
 
     /// Writes these operations together, and returns the commands that were written since the last call.

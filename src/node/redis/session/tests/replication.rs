@@ -27,8 +27,8 @@ async fn awaited(value: &str, replicas: usize, is_confirmed: bool) -> Reply {
     inbox.open(NodeName::of(b"name"), false);
     let key = Key::new(*b"k");
     let request = Auxiliary::AwaitReplicas { value: value.as_bytes().into() };
-    let call = admit(node, inbox, mailbox, Operation::Auxiliary { key: key.clone(), request }).await;
-    let other = admit(node, inbox, &Mailbox::new(), Operation::Inspect { key }).await;
+    let call = accept(node, inbox, mailbox, Operation::Auxiliary { key: key.clone(), request }).await;
+    let other = accept(node, inbox, &Mailbox::new(), Operation::Inspect { key }).await;
     assert!(Replicator::serves(&call) && !Replicator::serves(&other));
     let mut replicator = Replicator::new(settings).unwrap();
     let cx = &mut Context::from_waker(Waker::noop());

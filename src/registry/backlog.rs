@@ -12,13 +12,13 @@ use crate::metrics;
 use crate::protocol::admission::{Admission, IDLE_CAPACITY, Ticket};
 use crate::protocol::time::Instant;
 
-/// Deadlines are sorted only this far ahead, because most requests get their turn or are cancelled long before theirs.
+/// Deadlines are sorted only this far ahead, because most requests get their pass or are cancelled long before theirs.
 const LOOK_AHEAD: Duration = Duration::from_secs(1);
 
-#[derive(Debug, Default)]
-pub(crate) struct Turns {
+#[derive(Debug)]
+pub(crate) struct Backlog {
     state: Mutex<State>,
-    /// Notified when [`Turns::timeout`] has moved closer.
+    /// Notified when [`Backlog::timeout`] has moved closer.
     has_earlier_timeout: Notify,
 }
 
@@ -32,7 +32,7 @@ struct State {
     horizon: Instant,
     /// The deadlines up to this one have passed.
     passed: Instant,
-    /// The last result of [`Turns::timeout`], or an earlier time that has been notified since.
+    /// The last result of [`Backlog::timeout`], or an earlier time that has been notified since.
     armed: Option<Instant>,
 }
 
@@ -77,7 +77,13 @@ impl State {
     }
 }
 
-impl Turns {
+impl Backlog {
+    /// See [`Admission::new`].
+    pub(crate) fn new(fixed_limit: Option<u32>) -> Self {
+        let state = State { admission: Admission::new(fixed_limit), ..State::default() };
+        Self { state: Mutex::new(state), has_earlier_timeout: Notify::new() }
+    }
+
     /// Changes the admission, and wakes the requests that it admits. `leaving` is the ticket of a caller that stops
     /// waiting.
     pub(crate) fn change<T>(&self, leaving: Option<Ticket>, change: impl FnOnce(&mut Admission) -> T) -> T {
@@ -111,8 +117,13 @@ impl Turns {
         admitted.into_iter().for_each(Waker::wake);
     }
 
-    /// Ready once the ticket's turn has come, or its deadline has [passed](Turns::pass_deadlines).
-    pub(crate) fn poll_turn(&self, ticket: Ticket, deadline: Option<Instant>, cx: &Context<'_>) -> Poll<()> {
+    /// Ready once the ticket's pass has come, or its deadline has [passed](Backlog::pass_deadlines).
+    pub(crate) fn poll_admitted(
+        &self,
+        ticket: Ticket,
+        deadline: Option<Instant>,
+        cx: &Context<'_>,
+    ) -> Poll<()> {
         let mut state = self.lock();
         if state.admission.is_admitted(ticket) || deadline.is_some_and(|deadline| deadline <= state.passed) {
             return Poll::Ready(());
@@ -161,7 +172,7 @@ impl Turns {
         state.armed
     }
 
-    /// Resolves when [`Turns::timeout`] may have moved closer.
+    /// Resolves when [`Backlog::timeout`] may have moved closer.
     pub(crate) async fn notified(&self) {
         self.has_earlier_timeout.notified().await;
     }

@@ -1,10 +1,10 @@
 //! A request's dealings with its client's [`Admission`].
 //!
-//! A request needs a turn to start, and again after each backoff. One that holds some of its keys needs none, so that it
-//! never makes others wait for a key while it waits for a turn itself.
+//! A request needs a pass to start, and again after each backoff. One that holds some of its keys needs none, so that it
+//! never makes others wait for a key while it waits for a pass itself.
 
 use super::{Host, Part, Phase, Request, Spec};
-use crate::protocol::admission::{Admission, Demand, Ticket, Turn, Use};
+use crate::protocol::admission::{Admission, Demand, Pass, Ticket, Use};
 use crate::protocol::lease::{Event, Failure};
 use crate::protocol::message::{NotSent, Reply};
 use crate::protocol::quorum::NodeId;
@@ -12,8 +12,11 @@ use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::protocol::wait_strategy::{End, Failed};
 
+/// With its records, which need no pass, a job costs the nodes about as much as this many attempts.
+const JOB_COST: u32 = 6;
+
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum TurnState {
+pub(super) enum AdmissionState {
     None,
     /// The request is in the backlog, at most until this time.
     Waiting {
@@ -21,15 +24,15 @@ pub(super) enum TurnState {
         until: Instant,
     },
     Held {
-        turn: Turn,
+        pass: Pass,
         used: Use,
     },
 }
 
-/// The result of asking for a turn.
+/// The result of asking for a pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Entry {
-    Admitted(Turn),
+    Admitted(Pass),
     /// The request is in the backlog, at most until this time.
     Waiting {
         ticket: Ticket,
@@ -38,10 +41,10 @@ pub enum Entry {
 }
 
 impl Entry {
-    /// Asks for the first turn of a request whose wait began at `started`.
+    /// Asks for the first pass of a request whose wait began at `started`.
     pub fn new(spec: &Spec, started: Instant, admission: &mut Admission, now: Instant) -> Self {
         match admission.enter(demand(spec), now) {
-            Ok(turn) => Self::Admitted(turn),
+            Ok(pass) => Self::Admitted(pass),
             Err(ticket) => Self::waiting(ticket, spec, started, spec.wait.deadline(started), now),
         }
     }
@@ -58,30 +61,31 @@ impl Entry {
 
 fn demand(spec: &Spec) -> Demand {
     let key = spec.target.role(0).queue().quick_hash();
-    Demand { key, attempts: spec.target.leases() as u32, follows_outage: false }
+    let attempts = if spec.is_job { JOB_COST } else { spec.target.leases() as u32 };
+    Demand { key, attempts, follows_outage: false }
 }
 
 impl Request {
-    /// The request's ticket, while it waits for a turn.
+    /// The request's ticket, while it waits for a pass.
     pub fn ticket(&self) -> Option<Ticket> {
-        if let TurnState::Waiting { ticket, .. } = self.turn { Some(ticket) } else { None }
+        if let AdmissionState::Waiting { ticket, .. } = self.admission { Some(ticket) } else { None }
     }
 
     /// Call this when the client's admission names the request's [ticket](Request::ticket).
-    pub fn handle_turn(&mut self, host: &mut impl Host) {
+    pub fn handle_admitted(&mut self, host: &mut impl Host) {
         let Some(ticket) = self.ticket() else { return };
-        if let Some(turn) = host.admission(|admission| admission.take(ticket)) {
-            self.hold_turn(turn);
+        if let Some(pass) = host.admission(|admission| admission.take(ticket)) {
+            self.hold_pass(pass);
             self.handle_due_parts(host);
         }
     }
 
-    /// Takes a turn for a retry, or enters the backlog. Returns whether the request has a turn.
-    pub(super) fn ask_for_turn(&mut self, host: &mut impl Host) -> bool {
+    /// Takes a pass for a retry, or enters the backlog. Returns whether the request has a pass.
+    pub(super) fn request_admission(&mut self, host: &mut impl Host) -> bool {
         let now = host.now();
         let demand = Demand { follows_outage: self.follows_outage(), ..demand(&self.spec) };
         self.set_entry(match host.admission(|admission| admission.enter(demand, now)) {
-            Ok(turn) => Entry::Admitted(turn),
+            Ok(pass) => Entry::Admitted(pass),
             Err(ticket) => Entry::waiting(ticket, &self.spec, self.started, self.wait_end(), now),
         });
         self.ticket().is_none()
@@ -89,14 +93,16 @@ impl Request {
 
     pub(super) fn set_entry(&mut self, entry: Entry) {
         match entry {
-            Entry::Admitted(turn) => self.hold_turn(turn),
-            Entry::Waiting { ticket, until } => self.turn = TurnState::Waiting { ticket, until },
+            Entry::Admitted(pass) => self.hold_pass(pass),
+            Entry::Waiting { ticket, until } => self.admission = AdmissionState::Waiting { ticket, until },
         }
     }
 
-    fn hold_turn(&mut self, turn: Turn) {
-        self.turn =
-            TurnState::Held { turn, used: if self.follows_outage() { Use::Recovered } else { Use::Other } };
+    fn hold_pass(&mut self, pass: Pass) {
+        self.admission = AdmissionState::Held {
+            pass,
+            used: if self.follows_outage() { Use::Recovered } else { Use::Other },
+        };
     }
 
     fn follows_outage(&self) -> bool {
@@ -104,14 +110,14 @@ impl Request {
     }
 
     /// Ends a wait in the backlog whose time is up. During an outage or a restart delay, the request makes its last
-    /// attempt without a turn, so that its error names the real cause, unless the nodes are congested. Returns whether it
+    /// attempt without a pass, so that its error names the real cause, unless the nodes are congested. Returns whether it
     /// goes on.
-    pub(super) fn stop_waiting_for_turn(&mut self, ticket: Ticket, host: &mut impl Host) -> bool {
-        if let Some(turn) = host.admission(|admission| admission.take(ticket)) {
-            self.hold_turn(turn);
+    pub(super) fn leave_backlog(&mut self, ticket: Ticket, host: &mut impl Host) -> bool {
+        if let Some(pass) = host.admission(|admission| admission.take(ticket)) {
+            self.hold_pass(pass);
             return true;
         }
-        self.give_up_turn(host);
+        self.give_up_admission(host);
         let quorum = self.spec.params.quorum;
         let now = host.now();
         let usable = quorum.all().filter(|node| host.is_usable(*node));
@@ -132,55 +138,52 @@ impl Request {
 
     /// Notes how the attempt of lease `index` ended.
     pub(super) fn note_use(&mut self, index: usize, event: Event, host: &impl Host) {
-        let (TurnState::Held { used, .. }, Some(lease)) = (&mut self.turn, host.lease(index)) else { return };
+        let (AdmissionState::Held { used, .. }, Some(lease)) = (&mut self.admission, host.lease(index))
+        else {
+            return;
+        };
         *used = match event {
-            Event::Held(_) | Event::Failed(Failure::Contended) => {
-                // Without the time that the caller's task waited to run. A busy runtime needs more turns, not fewer.
-                Use::Answered(host.decided_at(index).since(lease.round().started()))
-            }
+            Event::Held(_) | Event::Failed(Failure::Contended) => Use::Served,
             Event::Failed(Failure::Exhausted { .. }) => Use::Wasted,
             Event::Failed(_) if !lease.round().timed_out().is_empty() => Use::Wasted,
             _ => Use::Other,
         };
     }
 
-    /// Returns the turn unless an attempt is in flight.
-    pub(super) fn return_unneeded_turn(&mut self, host: &mut impl Host) {
-        let TurnState::Held { turn, mut used } = self.turn else { return };
-        if self.phase == Phase::Acquiring && self.parts.iter().any(Part::is_using_turn) {
+    /// Returns the pass unless an attempt is in flight.
+    pub(super) fn return_unneeded_pass(&mut self, host: &mut impl Host) {
+        let AdmissionState::Held { pass, mut used } = self.admission else { return };
+        if self.phase == Phase::Acquiring && self.parts.iter().any(Part::is_using_pass) {
             return;
         }
         if used == Use::Recovered && self.waiter().is_none() {
             used = Use::Other;
         }
-        if used == Use::Other && !host.has_usable(self.spec.params.quorum) {
-            used = Use::Unserved;
-        }
         let now = host.now();
-        self.turn = TurnState::None;
+        self.admission = AdmissionState::None;
         let delay = host.quorum_delay();
-        host.admission(|admission| admission.finish(turn, used, delay, now));
+        host.admission(|admission| admission.finish(pass, used, delay, now));
     }
 
-    /// Leaves the backlog, or returns the turn of an attempt that is abandoned.
-    pub(super) fn give_up_turn(&mut self, host: &mut impl Host) {
-        match std::mem::replace(&mut self.turn, TurnState::None) {
-            TurnState::None => {}
-            TurnState::Waiting { ticket, .. } => {
+    /// Leaves the backlog, or returns the pass of an attempt that is abandoned.
+    pub(super) fn give_up_admission(&mut self, host: &mut impl Host) {
+        match std::mem::replace(&mut self.admission, AdmissionState::None) {
+            AdmissionState::None => {}
+            AdmissionState::Waiting { ticket, .. } => {
                 let now = host.now();
                 host.admission(|admission| admission.leave(ticket, now));
             }
-            TurnState::Held { turn, .. } => {
+            AdmissionState::Held { pass, .. } => {
                 let now = host.now();
                 let delay = host.quorum_delay();
-                host.admission(|admission| admission.finish(turn, Use::Wasted, delay, now));
+                host.admission(|admission| admission.finish(pass, Use::Wasted, delay, now));
             }
         }
     }
 }
 
 impl Part {
-    fn is_using_turn(&self) -> bool {
-        matches!(self, Self::Trying(contender) | Self::Waiting(contender) if contender.is_using_turn())
+    fn is_using_pass(&self) -> bool {
+        matches!(self, Self::Trying(contender) | Self::Waiting(contender) if contender.is_using_pass())
     }
 }
