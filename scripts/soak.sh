@@ -44,6 +44,7 @@ cargo_test() {
 # Always with the packages and features of `make test`, so that nothing is built twice.
 tests() { cargo_test --profile "$profile" --features redquorum-harness/slow "$@"; }
 protocol_tests() { cargo_test --profile simulation --package redquorum-protocol-tests -- "$@"; }
+load_tests() { cargo_test --profile simulation --package redquorum-load-tests -- "$@"; }
 
 # A torture run needs about a minute to inject every kind of fault.
 step_torture() { REDQUORUM_TORTURE_SECONDS=$(scaled 3600 90) tests --test torture -- --ignored long_torture_run; }
@@ -52,6 +53,7 @@ step_sentinel() { REDQUORUM_TORTURE_SECONDS=$(scaled 600 30) tests --test tortur
 step_web_service() { REDQUORUM_TORTURE_SECONDS=$(scaled 600 45) tests --test torture -- --ignored web_service::; }
 step_failover() { tests --test servers -- --ignored failover::; }
 step_simulation() { REDQUORUM_SEEDS=$(scaled 1000000 20000) protocol_tests simulation::every_invariant; }
+step_days() { REDQUORUM_DAYS=$(scaled 100000 2000) load_tests every_day; }
 step_checker() { protocol_tests --ignored checker:: groups::; }
 step_loom() { LOOM_MAX_PREEMPTIONS=$(scaled 4 3) tests --test loom --; }
 step_cli() { tests --test cli -- --ignored --skip drills::; }
@@ -75,7 +77,7 @@ step_no_scripts() {
 step_signals() { REDQUORUM_STRANGERS=$(scaled 1000 20) tests --test cli -- inherited_children a_reused_pid; }
 step_hostile() { REDQUORUM_HOSTILE_SECONDS=$(scaled 60 2) tests --test hostile --; }
 step_lua() { tests --test lua -- --ignored crowd:: every_script_mutant; }
-step_memory() { tests --test memory -- --ignored; }
+step_memory() { load_tests --ignored; }
 # The tests that call `harness::repeats`.
 step_repeats() {
     tests --test lua -- match_the_in_memory_store
@@ -90,7 +92,7 @@ step_containers() {
         "cargo test --locked --profile $profile --features redquorum-harness/slow --test torture -- --ignored containers --nocapture"
 }
 
-[ $# != 0 ] || set -- torture reconfiguration sentinel web_service failover drills simulation checker loom cli servers no_scripts signals \
+[ $# != 0 ] || set -- torture reconfiguration sentinel web_service failover drills simulation days checker loom cli servers no_scripts signals \
     hostile lua memory repeats config_files containers
 need_test_programs >/dev/null
 export REDQUORUM_SKIP_LOG=$PWD/target/soak-skipped.txt

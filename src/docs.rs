@@ -53,6 +53,7 @@ macro_rules! document {
         /// [design/waiting.md#a-slow-queue-node]: crate::docs::design::waiting#a-slow-queue-node
         /// [design/waiting.md#callers-that-give-up]: crate::docs::design::waiting#callers-that-give-up
         /// [design/waiting.md#order-within-a-client]: crate::docs::design::waiting#order-within-a-client
+        /// [design/waiting.md#single-attempts]: crate::docs::design::waiting#single-attempts
         /// [design/wire.md]: crate::docs::design::wire
         /// [errors.md]: crate::docs::errors
         /// [failover.md]: crate::docs::failover

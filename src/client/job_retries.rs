@@ -1,13 +1,13 @@
-//! Acquiring for scheduled jobs, which must not all give up after a split vote.
+//! Acquiring for scheduled jobs, which outlast an outage.
+
+use std::time::Duration;
 
 use crate::client::Redlock;
 use crate::client::error::AcquireError;
 use crate::client::target::{Acquired, Target};
 use crate::protocol::backoff::Backoff;
-use crate::protocol::primitives::holder::Occupancy;
-use crate::protocol::primitives::job_retries::{Cause, JobRetries};
+use crate::protocol::primitives::job_retries::JobRetries;
 use crate::protocol::wait_strategy::Wait;
-use crate::runtime::inspect::inspect;
 
 /// Acquires `target`, and then retries until another client has the lock or `outages` is over.
 pub(super) async fn acquire(
@@ -24,17 +24,13 @@ pub(super) async fn acquire(
             Err(error) => error,
         };
         let last = if let AcquireError::TimedOut { last, .. } = &error { last } else { &error };
-        let cause = match last {
-            AcquireError::Held { key, .. } => {
-                let shared = redlock.shared();
-                Cause::Contention(Occupancy::of(shared.quorum, &inspect(&shared, key).await))
-            }
-            AcquireError::NoQuorum { .. } | AcquireError::TooSlow { .. } => Cause::Outage(Default::default()),
-            AcquireError::NodesTooYoung { remaining, .. } => Cause::Outage(remaining.unwrap_or_default()),
+        let lasts = match last {
+            AcquireError::NoQuorum { .. } | AcquireError::TooSlow { .. } => Duration::ZERO,
+            AcquireError::NodesTooYoung { remaining, .. } => remaining.unwrap_or_default(),
             _ => return Err(error),
         };
         let random = redlock.shared().random.number();
-        clock.pause(retries.handle_failure(&cause, random, clock.now()).ok_or(error)?).await;
+        clock.pause(retries.handle_outage(lasts, random, clock.now()).ok_or(error)?).await;
         target.options.wait = Some(Wait::No);
     }
 }

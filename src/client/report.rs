@@ -37,8 +37,8 @@ pub struct Report {
     pub(super) is_slot: bool,
     /// Whether the client was too busy to ask a quorum.
     pub(super) is_overload: bool,
-    /// In an overload, how long a quorum took to reply at that time.
-    pub(super) quorum_delay: Option<Duration>,
+    /// In an overload, how many milliseconds a quorum took to reply at that time.
+    pub(super) quorum_delay_ms: Option<u32>,
     /// The likely cause of a failure and its fix.
     hint: Option<Arc<str>>,
 }
@@ -299,7 +299,7 @@ impl Report {
             is_own: false,
             is_slot: false,
             is_overload: false,
-            quorum_delay: None,
+            quorum_delay_ms: None,
             hint: None,
         }
     }
@@ -557,7 +557,7 @@ mod tests {
             is_own: false,
             is_slot: false,
             is_overload: false,
-            quorum_delay: None,
+            quorum_delay_ms: None,
             hint: None,
         }
     }

@@ -9,7 +9,6 @@ use crate::client::Redlock;
 use crate::client::error::AcquireError;
 use crate::client::guard::LockGuard;
 use crate::client::guards::Guard;
-use crate::client::job_retries;
 use crate::client::options::Options;
 use crate::client::target::{Acquired, Kind, Target};
 use crate::protocol::wait_strategy::Wait;
@@ -62,7 +61,9 @@ impl Redlock {
         self.lock(key).await
     }
 
-    /// Makes one attempt to acquire the lock `key`, without waiting for its holder.
+    /// Acquires the lock `key` unless somebody holds it, is about to, or waits for it. It never waits for a holder.
+    ///
+    /// That usually takes one round trip. If clients try at the same moment, one of them wins, after at most about twelve.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -87,8 +88,8 @@ impl Redlock {
     ///
     /// # Fairness
     ///
-    /// While clients wait in the queue, this call gets the lock only between a release and the next waiter's claim. Many
-    /// such calls in each round trip can starve the waiters. On a hot key, [`wait`](LockRequest::wait) for a few round trips.
+    /// A client that does not know of the key's waiters yet can win between a release and the next waiter's claim. It learns
+    /// of them from its own release, so a loop of these calls starves nobody.
     pub async fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
         self.lock(key).without_waiting().await
     }
@@ -175,8 +176,8 @@ impl<G> LockRequest<G> {
         self
     }
 
-    /// Makes one attempt. A failure is reported directly, such as [`AcquireError::Held`], not as
-    /// [`AcquireError::TimedOut`].
+    /// Makes a single attempt, like [`Redlock::try_acquire`]. A failure is reported directly, such as
+    /// [`AcquireError::Held`], not as [`AcquireError::TimedOut`].
     pub fn without_waiting(mut self) -> Self {
         self.target.options.wait = Some(Wait::No);
         self
@@ -270,10 +271,6 @@ impl<G: Guard> IntoFuture for LockRequest<G> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        if !self.target.options.min_hold.is_zero() {
-            let acquired = async move { job_retries::acquire(&self.redlock, self.target, Wait::No).await };
-            return Box::pin(async move { acquired.await.map(self.into_guard) });
-        }
         Box::pin(async move { self.target.acquire(&self.redlock.epochs).await.map(self.into_guard) })
     }
 }

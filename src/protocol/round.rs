@@ -269,10 +269,12 @@ impl Round {
     }
 
     /// Whether only the restart delay prevents a quorum: the round would succeed if the grants of delayed nodes
-    /// counted.
+    /// counted, and the other nodes are too few even without a rival's keys.
     pub fn is_young_only(&self) -> bool {
-        let young = self.young();
-        !young.is_empty() && self.quorum.is_reached_by(self.granted() | young)
+        let (young, held) = (self.young(), self.held());
+        let is_lost_to_a_rival =
+            !held.is_empty() && self.quorum.is_reached_by(self.granted() | held | self.pending());
+        !young.is_empty() && self.quorum.is_reached_by(self.granted() | young) && !is_lost_to_a_rival
     }
 
     /// When enough nodes will have left their restart delay to complete a quorum, assuming that the nodes which have yet

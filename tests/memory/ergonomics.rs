@@ -156,6 +156,20 @@ async fn without_a_restart_delay_only_max_ttl_limits_a_ttl() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn max_in_flight_comes_from_the_settings_and_must_be_positive() {
+    let cluster = MemoryCluster::new(3);
+    let build = async |limit: u32| {
+        let settings: Settings = serde_json::from_value(json!({ "max_in_flight": limit })).unwrap();
+        settings.builder().nodes(cluster.nodes()).build().await
+    };
+    build(1).await.unwrap();
+    for limit in [0, u32::MAX] {
+        let error = format!("{:#}", build(limit).await.unwrap_err());
+        assert!(error.contains(&format!("max_in_flight is {limit}: it must be from 1 to")), "{error}");
+    }
+}
+
 /// In-memory clients refuse what a production client would.
 #[tokio::test(start_paused = true)]
 async fn errors_that_a_test_meets_on_new_nodes_name_the_way_out() {

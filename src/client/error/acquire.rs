@@ -37,7 +37,7 @@ use crate::runtime::shared::Shared;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// Another client holds the lock, or simultaneous attempts split the vote. Try again later.
+    /// Another client holds the lock, is about to, or waits for it. Try again later.
     Held {
         /// The key on the servers. For a semaphore, that of the last slot tried.
         key: Key,
@@ -149,8 +149,8 @@ impl fmt::Display for AcquireError {
                     "lock \"{key}\" was not requested in time, because this client is overloaded: it is asked for more \
                      locks than this process or its nodes can serve"
                 )?;
-                if let Some(delay) = report.quorum_delay {
-                    write!(f, ", and the nodes now take {delay:.1?} to reply")?;
+                if let Some(delay) = report.quorum_delay_ms {
+                    write!(f, ", and the nodes now take {delay} ms to reply")?;
                 }
             }
             Self::NoQuorum { key, report } if report.unconnected().is_some() => {
@@ -334,12 +334,13 @@ impl AcquireError {
             NotAcquired::NoRandomness(why) => return Self::NoRandomness(why),
             NotAcquired::Failed(key, end) => (key, end),
         };
-        let last = match (Self::of_failure(&last, key, params, shared), holder, waited) {
-            (Self::Held { key, report }, Some((node, holder)), Some(waited)) => {
+        let last = match (Self::of_failure(&last, key, params, shared), holder) {
+            (Self::Held { key, report }, Some((node, holder))) => {
                 let is_own = shared.holds(&holder.value);
-                Self::Held { key, report: report.with_holder(node, holder, waited).of_own_lock(is_own) }
+                let report = report.with_holder(node, holder, waited.unwrap_or_default());
+                Self::Held { key, report: report.of_own_lock(is_own) }
             }
-            (error, ..) => error,
+            (error, _) => error,
         };
         match waited {
             Some(waited) => Self::TimedOut { waited, last: Box::new(last) },
@@ -360,7 +361,7 @@ impl AcquireError {
         let mut report = Report::new(&failed.round, &shared.nodes);
         report.is_overload = failed.is_overload();
         if report.is_overload {
-            report.quorum_delay = shared.quorum_delay().map(|delay| delay.latest);
+            report.quorum_delay_ms = shared.quorum_delay().map(|delay| delay.latest.as_micros().div_ceil(1_000) as u32);
         }
         let report = report.with_hint(super::hint::of(failed, params, shared));
         match failed.failure {

@@ -48,7 +48,7 @@ impl Semaphore {
         })
     }
 
-    /// A request that does not wait. It may fail although a slot is free, if another client asks at the same moment.
+    /// A request that does not wait for a holder. See [`LockRequest::without_waiting`].
     pub fn try_acquire(&self) -> LockRequest<SemaphorePermit> {
         self.acquire().without_waiting()
     }

@@ -1,26 +1,11 @@
-//! Retries for requests that must give up only if another client really holds the lock, not after a split vote.
-//!
-//! The hosts of a scheduled job start at the same moment, and often do not wait for the lock. If they split the votes
-//! and all gave up, nobody would run the job.
+//! Retries for a job's lock during an outage. A job that does not wait for a holder still waits for the nodes, or its period
+//! would be skipped.
 
 use std::time::Duration;
 
-use super::holder::Occupancy;
 use crate::protocol::backoff::{Backoff, RetryReason};
 use crate::protocol::time::Instant;
 use crate::protocol::wait_strategy::Wait;
-
-/// How many split votes are retried even after the request's deadline has passed.
-const SPLIT_RETRIES: u32 = 8;
-
-/// Why an acquire failed.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Cause {
-    /// Other clients held the key on some nodes. The value is the result of inspecting the key afterwards.
-    Contention(Occupancy),
-    /// No quorum is expected for this long; zero if the duration is unknown.
-    Outage(Duration),
-}
 
 /// What is left of a job's `wait` when it acquires its lock again after `elapsed`.
 pub fn remaining_wait(wait: Wait, elapsed: Duration) -> Wait {
@@ -50,31 +35,21 @@ pub struct JobRetries {
     started: Instant,
     deadline: Instant,
     backoff: Backoff,
-    splits: u32,
 }
 
 impl JobRetries {
-    /// Outages and split votes are retried until `wait` is over.
+    /// Outages are retried until `wait` is over.
     pub fn new(wait: Wait, started: Instant, backoff: Backoff) -> Self {
-        Self { wait, started, deadline: wait.deadline(started), backoff, splits: 0 }
+        Self { wait, started, deadline: wait.deadline(started), backoff }
     }
 
-    /// The pause before the next attempt; `None` to give up.
-    pub fn handle_failure(&mut self, cause: &Cause, random: u64, now: Instant) -> Option<Duration> {
-        let retries = match cause {
-            Cause::Contention(Occupancy::Held(_)) => false,
-            Cause::Contention(Occupancy::Vacant | Occupancy::Unknown) => {
-                self.splits = self.splits.saturating_add(1);
-                self.splits <= SPLIT_RETRIES || now < self.deadline
-            }
-            Cause::Outage(lasts) => {
-                let end = now.after(*lasts);
-                if end > now {
-                    self.deadline = self.deadline.max(self.wait.deadline_after(self.started, end));
-                }
-                end < self.deadline
-            }
-        };
-        retries.then(|| self.backoff.next(RetryReason::Unavailable, random))
+    /// The pause before the next attempt; `None` to give up. No quorum is expected for as long as the outage `lasts`,
+    /// which is zero if that is unknown.
+    pub fn handle_outage(&mut self, lasts: Duration, random: u64, now: Instant) -> Option<Duration> {
+        let end = now.after(lasts);
+        if end > now {
+            self.deadline = self.deadline.max(self.wait.deadline_after(self.started, end));
+        }
+        (end < self.deadline).then(|| self.backoff.next(RetryReason::Unavailable, random))
     }
 }

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::holder::{HolderRecord, Occupancy, is_writer_waiting};
-use super::job_retries::{Cause, JobRetries};
+use super::job_retries::JobRetries;
 use super::owner::OwnerKind;
 use super::revocation::{Obstacle, free_in, target};
 use super::slots::Semaphore;
@@ -149,22 +149,6 @@ fn retries(wait: Wait) -> JobRetries {
 }
 
 #[test]
-fn a_job_gives_up_at_once_if_another_client_holds_the_lock() {
-    let held = Cause::Contention(Occupancy::Held(HolderValue::Unnamed));
-    assert_eq!(retries(Wait::Unlimited).handle_failure(&held, 0, at(0)), None);
-}
-
-#[test]
-fn a_job_retries_split_votes_until_its_deadline_and_at_least_eight_times() {
-    for (now, expected) in [(99, 20), (100, 8)] {
-        let mut retries = retries(Wait::AtMost(ms(100)));
-        let pauses =
-            (0..20).map_while(|_| retries.handle_failure(&Cause::Contention(Occupancy::Vacant), 0, at(now)));
-        assert_eq!(pauses.filter(|pause| !pause.is_zero()).count(), expected);
-    }
-}
-
-#[test]
 fn a_job_retries_an_outage_that_ends_before_its_deadline_which_only_a_restart_delay_postpones() {
     let limited = Wait::AtMost(ms(100));
     let patient = Wait::AfterDelay { limit: ms(100), for_delays: ms(1_000) };
@@ -176,7 +160,7 @@ fn a_job_retries_an_outage_that_ends_before_its_deadline_which_only_a_restart_de
         (patient, 0, 99, true),
         (patient, 0, 100, false),
     ] {
-        let pause = retries(wait).handle_failure(&Cause::Outage(ms(lasts)), 0, at(now));
+        let pause = retries(wait).handle_outage(ms(lasts), 0, at(now));
         assert_eq!(pause.is_some(), expected, "{wait:?}, {lasts} ms from {now}");
     }
 }

@@ -1,14 +1,15 @@
 //! Acquires one of a request's keys. The key's [`Acquisition`] decides whether to attempt, queue or back off, and this
 //! module carries that out.
 
+mod failures;
+
 use super::queued::Queued;
 use super::spec::{Role, Spec};
 use super::{Host, Observation, Retries, Retry};
 use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Asking, Event, Failure, Lease};
-use crate::protocol::message::Reply;
+use crate::protocol::message::{Key, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
 use crate::protocol::wait_queue::signal::Signals;
@@ -22,11 +23,25 @@ pub(super) struct Contender {
     acquisition: Acquisition,
     activity: Activity,
     retries: Retries,
+    start: Start,
+    /// How often it has tried again after a split vote.
+    split_retries: u8,
     /// Boxed, because most requests never queue.
     queued: Option<Box<Queued>>,
     /// The semaphore slots that the nodes reported as free and that have not been tried yet, the best candidate last.
     /// `None` until the nodes have been asked.
     candidates: Option<Vec<u8>>,
+}
+
+/// How a request comes to acquire a key.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Start {
+    /// The request may wait for this key. It was `refused` if its caller knows of a holder or of other waiters.
+    Waiting { refused: bool },
+    /// One attempt for the first key that the request lacks, beside those for the following keys.
+    Leading,
+    /// One attempt for a following key, which is of no use unless the request gets those before it.
+    Following,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -40,6 +55,16 @@ enum Activity {
         failed: Box<Failed>,
         check_at: Instant,
     },
+    /// The attempt may have split the vote. The votes that are missing decide who tries again, unless they take until `until`.
+    AwaitingVotes {
+        failed: Box<Failed>,
+        until: Instant,
+    },
+    /// The attempt has split the vote, and is repeated for this key at `until`.
+    PausingAfterSplit {
+        key: Key,
+        until: Instant,
+    },
     /// The attempt found its semaphore slot taken, and the nodes are being asked which slots are free.
     Probing(Box<Failed>),
     Claiming,
@@ -49,32 +74,39 @@ enum Activity {
 }
 
 impl Contender {
-    /// Starts acquiring lease `index`. `refused` means that an attempt for this key has just found another holder.
+    /// Starts acquiring lease `index`, for a request whose wait began at `started`.
     pub(super) fn start(
         index: usize,
-        wait: Wait,
-        refused: bool,
+        start: Start,
         started: Instant,
         spec: &Spec,
         host: &mut impl Host,
     ) -> Self {
         let role = spec.target.role(index);
-        let is_busy = |crowd: u32| {
-            refused || spec.is_contended(role, host) || host.attempts_in_flight(role.queue()) >= crowd
-        };
-        let contended = match role {
+        let now = host.now();
+        let is_single = spec.wait.deadline(started) <= now;
+        let is_crowded = |crowd: u32| spec.contended || host.attempts_in_flight(role.queue()) >= crowd;
+        let contended = match (start, role) {
             // Concurrent readers do not contend with each other; they queue only behind a writer.
-            Role::Reader { .. } => false,
+            (Start::Leading | Start::Following, _) | (_, Role::Reader { .. }) => false,
+            (Start::Waiting { refused }, _) if refused || host.is_contended(role.queue()) => true,
+            // Only waiters must not be overtaken.
+            _ if is_single => false,
             // Allow at least as many concurrent attempts as the semaphore has slots. They may all be free, and queueing
             // costs far more than a direct attempt.
-            Role::Permit(semaphore) => is_busy(MAX_DIRECT_ATTEMPTS.max(semaphore.slots().len() as u32)),
-            Role::Lock(_) | Role::Gate(_) => is_busy(MAX_DIRECT_ATTEMPTS),
+            (_, Role::Permit(semaphore)) => {
+                is_crowded(MAX_DIRECT_ATTEMPTS.max(semaphore.slots().len() as u32))
+            }
+            (_, Role::Lock(_) | Role::Gate(_)) => is_crowded(MAX_DIRECT_ATTEMPTS),
         };
-        let rules =
-            Rules { quorum: spec.params.quorum, wait, backoff: spec.backoff, queues: spec.queues, contended };
+        let wait = if let Start::Waiting { .. } = start { spec.wait } else { Wait::No };
+        let Spec { backoff, queues, .. } = *spec;
+        let rules = Rules { quorum: spec.params.quorum, wait, backoff, queues, contended, is_single };
         let mut contender = Self {
             index,
             acquisition: Acquisition::new(rules, started),
+            start,
+            split_retries: 0,
             activity: Activity::Idle,
             retries: Retries::default(),
             queued: None,
@@ -92,13 +124,30 @@ impl Contender {
         matches!(self.activity, Activity::Attempting)
     }
 
-    pub(super) fn is_claiming(&self) -> bool {
-        matches!(self.activity, Activity::Claiming)
+    /// Whether the request should try its following keys now. Their holder has probably released them together with this
+    /// one, or has split their votes too.
+    pub(super) fn needs_followers(&self) -> bool {
+        match self.activity {
+            Activity::Claiming => true,
+            Activity::Attempting | Activity::AwaitingVotes { .. } => self.has_split_the_vote(),
+            _ => false,
+        }
     }
 
-    /// Whether an attempt or a search for a free slot is in flight.
+    pub(super) fn has_split_the_vote(&self) -> bool {
+        self.split_retries > 0
+    }
+
+    /// Whether an attempt or a search for a free slot is in flight, or a single attempt's poll.
     pub(super) fn is_using_pass(&self) -> bool {
         matches!(self.activity, Activity::Attempting | Activity::Probing(_))
+            || self.acquisition.is_single() && self.awaits_first_poll()
+    }
+
+    /// A wait does not end meanwhile, because the reply may show that the key is free.
+    fn awaits_first_poll(&self) -> bool {
+        self.start == (Start::Waiting { refused: false })
+            && self.waiter().is_some_and(Waiter::awaits_first_poll)
     }
 
     /// Whether a pause between two attempts is over, by its time or because silent nodes reply again.
@@ -125,6 +174,10 @@ impl Contender {
     }
 
     pub(super) fn change_wait(&mut self, wait: Wait, started: Instant) {
+        if started < self.acquisition.started() {
+            // An earlier caller takes this place to give it up, and leaves its own to a later one.
+            self.start = Start::Waiting { refused: true };
+        }
         self.acquisition.change_wait(wait, started);
     }
 
@@ -152,7 +205,11 @@ impl Contender {
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         match (&self.activity, self.acquisition.step()) {
             (Activity::AwaitingNodes { check_at, .. }, _) => Some(*check_at),
+            (Activity::AwaitingVotes { until, .. } | Activity::PausingAfterSplit { until, .. }, _) => {
+                Some(*until)
+            }
             (Activity::Idle, Step::Sleep(until)) => Some(until),
+            (Activity::Idle, Step::Queue { .. }) if self.awaits_first_poll() => self.waiter()?.poll_timeout(),
             (Activity::Idle, Step::Queue { until }) => Some(
                 self.queued
                     .as_ref()
@@ -164,31 +221,38 @@ impl Contender {
     }
 
     pub(super) fn handle_timeout(&mut self, spec: &Spec, host: &mut impl Host) {
-        let role = spec.target.role(self.index);
-        let now = host.now();
-        if self.poll_timeout().is_none_or(|due| now < due) {
+        if self.poll_timeout().is_none_or(|due| host.now() < due) {
             return;
         }
-        if let Activity::AwaitingNodes { failed, .. } = std::mem::replace(&mut self.activity, Activity::Idle)
-        {
-            self.handle_failed_attempt(*failed, spec, host);
-        } else {
+        match std::mem::replace(&mut self.activity, Activity::Idle) {
+            Activity::AwaitingNodes { failed, .. } => self.repeat_or_wait(*failed, spec, host),
+            Activity::AwaitingVotes { failed, .. } => self.handle_failed_attempt(*failed, spec, host),
+            Activity::PausingAfterSplit { key, .. } => self.attempt(Asking::Claim, Some(key), spec, host),
+            _ => self.handle_wait_timeout(spec, host),
+        }
+        self.advance(spec, host);
+    }
+
+    /// Handles the end of a pause or of the wait, or the waiter's timer.
+    fn handle_wait_timeout(&mut self, spec: &Spec, host: &mut impl Host) {
+        let role = spec.target.role(self.index);
+        let now = host.now();
+        if !self.awaits_first_poll() {
             let is_doubtful =
                 |node| host.eligibility(node).is_none_or(|it| it.objection_to_group(now).is_some());
             if self.waiter().is_some_and(|waiter| is_doubtful(waiter.node())) {
-                self.acquisition.handle_doubtful_holder(now);
+                self.acquisition.end_with_attempt(now);
             }
             self.acquisition.handle_timeout(now);
-            if let (Some(queued), Step::Queue { .. }) = (&mut self.queued, self.acquisition.step()) {
-                if queued.is_over(now) {
-                    let score = self.leave_queue(host);
-                    self.queued = Queued::new(spec, role, score, host).map(Box::new);
-                } else {
-                    queued.handle_timeout(spec, role, host);
-                }
+        }
+        if let (Some(queued), Step::Queue { .. }) = (&mut self.queued, self.acquisition.step()) {
+            if queued.is_over(now) {
+                let score = self.leave_queue(host);
+                self.queued = Queued::new(spec, role, score, host).map(Box::new);
+            } else {
+                queued.handle_timeout(spec, role, host);
             }
         }
-        self.advance(spec, host);
     }
 
     pub(super) fn handle_event(&mut self, event: Event, spec: &Spec, host: &mut impl Host) {
@@ -211,7 +275,7 @@ impl Contender {
                     failed.failure = Failure::of(&failed.round);
                 }
                 if self.queued.is_some() {
-                    self.acquisition.handle_claim_failed(failed, host.now());
+                    self.handle_failed_claim(failed, spec, host);
                 } else {
                     self.handle_failed_attempt(failed, spec, host);
                 }
@@ -237,22 +301,6 @@ impl Contender {
         if let Some(signals) = signals {
             queued.handle_signals(signals, spec, role, host);
         }
-        self.advance(spec, host);
-    }
-
-    pub(super) fn handle_probe(&mut self, replies: &[Reply], spec: &Spec, host: &mut impl Host) {
-        let (Activity::Probing(failed), Role::Permit(semaphore)) =
-            (&self.activity, spec.target.role(self.index))
-        else {
-            return;
-        };
-        let candidates = semaphore.candidates(spec.params.quorum, replies, host.random() as u32);
-        if candidates.is_empty() {
-            self.acquisition.handle_failure(Failed::clone(failed), host.random(), host.now());
-        } else {
-            self.candidates = Some(candidates);
-        }
-        self.activity = Activity::Idle;
         self.advance(spec, host);
     }
 
@@ -284,7 +332,7 @@ impl Contender {
                 self.leave_queue(host);
             }
             match step {
-                Step::Attempt(asking) => self.attempt(asking, spec, host),
+                Step::Attempt(asking) => self.attempt(asking, None, spec, host),
                 Step::Queue { .. } => {
                     host.drop_lease(self.index);
                     if !self.advance_queue(spec, host) {
@@ -293,12 +341,9 @@ impl Contender {
                 }
                 Step::Sleep(_) => return host.drop_lease(self.index),
                 Step::CheckAvailability => {
-                    let quorum = spec.params.quorum;
-                    let now = host.now();
-                    let connected = quorum.all().filter_map(|node| Some((node, host.eligibility(node)?)));
-                    let availability = Availability::of(quorum, connected, now);
+                    let availability = availability(spec, host);
                     host.observe(Observation::Availability(availability));
-                    self.acquisition.handle_availability(availability, host.random(), now);
+                    self.acquisition.handle_availability(availability, host.random(), host.now());
                 }
                 // Keep the failed lease, so that the request can wait until its keys have been released.
                 Step::Fail => return,
@@ -306,18 +351,18 @@ impl Contender {
         }
     }
 
-    /// Starts one attempt to acquire the key, with a new owner value (rule 2).
-    fn attempt(&mut self, asking: Asking, spec: &Spec, host: &mut impl Host) {
+    /// Starts one attempt to acquire the key, with a new owner value (rule 2). A semaphore's is for `slot`, if that is given.
+    fn attempt(&mut self, asking: Asking, slot: Option<Key>, spec: &Spec, host: &mut impl Host) {
         let role = spec.target.role(self.index);
         let (key, kind) = match role {
             Role::Lock(key) | Role::Reader { key, .. } => (key.clone(), OwnerKind::Plain),
             Role::Gate(key) => (key.clone(), OwnerKind::Writer),
             Role::Permit(semaphore) => {
-                let slot = self.candidates.as_mut().and_then(Vec::pop);
-                (
-                    semaphore.slot(slot.unwrap_or_else(|| semaphore.random_slot(host.random()))),
-                    OwnerKind::Plain,
-                )
+                let next = || {
+                    let candidate = self.candidates.as_mut().and_then(Vec::pop);
+                    semaphore.slot(candidate.unwrap_or_else(|| semaphore.random_slot(host.random())))
+                };
+                (slot.unwrap_or_else(next), OwnerKind::Plain)
             }
         };
         let Some(owner) = host.new_owner(kind) else {
@@ -341,44 +386,6 @@ impl Contender {
         host.start_lease(self.index, lease, Some(role.queue()));
     }
 
-    /// Handles a failed attempt. It is repeated at once if it failed only on broken connections, or if another
-    /// semaphore slot may be free. Otherwise the [`Acquisition`] decides how to wait.
-    fn handle_failed_attempt(&mut self, failed: Failed, spec: &Spec, host: &mut impl Host) {
-        let now = host.now();
-        match self.retries.after(&failed.round, spec.params.quorum, spec.params.timeouts, host, now) {
-            Retry::Now => return,
-            Retry::CheckAt(check_at) => {
-                self.activity = Activity::AwaitingNodes { failed: Box::new(failed), check_at };
-                return;
-            }
-            Retry::No => {}
-        }
-        if let (Role::Permit(semaphore), Failure::Contended) = (spec.target.role(self.index), failed.failure)
-        {
-            match &self.candidates {
-                None if self.probes(semaphore, now) => {
-                    host.probe(semaphore.slots().map(|slot| semaphore.slot(slot)).collect());
-                    self.activity = Activity::Probing(Box::new(failed));
-                    return;
-                }
-                Some(candidates) if !candidates.is_empty() && !self.acquisition.is_overdue(now) => return,
-                _ => {}
-            }
-        }
-        self.candidates = None;
-        self.acquisition.handle_failure(failed, host.random(), now);
-    }
-
-    /// Whether to ask the nodes which semaphore slots are free after a failed attempt. That is unnecessary if the
-    /// request is going to queue. After the deadline it is done only for the first attempt, so that a very short wait
-    /// is never less successful than no wait.
-    fn probes(&self, semaphore: &Semaphore, now: Instant) -> bool {
-        let acquisition = &self.acquisition;
-        semaphore.slots().len() > 1
-            && !acquisition.would_queue(now)
-            && (acquisition.is_first_attempt() || !acquisition.is_overdue(now))
-    }
-
     /// Enters the queue if necessary, and handles the waiter's next event. Returns whether there was an event.
     fn advance_queue(&mut self, spec: &Spec, host: &mut impl Host) -> bool {
         let role = spec.target.role(self.index);
@@ -389,7 +396,7 @@ impl Contender {
             self.acquisition.handle_unable(&Reply::QueueFull, host.random(), host.now());
             return true;
         };
-        if !queued.flush(role, host) {
+        if !queued.flush(role, self.acquisition.is_single(), host) {
             self.activity = Activity::Stopped;
             return false;
         }
@@ -409,7 +416,9 @@ impl Contender {
                 queued.join_cohort(&position, dropped, host);
                 self.acquisition.handle_queued(queued.waiter.node(), position.holder);
             }
-            (Some(WaiterEvent::Unable(Reply::SlotQueuesInUse)), Role::Permit(semaphore)) => {
+            (Some(WaiterEvent::Unable(Reply::SlotQueuesInUse)), Role::Permit(semaphore))
+                if !self.acquisition.is_single() =>
+            {
                 let score = self.leave_queue(host);
                 let slot = semaphore.random_slot(host.random());
                 self.queued = Queued::for_slot(spec, role, &semaphore.slot(slot), score, host).map(Box::new);
@@ -421,4 +430,10 @@ impl Contender {
         }
         true
     }
+}
+
+fn availability(spec: &Spec, host: &impl Host) -> Availability {
+    let quorum = spec.params.quorum;
+    let connected = quorum.all().filter_map(|node| Some((node, host.eligibility(node)?)));
+    Availability::of(quorum, connected, host.now())
 }

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | this one | The order of the keys, renewal of the held ones, and the end of the request |
 //! | `contender` | One key: attempts, immediate retries and the search for a free slot |
+//! | `split_vote` | Who tries again after simultaneous attempts have all failed |
 //! | `queued` | Waiting in a queue |
 //! | `admission` | Waiting for the client's permission to attempt |
 //! | `spec` | What each primitive asks for |
@@ -18,15 +19,17 @@ mod host;
 mod queued;
 mod retries;
 mod spec;
+mod split_vote;
 #[cfg(test)]
 mod tests;
 
 use self::admission::AdmissionState;
 pub use self::admission::Entry;
-use self::contender::Contender;
+use self::contender::{Contender, Start};
 pub use self::host::{Host, NodeStates, Observation};
 pub use self::retries::{Retries, Retry};
 pub use self::spec::{MAX_KEYS, Spec, Target};
+pub use self::split_vote::MAX_SPLIT_RETRIES;
 use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Event, Failure, Lease};
 use crate::protocol::message::Reply;
@@ -230,9 +233,15 @@ impl Request {
 
     /// Call this after lease `index` has processed replies or a timeout, with the event that resulted, if any.
     pub fn handle_lease(&mut self, index: usize, event: Option<Event>, host: &mut impl Host) {
-        if let (Some(event), Phase::Acquiring | Phase::Refreshing) = (event, &self.phase) {
-            self.note_use(index, event, host);
-            self.handle_event(index, event, host);
+        match (event, &self.phase, self.parts.get_mut(index)) {
+            (Some(event), Phase::Acquiring | Phase::Refreshing, _) => {
+                self.note_use(index, event, host);
+                self.handle_event(index, event, host);
+            }
+            (None, Phase::Acquiring, Some(Part::Trying(contender) | Part::Waiting(contender))) => {
+                contender.handle_late_votes(&self.spec, host);
+            }
+            _ => {}
         }
         self.advance(host);
     }
@@ -424,6 +433,9 @@ impl Request {
                 if host.now() < self.deadline() && !end.last.is_final() {
                     self.truncate(index, host);
                     self.wait_for_next(end.last.failure == Failure::Contended, host);
+                } else if attempt.deserves_own_attempt(host) {
+                    self.truncate(index, host);
+                    self.wait_for_next(false, host);
                 } else if self
                     .parts
                     .iter()
@@ -436,14 +448,12 @@ impl Request {
                     self.fail(index, end, host);
                 }
             }
-            Some(Part::Trying(_)) => return false,
+            Some(Part::Trying(attempt)) if !attempt.has_split_the_vote() => return false,
             Some(Part::Waiting(head)) if head.has_failed() => self.fail(index, head.end(), host),
-            Some(Part::Waiting(head)) => {
-                if !head.is_claiming() {
+            Some(Part::Trying(head) | Part::Waiting(head)) => {
+                if !head.needs_followers() {
                     self.truncate(index + 1, host);
                 } else if self.parts.len() == index + 1 {
-                    // The previous holder of this key has probably released the following keys too. Trying them now
-                    // saves a round trip.
                     self.try_next(self.budget, host);
                 }
                 return false;
@@ -452,23 +462,23 @@ impl Request {
         true
     }
 
-    /// Tries up to `limit` further keys in parallel, and returns whether it tried any. Before the request's deadline,
-    /// it stops at the first key that is known to have waiters, so as not to overtake them.
+    /// Tries up to `limit` further keys in parallel, and returns whether it tried any. It stops at the first key that is
+    /// known to have waiters, so as not to overtake them.
     fn try_next(&mut self, limit: usize, host: &mut impl Host) -> bool {
         let first = self.parts.len();
-        let now = host.now();
         for index in (first..self.spec.target.leases()).take(limit) {
-            if now < self.deadline() && self.spec.is_contended(self.spec.target.role(index), host) {
+            if self.spec.is_contended(self.spec.target.role(index), host) {
                 break;
             }
             self.budget = self.budget.saturating_sub(1);
-            self.parts.push(Part::Trying(Contender::start(index, Wait::No, false, now, &self.spec, host)));
+            let start = if index == self.held { Start::Leading } else { Start::Following };
+            self.parts.push(Part::Trying(Contender::start(index, start, self.started, &self.spec, host)));
         }
         self.parts.len() > first
     }
 
     fn wait_for_next(&mut self, refused: bool, host: &mut impl Host) {
-        let head = Contender::start(self.held, self.spec.wait, refused, self.started, &self.spec, host);
+        let head = Contender::start(self.held, Start::Waiting { refused }, self.started, &self.spec, host);
         self.parts.push(Part::Waiting(head));
     }
 

@@ -66,8 +66,8 @@ impl Queued {
     }
 
     /// Sends the waiter's commands and supplies the owners that it needs. Returns false if the host could not supply
-    /// one.
-    pub(super) fn flush(&mut self, role: Role<'_>, host: &mut impl Host) -> bool {
+    /// one. The waiter of a single attempt only asks, and admission has already limited its rate.
+    pub(super) fn flush(&mut self, role: Role<'_>, is_single: bool, host: &mut impl Host) -> bool {
         self.send(host);
         if let Some((node, waited)) = self.waiter.poll_missed() {
             host.cohorts(|cohorts| cohorts.took(node, waited));
@@ -79,9 +79,13 @@ impl Queued {
             let now = host.now();
             host.cohorts(|cohorts| cohorts.move_on(earlier, node, now));
             host.listen(owner, self.waiter.key(), node);
-            let at_once =
-                !self.waiter.needs_pacing() || host.cohorts(|cohorts| cohorts.enter(owner, node, now));
+            let at_once = is_single
+                || !self.waiter.needs_pacing()
+                || host.cohorts(|cohorts| cohorts.enter(owner, node, now));
             self.waiter.supply(owner, !host.hears_wake_ups(node), at_once, now);
+            if is_single {
+                self.waiter.withdraw_entry();
+            }
             self.send(host);
         }
         true

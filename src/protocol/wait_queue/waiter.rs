@@ -166,6 +166,13 @@ impl Waiter {
         self.score
     }
 
+    /// Whether a poll is in flight, and no node has replied to an earlier one.
+    pub fn awaits_first_poll(&self) -> bool {
+        matches!(self.state, State::Polling { poll: Poll::Plain, .. })
+            && self.score.is_none()
+            && !self.has_failed_claim()
+    }
+
     /// Declares that this waiter queues under a different key than it locks. That applies to a semaphore's waiter, and
     /// to a reader that queues at a read-write lock's gate. Such a waiter acquires its lock with a separate owner, so
     /// it must leave the queue explicitly even after it succeeds.

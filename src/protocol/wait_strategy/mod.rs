@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::protocol::backoff::{Backoff, RetryReason};
 use crate::protocol::lease::{Asking, Failure};
-use crate::protocol::message::{Holder, Reply, Unknown};
+use crate::protocol::message::{Holder, HolderValue, Reply, Unknown};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
@@ -33,7 +33,7 @@ const QUEUE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long an acquisition may wait for the lock.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Wait {
-    /// One round, no waiting.
+    /// A single attempt, which never waits for a holder.
     No,
     /// Wait at most this long.
     AtMost(Duration),
@@ -78,6 +78,8 @@ pub struct Rules {
     pub queues: bool,
     /// Whether the key was recently contended, so that the first attempt is skipped in favour of the queue.
     pub contended: bool,
+    /// Whether the wait is over before it starts. On a contended key, the acquisition then asks the queue but does not stay.
+    pub is_single: bool,
 }
 
 /// What an acquisition does next.
@@ -154,6 +156,7 @@ pub struct Acquisition {
     delay_end: Instant,
     backoff: Backoff,
     asking: Asking,
+    is_single: bool,
     /// The time from which the acquisition may use the queue; `None` if never.
     queues_from: Option<Instant>,
     state: State,
@@ -193,9 +196,8 @@ impl Failed {
 
 impl Acquisition {
     pub fn new(rules: Rules, now: Instant) -> Self {
-        let Rules { quorum, wait, backoff, queues, contended } = rules;
+        let Rules { quorum, wait, backoff, queues, contended, is_single } = rules;
         let deadline = wait.deadline(now);
-        let at_once = queues && contended && deadline > now;
         Self {
             quorum,
             wait,
@@ -204,8 +206,9 @@ impl Acquisition {
             delay_end: Instant::default(),
             backoff,
             asking: Asking::Set,
+            is_single,
             queues_from: queues.then_some(now),
-            state: if at_once { State::Queueing } else { State::Attempting },
+            state: if queues && contended { State::Queueing } else { State::Attempting },
             last: None,
             holder: None,
         }
@@ -229,6 +232,16 @@ impl Acquisition {
     /// Whether the acquisition was allowed to wait, and its deadline has passed.
     pub fn is_overdue(&self, now: Instant) -> bool {
         self.started < self.deadline && self.deadline <= now
+    }
+
+    /// See [`Rules::is_single`].
+    pub fn is_single(&self) -> bool {
+        self.is_single
+    }
+
+    /// When the wait began.
+    pub fn started(&self) -> Instant {
+        self.started
     }
 
     /// When the wait ends. A restart delay may postpone it.
@@ -273,7 +286,7 @@ impl Acquisition {
         let is_final = failed.is_final();
         let contended = failed.failure == Failure::Contended;
         self.last = Some(Box::new(failed));
-        if is_final || self.wait == Wait::No {
+        if is_final {
             self.state = State::Over { waited: None };
         } else if now >= self.deadline {
             self.wait_is_over(now);
@@ -328,10 +341,12 @@ impl Acquisition {
         if !is_temporary {
             self.queues_from = self.queues_from.map(|_| now.after(QUEUE_RETRY_INTERVAL));
         }
-        if now >= self.deadline {
-            self.wait_is_over(now);
-        } else {
+        if now < self.deadline {
             self.step_back(random, now);
+        } else if self.is_first_attempt() {
+            self.state = State::Attempting;
+        } else {
+            self.wait_is_over(now);
         }
     }
 
@@ -368,9 +383,9 @@ impl Acquisition {
         self.state = State::TooYoung { until, queued };
     }
 
-    /// Call this before [`Acquisition::handle_timeout`] if the queue node is disconnected, or its key proves no holder.
-    /// The wait then ends with an attempt, which finds the real cause.
-    pub fn handle_doubtful_holder(&mut self, now: Instant) {
+    /// Ends a wait in the queue that is over with an attempt, which finds the real cause. Call this if the queue proves no
+    /// holder, for example because its node is disconnected.
+    pub fn end_with_attempt(&mut self, now: Instant) {
         if self.state == State::Queueing && now >= self.deadline {
             self.state = State::Attempting;
         }
@@ -383,6 +398,7 @@ impl Acquisition {
             State::TooYoung { until, queued } if now >= until => {
                 self.state = State::CheckingAvailability { again: true, queued };
             }
+            State::Queueing if self.is_single && !self.has_met_a_rival() => self.end_with_attempt(now),
             State::Queueing if now >= self.deadline => self.wait_is_over(now),
             _ => {}
         }
@@ -396,13 +412,21 @@ impl Acquisition {
         };
         let quorum = self.quorum;
         let started = self.started;
+        let is_single = self.is_single;
         let last = self.last.unwrap_or_else(|| {
             let round = Round::new(quorum, started);
             Box::new(Failed { failure: Failure::Contended, round, at: started })
         });
         let holder = self.holder.and_then(|(node, holder)| Some((node, holder?)));
-        let holder = holder.filter(|_| waited.is_some() && last.failure == Failure::Contended);
+        let holder = holder.filter(|_| (waited.is_some() || is_single) && last.failure == Failure::Contended);
         End { last, waited, holder }
+    }
+
+    /// Whether the queue node has reported a holder or an earlier waiter. Another value may be on that node alone.
+    fn has_met_a_rival(&self) -> bool {
+        let is_lock =
+            |holder: &Holder| matches!(holder.value, HolderValue::Owner(_)) || holder.value.is_shared();
+        self.holder.as_ref().is_some_and(|(_, holder)| holder.as_ref().is_none_or(is_lock))
     }
 
     fn allow_for_delay(&mut self, failure: Failure) {
@@ -440,6 +464,6 @@ impl Acquisition {
     }
 
     fn wait_is_over(&mut self, now: Instant) {
-        self.state = State::Over { waited: Some(now.since(self.started)) };
+        self.state = State::Over { waited: (self.wait != Wait::No).then(|| now.since(self.started)) };
     }
 }

@@ -17,6 +17,7 @@ fn rules() -> Rules {
         backoff: Backoff::new(ms(20), ms(250)),
         queues: true,
         contended: false,
+        is_single: false,
     }
 }
 
@@ -94,18 +95,12 @@ fn a_contended_acquire_enters_the_queue() {
     queueing();
 }
 
-/// If a key is known to be contended, the acquisition enters the queue directly, unless it may not wait or queue.
+/// If a key is known to be contended, the acquisition enters the queue directly, unless it may not queue.
 #[test]
 fn an_acquire_of_a_contended_key_enters_the_queue_directly() {
     let hinted = Rules { contended: true, ..rules() };
     assert_eq!(begun(hinted).step(), QUEUE);
-    for barging in [
-        Rules { queues: false, ..hinted },
-        Rules { wait: Wait::No, ..hinted },
-        Rules { wait: Wait::AtMost(Duration::ZERO), ..hinted },
-    ] {
-        assert_eq!(begun(barging).step(), SET, "{barging:?}");
-    }
+    assert_eq!(begun(Rules { queues: false, ..hinted }).step(), SET);
     let unlimited = begun(Rules { wait: Wait::Unlimited, ..hinted });
     assert_eq!(unlimited.step(), Step::Queue { until: Instant::FAR_FUTURE });
 }
@@ -185,6 +180,20 @@ fn a_failure_at_the_deadline_ends_the_wait() {
         let mut acquisition = queueing();
         acquisition.handle_unable(&lost(), 0, at(now));
         assert_eq!(acquisition.step() == Step::Fail, over);
+    }
+}
+
+/// The queue node alone cannot tell a stray key from a holder, so a single attempt then asks all nodes.
+#[test]
+fn a_single_attempt_on_a_contended_key_believes_the_queue_only_about_a_rival() {
+    let stray = Holder { value: HolderValue::Foreign(b"x"[..].into()), remaining: None };
+    for (reported, expected) in [(None, Step::Fail), (Some(holder(7, None)), Step::Fail), (Some(stray), SET)]
+    {
+        let mut acquisition = begun(Rules { wait: Wait::No, contended: true, is_single: true, ..rules() });
+        assert_eq!(acquisition.step(), Step::Queue { until: at(1_000) });
+        acquisition.handle_queued(NodeId::new(0), reported);
+        acquisition.handle_timeout(at(1_002));
+        assert_eq!(acquisition.step(), expected);
     }
 }
 

@@ -3,6 +3,7 @@
 mod congestion;
 mod order;
 mod overload;
+mod single_attempts;
 mod slow_spells;
 #[path = "../../memory/primitives/support.rs"]
 mod support;

@@ -306,6 +306,7 @@ impl Client {
             fenced: scope.fenced,
             max_hold: None,
             contended: queues,
+            is_job: false,
         };
         self.requester.request =
             Some(Request::start(spec, now, &mut Actor { client: self, scope, now, effects }));

@@ -55,14 +55,13 @@ fn a_key_that_failed_without_a_holder_is_attempted_again_instead_of_queued_for()
 }
 
 #[test]
-fn known_waiters_are_not_overtaken_by_a_request_that_may_wait() {
-    let start = |wait| Client { contended: vec!["b"], ..Client::new(&["b"]) }.start(all("abc", wait));
-    assert_eq!(start(Wait::No).asked(), ["set a", "set b", "set c"]);
-
-    let mut run = start(Wait::Unlimited);
-    assert_eq!(run.asked(), ["set a"]);
-    run.round_trip();
-    assert_eq!(run.asked(), ["queue b"]);
+fn known_waiters_are_not_overtaken() {
+    for wait in [Wait::No, Wait::Unlimited] {
+        let mut run = Client { contended: vec!["b"], ..Client::new(&["b"]) }.start(all("abc", wait));
+        assert_eq!(run.asked(), ["set a"]);
+        run.round_trip();
+        assert_eq!(run.asked()[0], "queue b");
+    }
 }
 
 /// Each claim also tries the following keys, within a budget of two attempts per key. An acquired key adds two more,
@@ -313,13 +312,13 @@ fn free_slots_are_not_searched_for_again_after_the_deadline() {
 }
 
 #[test]
-fn each_slot_that_seemed_free_is_tried_once_unless_the_wait_is_over() {
-    for (wait, slots) in [(Wait::No, &[1, 2][..]), (at_most(100), &[1])] {
+fn a_first_attempt_tries_each_slot_that_seemed_free_once_even_if_the_wait_is_over() {
+    for wait in [Wait::No, at_most(100)] {
         let mut run = Client::new(&SLOTS).start(permit(3, wait));
         run.client.now = at(100);
         run.settle();
         run.report_slots(&[true, false, false]);
-        for slot in slots {
+        for slot in [1, 2] {
             assert_eq!(run.asked(), [format!("set s:slot:{slot}")]);
             run.round_trip();
         }

@@ -4,7 +4,7 @@
 use super::state::{Entry, Pacing, Poll, State, Want};
 use super::{Waiter, WaiterSettings};
 use crate::protocol::in_doubt::Cleanup;
-use crate::protocol::message::Operation;
+use crate::protocol::message::{Auxiliary, Operation};
 
 impl Waiter {
     /// Leaves the queue, in any state. A claim in progress is undone by its lease.
@@ -25,6 +25,13 @@ impl Waiter {
             | State::Wanting(Want::Enter { .. })
             | State::Out => {}
         }
+    }
+
+    /// Takes the entry out again, right behind the poll that makes it. The waiter then gets the key only if that is free and
+    /// nobody waits. If single attempts stayed for a round trip, each hand-over would go to one that has just given up.
+    pub fn withdraw_entry(&mut self) {
+        let request = Auxiliary::LeaveQueue { owner: self.own.owner, client: self.settings.client };
+        self.push(Operation::Auxiliary { key: self.key.clone(), request }, None);
     }
 
     /// Leaves the current queue, to enter that of the node at this index of the ranking.

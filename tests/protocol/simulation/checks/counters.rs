@@ -321,7 +321,7 @@ counters! {
     /// A job skipped a period whose attempts were used up.
     JobExhausted,
     /// A job asked for its lock again after a split vote.
-    JobRetriedAfterSplit,
+    RetriedAfterSplit,
     /// A job asked for its lock again during an outage.
     JobRetriedInOutage,
     /// A job's record had to wait because a replica was missing.

@@ -6,13 +6,13 @@ use std::time::Duration;
 use redquorum::protocol::in_doubt::{Cleanup, TRANSIT_MARGIN};
 use redquorum::protocol::message::{HolderValue, Operation, Owner};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
-use redquorum::protocol::request::Target;
+use redquorum::protocol::request::MAX_SPLIT_RETRIES;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::rank::QUEUE_TTL;
 
 use super::queue_witness::Change;
 use super::witness::{CleanupWitness, OwnerWitness, RoundKind, RoundWitness};
-use crate::simulation::client::acquiring::Acquiring;
+use crate::simulation::client::acquiring::{Acquiring, Rounds};
 use crate::simulation::client::leases::Client;
 use crate::simulation::engine::clock::TrueTime;
 use crate::simulation::engine::world::World;
@@ -373,15 +373,14 @@ pub fn silent_before_release(now: Instant, valid_until: Option<Instant>) -> Find
 }
 
 /// Section 4: an acquire sends no more requests after a quorum has reported exhausted fencing counters. Without
-/// waiting, it makes only one attempt, with its immediate retries.
+/// waiting, it makes only one attempt, with its immediate retries and a few after a split vote.
 pub fn asks_no_more(acquiring: &Acquiring, index: usize) -> Finding {
     require(!acquiring.spent, || "asks again although no token is left".into())?;
-    // A semaphore's attempt goes on with the slots that its probe found free.
-    let most =
-        if let Some(Target::Permit(semaphore)) = &acquiring.target { 1 + semaphore.slots().len() } else { 1 };
-    require(acquiring.waits || acquiring.rounds[index].fresh as usize <= most, || {
-        "asks again, and was not to wait".into()
-    })
+    let (Rounds { fresh, split_retries, .. }, extra) = (acquiring.rounds[index], acquiring.extra_rounds(index));
+    // The attempt that ends a wait may follow a split vote too, and so may two immediate retries.
+    let most = u32::from(MAX_SPLIT_RETRIES) + extra + u32::from(acquiring.waits) + 2;
+    require(split_retries <= most, || format!("{split_retries} retries after split votes"))?;
+    require(acquiring.waits || fresh <= 1 + extra, || "asks again, and was not to wait".into())
 }
 
 /// Section 4: if a quorum refused an acquire because another owner holds the key, the acquire waits in the queue next,

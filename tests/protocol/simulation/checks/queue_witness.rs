@@ -129,12 +129,8 @@ impl World {
                 }
             }
             Operation::HandOver { .. } | Operation::Release { .. } => {
-                let leaves = matches!(operation, Operation::HandOver { .. });
-                let stood = leaves && std::mem::take(&mut self.owners[subject].nodes[node].in_queue);
-                if let (true, Some(waiter)) = (stood, self.owners[subject].waiter) {
-                    self.queue_record(self.owners[subject].key, node)
-                        .waiting
-                        .retain(|other| *other != waiter);
+                if matches!(operation, Operation::HandOver { .. }) {
+                    self.witness_dequeue(node, subject);
                 }
                 let own = self.owner_of(change.before.as_ref()) == Some(subject);
                 match holder {
@@ -152,6 +148,14 @@ impl World {
         }
         turns.into_iter().for_each(|owner| self.see_turn(node, owner, true));
         self.see_taken(key, node, change);
+    }
+
+    /// A node removes the owner's entry, if it has one.
+    pub fn witness_dequeue(&mut self, node: usize, owner: usize) {
+        let had_entry = std::mem::take(&mut self.owners[owner].nodes[node].in_queue);
+        if let (true, Some(waiter)) = (had_entry, self.owners[owner].waiter) {
+            self.queue_record(self.owners[owner].key, node).waiting.retain(|other| *other != waiter);
+        }
     }
 
     /// The newest waiter has taken the position of one that gave up. From now on it counts as having arrived with that one.

@@ -21,10 +21,9 @@ pub fn crowd_queues(acquiring: &Acquiring, is_crowded: bool) -> Finding {
     require(!(is_crowded && is_exclusive && is_first), || "joins a crowd of attempts".into())
 }
 
-/// No request outlasts its wait by more than one attempt for each key, with its immediate retries. A semaphore's
-/// attempt may include a second slot.
+/// No request outlasts its wait by more than one attempt for each key, with its immediate retries.
 pub fn one_late_attempt(acquiring: &Acquiring, index: usize) -> Finding {
-    let most = if matches!(acquiring.target, Some(Target::Permit(_))) { 2 } else { 1 };
+    let most = 1 + acquiring.extra_rounds(index);
     let Rounds { late, late_retries, .. } = acquiring.rounds[index];
     require(late <= most && (late + late_retries <= most + 2 || !acquiring.waits), || {
         format!("{late} attempts and {late_retries} retries after the wait")

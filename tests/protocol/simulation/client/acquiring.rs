@@ -23,6 +23,9 @@ use crate::simulation::engine::clock::{MILLI, TrueTime};
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
+
+/// What the pauses after split votes may add up to, however near the nodes are.
+const SHORTEST_SPLIT_PAUSES: Duration = Duration::from_millis(70);
 use crate::simulation::nodes::network::{Link, Purpose, connection_id};
 use crate::simulation::workload::task::{State, Task};
 
@@ -81,6 +84,19 @@ pub struct Rounds {
     pub late_retries: u32,
     /// Whether the last round failed on broken connections.
     pub was_cut_off: bool,
+    /// Whether the last round failed without a majority for any one owner.
+    pub was_split: bool,
+    /// The attempts after such a round that had no time to queue. They count neither as fresh nor as late.
+    pub split_retries: u32,
+}
+
+impl Acquiring {
+    /// The rounds that a key may need beyond one, without time to wait: one for each slot of a semaphore, an attempt after a
+    /// claim that proved nothing, and one beside each round for an earlier key.
+    pub fn extra_rounds(&self, index: usize) -> u32 {
+        let slots = if let Some(Target::Permit(semaphore)) = &self.target { semaphore.slots().len() as u32 } else { 0 };
+        slots + u32::from(self.has_queued) + self.rounds[..index].iter().map(|rounds| rounds.all).sum::<u32>()
+    }
 }
 
 impl World {
@@ -375,11 +391,17 @@ impl World {
         let acquiring = &mut self.tasks[task].acquiring;
         let (rounds, is_late) = (&mut acquiring.rounds[index], now >= acquiring.deadline);
         let is_retry = std::mem::take(&mut rounds.was_cut_off);
+        let follows_split = std::mem::take(&mut rounds.was_split) && is_late;
+        let is_fresh = !is_retry && !follows_split;
         rounds.all += 1;
-        rounds.fresh += u32::from(!is_retry);
-        rounds.late += u32::from(!is_retry && is_late && acquiring.waits);
-        rounds.late_retries += u32::from(is_retry && is_late);
+        rounds.fresh += u32::from(is_fresh);
+        rounds.late += u32::from(is_fresh && is_late && acquiring.waits);
+        rounds.late_retries += u32::from(is_retry && is_late && !follows_split);
+        rounds.split_retries += u32::from(follows_split);
         acquiring.overtime += u32::from(is_late);
+        if follows_split {
+            self.counters.add(Seen::RetriedAfterSplit);
+        }
         if is_retry {
             acquiring.must_retry = false;
             self.counters.add(Seen::RetriedAtOnce);
@@ -442,14 +464,29 @@ impl World {
             other => other == Eligibility::Unconfirmed,
         };
         let has_holder = quorum.is_reached_by(round.held) && !lease.round().held().all(may_be_stale);
+        let value = |node| match lease.round().vote(node)?.reply? {
+            Reply::Held(holder) => Some(&holder.value).filter(|value| **value != HolderValue::Unnamed),
+            _ => None,
+        };
+        let voters = quorum.all().filter(|node| {
+            self.eligibility(client, node.index()).objection(lease.round().started()).is_none()
+        });
+        let voters: NodeSet = voters.collect();
+        let has_one_holder = voters
+            .filter_map(value)
+            .any(|held| quorum.is_reached_by(voters.filter(|node| value(*node) == Some(held)).collect()));
         let acquiring = &mut self.tasks[task].acquiring;
         // With several keys, other parts of the request have rounds of their own.
         let is_single = acquiring.target.as_ref().is_some_and(|target| target.leases() == 1);
         acquiring.rounds[index].was_cut_off = is_attempt && lease.round().cut_off().is_some();
-        acquiring.must_retry = is_single && is_attempt && can_succeed && acquiring.rounds[index].all == 1;
+        let is_split = failure == Failure::Contended && !has_one_holder;
+        acquiring.rounds[index].was_split = is_split;
+        let may_settle_split = is_split && acquiring.deadline <= now.after(self.plan.timeouts().longest());
+        let must_go_on = is_single && is_attempt && !may_settle_split;
+        acquiring.must_retry = must_go_on && can_succeed && acquiring.rounds[index].all == 1;
         acquiring.spent |= is_single && quorum.is_reached_by(round.spent) && round.uncounted.is_empty();
         acquiring.must_queue =
-            is_single && is_attempt && has_holder && queues && !acquiring.refused && now < acquiring.deadline;
+            must_go_on && has_holder && queues && !acquiring.refused && now < acquiring.deadline;
     }
 
     /// Checks that a wait, successful or not, ended in time.
@@ -463,12 +500,16 @@ impl World {
         // extension of early keys follows. Each may wait for suspect nodes.
         let rounds = (1 + acquiring.overtime) * if acquiring.raises { 2 } else { 1 } + 1;
         let rounds = rounds + u32::from(acquiring.target.as_ref().is_some_and(|target| target.leases() > 1));
+        // The first poll of a queue is awaited, and so are the last votes of a split and the pauses after it.
+        let splits: u32 = acquiring.rounds.iter().map(|rounds| rounds.split_retries).sum();
+        let rounds = rounds + u32::from(acquiring.has_queued) + 2 * splits;
         // A single attempt may first wait for its turn.
         let rounds = rounds + u32::from(self.plan.attempt_limit.is_some() && !acquiring.waits);
         // Timers fire late. After the last fault, the latency is a quarter of what it was when they were set.
         let timers = u64::from(if self.healed { 16 } else { 4 } * rounds);
         let slack =
             rounds * self.plan.timeouts().longest() + Duration::from_nanos(timers * self.plan.latency);
+        let slack = slack + if splits > 0 { SHORTEST_SPLIT_PAUSES } else { Duration::ZERO };
         let ended = self.client_when(client, deadline);
         // A clock that is advanced after a pause may jump past the deadline.
         let resumed = self.clients[client].paused_until.max(polled_from);

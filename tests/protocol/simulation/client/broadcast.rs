@@ -21,11 +21,7 @@ pub enum Topic {
     Tombstones,
     /// A holder removes its queue entry before a transfer.
     QueueEntry(usize),
-    /// A task's job checks whether its key has a holder. `cycle` is [`Task::cycle`](crate::simulation::workload::task::Task::cycle).
-    JobInspection {
-        task: usize,
-        cycle: u32,
-    },
+    /// `cycle` is [`Task::cycle`](crate::simulation::workload::task::Task::cycle).
     JobBatch {
         task: usize,
         cycle: u32,
@@ -121,13 +117,10 @@ impl World {
             }
             Topic::Tombstones => self.tombstones_cleared(&replies[0]),
             Topic::QueueEntry(driver) => self.left_queue(driver, &replies[0]),
-            Topic::JobInspection { task, cycle } if self.tasks[task].cycle == cycle => {
-                self.job_inspected(task, &replies[0])
-            }
             Topic::JobBatch { task, cycle, .. } if self.tasks[task].cycle == cycle => {
                 self.job_answered(task, &replies)
             }
-            Topic::JobInspection { .. } | Topic::JobBatch { .. } => {}
+            Topic::JobBatch { .. } => {}
         }
     }
 
@@ -145,7 +138,7 @@ impl World {
             }
             Operation::Auxiliary { request: Auxiliary::LeaveQueue { owner, .. }, .. } => {
                 let owner = self.owner_number(*owner).expect("an owner");
-                self.owners[owner].nodes[self.servers[server].node].in_queue = false;
+                self.witness_dequeue(self.servers[server].node, owner);
             }
             Operation::Auxiliary { key, request: Auxiliary::DonateTurn { owner, score, .. } }
                 if reply.is_granted() =>

@@ -5,8 +5,7 @@ use std::time::Duration;
 use redquorum::protocol::backoff::Backoff;
 use redquorum::protocol::lease::Failure;
 use redquorum::protocol::message::{Operation, Reply};
-use redquorum::protocol::primitives::holder::Occupancy;
-use redquorum::protocol::primitives::job_retries::{Cause, JobRetries};
+use redquorum::protocol::primitives::job_retries::JobRetries;
 use redquorum::protocol::primitives::once::{Batch, Context, End, Job, Params, Step};
 use redquorum::protocol::quorum::NodeSet;
 use redquorum::protocol::request::Target;
@@ -180,43 +179,23 @@ impl World {
         match failed.failure {
             _ if failed.is_final() => self.think(task),
             Failure::Contended => {
-                let key = self.run_of(task).key;
-                self.inspect(
-                    client,
-                    self.keys[key].clone(),
-                    Topic::JobInspection { task, cycle: self.tasks[task].cycle },
-                );
-            }
-            Failure::TooYoung { until } if until != Instant::FAR_FUTURE => {
-                self.retry_job(task, &Cause::Outage(until.since(self.client_now(client))));
-            }
-            _ => self.retry_job(task, &Cause::Outage(Duration::ZERO)),
-        }
-    }
-
-    pub fn job_inspected(&mut self, task: usize, replies: &[Reply]) {
-        let occupancy = Occupancy::of(self.plan.quorums[self.tasks[task].client], replies);
-        self.retry_job(task, &Cause::Contention(occupancy));
-    }
-
-    fn retry_job(&mut self, task: usize, cause: &Cause) {
-        let (random, now) = (self.draw.next(), self.client_now(self.tasks[task].client));
-        match (self.run_of(task).retries.handle_failure(cause, random, now), cause) {
-            (Some(pause), _) => {
-                let is_outage = matches!(cause, Cause::Outage(_));
-                self.counters.add(if is_outage {
-                    Seen::JobRetriedInOutage
-                } else {
-                    Seen::JobRetriedAfterSplit
-                });
-                self.after(task, pause.as_nanos() as u64, Next::Retry);
-            }
-            (None, Cause::Contention(_)) => {
                 let owner = (self.broken == Some(Bug::JobRunsWithoutLock)).then_some(&b"none"[..]);
                 self.advance_job(task, |job, context| job.handle_lock(owner, context));
             }
-            (None, Cause::Outage(_)) => self.think(task),
+            Failure::TooYoung { until } if until != Instant::FAR_FUTURE => {
+                self.retry_job(task, until.since(self.client_now(client)));
+            }
+            _ => self.retry_job(task, Duration::ZERO),
         }
+    }
+
+    fn retry_job(&mut self, task: usize, outage: Duration) {
+        let (random, now) = (self.draw.next(), self.client_now(self.tasks[task].client));
+        let Some(pause) = self.run_of(task).retries.handle_outage(outage, random, now) else {
+            return self.think(task);
+        };
+        self.counters.add(Seen::JobRetriedInOutage);
+        self.after(task, pause.as_nanos() as u64, Next::Retry);
     }
 
     /// Checks that a period starts neither after its success nor more often than its limit allows.

@@ -144,6 +144,7 @@ impl World {
             let is_busy = |task: &Task| {
                 self.is_attempting(task, usize::MAX)
                     || !task.acquiring.probed.is_empty()
+                    || task.acquiring.waiter.is_some() && task.acquiring.deadline <= self.client_now(client)
                     || task.ticket().is_some_and(|ticket| admission.is_admitted(ticket))
             };
             let has_attempt = self.tasks.iter().any(|task| task.client == client && is_busy(task));

@@ -1,0 +1,146 @@
+//! What follows a failed round before the request waits or gives up: a retry after a split vote or a broken connection, or the
+//! search for a free slot.
+
+use super::{Activity, Contender, Start};
+use crate::protocol::lease::Failure;
+use crate::protocol::message::Reply;
+use crate::protocol::primitives::slots::Semaphore;
+use crate::protocol::quorum::NodeSet;
+use crate::protocol::request::spec::{Role, Spec, Target};
+use crate::protocol::request::split_vote::{self, MAX_SPLIT_RETRIES, Verdict};
+use crate::protocol::request::{Host, Retry};
+use crate::protocol::round::Round;
+use crate::protocol::time::Instant;
+use crate::protocol::wait_strategy::Failed;
+
+impl Contender {
+    /// A single attempt goes on without the queue unless its claim has shown a holder. Another slot may be free, and a claim
+    /// neither settles a split vote nor survives a broken connection.
+    pub(super) fn handle_failed_claim(&mut self, failed: Failed, spec: &Spec, host: &impl Host) {
+        let is_held = !matches!(spec.target, Target::Permit(_))
+            && split_vote::is_plainly_held(&failed.round, voters(&failed.round, host));
+        if self.acquisition.is_single() && !is_held && !failed.is_final() {
+            self.acquisition.end_with_attempt(host.now());
+        }
+        self.acquisition.handle_claim_failed(failed, host.now());
+    }
+
+    /// Handles a failed attempt, also again with each late vote. Without time to queue, it first settles a split vote.
+    pub(super) fn handle_failed_attempt(&mut self, mut failed: Failed, spec: &Spec, host: &mut impl Host) {
+        let now = host.now();
+        let until = failed.round.started().after(spec.params.timeouts.adapted(host.slowest()).reply);
+        let is_last = spec.wait.deadline(self.acquisition.started()) <= until;
+        let may_retry = is_last && self.start != Start::Following && self.split_retries < MAX_SPLIT_RETRIES;
+        let may_be_split = failed.failure == Failure::Contended && !failed.is_final();
+        let Some(lease) = host.lease(self.index).filter(|_| may_retry && may_be_split) else {
+            return self.repeat_or_wait(failed, spec, host);
+        };
+        failed.round = lease.round().clone();
+        let key = lease.key().clone();
+        let ranks = match spec.target.role(self.index) {
+            Role::Reader { key, .. } => host.ranks(key),
+            role => role.ranks(host),
+        };
+        let ranks = ranks.unwrap_or_default();
+        let ranked = ranks.as_slice().iter().copied().chain(spec.params.quorum.all());
+        match split_vote::judge(&failed.round, ranked, voters(&failed.round, host), now < until) {
+            Verdict::GiveUp => self.repeat_or_wait(failed, spec, host),
+            Verdict::AwaitVotes => {
+                self.activity = Activity::AwaitingVotes { failed: Box::new(failed), until }
+            }
+            Verdict::TryAgain => {
+                let round_trip = host.slowest().smoothed().unwrap_or_default();
+                let until = now.after(split_vote::pause(self.split_retries, round_trip, host.random()));
+                self.split_retries += 1;
+                self.activity = Activity::PausingAfterSplit { key, until };
+            }
+        }
+    }
+
+    /// Call this when the lease has had replies, but no event.
+    pub(in crate::protocol::request) fn handle_late_votes(&mut self, spec: &Spec, host: &mut impl Host) {
+        if let Activity::AwaitingVotes { failed, .. } = &self.activity {
+            let failed = Failed::clone(failed);
+            self.activity = Activity::Idle;
+            self.handle_failed_attempt(failed, spec, host);
+            self.advance(spec, host);
+        }
+    }
+
+    /// Whether a failed attempt for a following key may have met only rivals that then failed on an earlier key.
+    pub(in crate::protocol::request) fn deserves_own_attempt(&self, host: &impl Host) -> bool {
+        let Some(lease) = host.lease(self.index).filter(|_| self.start == Start::Following) else {
+            return false;
+        };
+        lease.round().is_contention()
+            && !split_vote::is_plainly_held(lease.round(), voters(lease.round(), host))
+    }
+
+    /// Repeats a failed attempt at once if it failed only on broken connections, or if another semaphore slot may be free.
+    /// Otherwise the [`Acquisition`] decides how to wait.
+    pub(super) fn repeat_or_wait(&mut self, failed: Failed, spec: &Spec, host: &mut impl Host) {
+        let now = host.now();
+        match self.retries.after(&failed.round, spec.params.quorum, spec.params.timeouts, host, now) {
+            Retry::Now => return,
+            Retry::CheckAt(check_at) => {
+                self.activity = Activity::AwaitingNodes { failed: Box::new(failed), check_at };
+                return;
+            }
+            Retry::No => {}
+        }
+        if let (Role::Permit(semaphore), Failure::Contended) = (spec.target.role(self.index), failed.failure)
+        {
+            match &self.candidates {
+                None if self.probes(semaphore, now) => {
+                    host.probe(semaphore.slots().map(|slot| semaphore.slot(slot)).collect());
+                    self.activity = Activity::Probing(Box::new(failed));
+                    return;
+                }
+                Some(candidates) if !candidates.is_empty() && self.may_search(now) => return,
+                _ => {}
+            }
+        }
+        self.candidates = None;
+        self.acquisition.handle_failure(failed, host.random(), now);
+    }
+
+    pub(in crate::protocol::request) fn handle_probe(
+        &mut self,
+        replies: &[Reply],
+        spec: &Spec,
+        host: &mut impl Host,
+    ) {
+        let (Activity::Probing(failed), Role::Permit(semaphore)) =
+            (&self.activity, spec.target.role(self.index))
+        else {
+            return;
+        };
+        let candidates = semaphore.candidates(spec.params.quorum, replies, host.random() as u32);
+        if candidates.is_empty() {
+            self.acquisition.handle_failure(Failed::clone(failed), host.random(), host.now());
+        } else {
+            self.candidates = Some(candidates);
+        }
+        self.activity = Activity::Idle;
+        self.advance(spec, host);
+    }
+
+    /// Whether to ask the nodes which semaphore slots are free after a failed attempt. That is unnecessary if the
+    /// request is going to queue.
+    fn probes(&self, semaphore: &Semaphore, now: Instant) -> bool {
+        semaphore.slots().len() > 1 && !self.acquisition.would_queue(now) && self.may_search(now)
+    }
+
+    /// After the deadline only the first attempt looks for a free slot, so that a very short wait is never less successful
+    /// than no wait.
+    fn may_search(&self, now: Instant) -> bool {
+        self.acquisition.is_first_attempt() || !self.acquisition.is_overdue(now)
+    }
+}
+
+/// The nodes whose grants would have counted in this round.
+fn voters(round: &Round, host: &impl Host) -> NodeSet {
+    let may_vote =
+        |node: &_| host.eligibility(*node).is_some_and(|it| it.objection(round.started()).is_none());
+    round.quorum().all().filter(may_vote).collect()
+}

@@ -1,0 +1,85 @@
+//! How far a real lock may fall short of an ideal one. `docs/testing.md` lists these numbers.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::history::{Call, History, SECOND, TTL, Time, ms};
+
+/// The round trips for which a lock may stay free while a call waits for it.
+pub const IDLE_ROUND_TRIPS: u32 = 12;
+
+/// A release that crosses a waiter's claim does not wake it, so it waits out its pause. That may happen to a call twice.
+pub const PAUSE_AFTER_CLAIM: Duration = ms(250);
+pub const PAUSES_AFTER_CLAIMS: u32 = 2;
+
+/// So many attempts that arrive while a split vote is being settled may defeat its retries.
+pub const STREAM_OF_ATTEMPTS: usize = 3;
+
+/// A client that suddenly needs more attempts in flight during a slow spell may hold some back.
+const ATTEMPTS_IN_FLIGHT: usize = 64;
+
+/// The round trips after which a released lock is free, and a call that has ended is gone from all nodes.
+pub const RELEASE_ROUND_TRIPS: u32 = 3;
+
+/// The round trips in which a call reaches its queue. Calls that start within them have no order.
+pub const ENTRY_ROUND_TRIPS: u32 = 6;
+
+/// How often each client may overtake one waiter. A client learns of a queue from its own release.
+pub const OVERTAKES_PER_CLIENT: usize = 3;
+
+/// The longest pause of a queue after a fault.
+pub const PAUSE_AFTER_FAULT: Duration = ms(2_500);
+
+/// The time until a lock's first renewal, which restores its key on the nodes that lack it.
+pub const FIRST_RENEWAL: Duration = ms(3_400);
+
+/// Timers are no finer than this, however near the nodes are.
+const SHORTEST_ROUND_TRIP: Duration = ms(4);
+
+/// A longer step in the round trip makes polls time out, so that their queue moves as after a fault.
+const REPLY_TIMEOUT: Duration = ms(200);
+
+pub fn overlap(one: &Range<Time>, other: &Range<Time>) -> bool {
+    one.start <= other.end && other.start <= one.end
+}
+
+impl History {
+    /// The longest round trip in this time, or shortly before it.
+    pub fn round_trip_in(&self, span: &Range<Time>) -> Duration {
+        let extra = match &self.slow_spell {
+            Some((spell, extra)) if overlap(span, &(spell.start..spell.end + 5 * SECOND)) => *extra,
+            _ => Duration::ZERO,
+        };
+        SHORTEST_ROUND_TRIP.max(self.round_trip + extra)
+    }
+
+    /// Whether a fault may have moved or paused a queue in this time.
+    pub fn is_disturbed(&self, span: &Range<Time>) -> bool {
+        let has_timeouts = self.round_trip_in(span) > REPLY_TIMEOUT;
+        has_timeouts
+            || self.restarts.iter().any(|it| overlap(span, &(it.down.start..it.down.end + TTL + SECOND)))
+    }
+
+    /// Whether the call's client may have taken a slow spell for an overload.
+    pub fn may_be_held_back(&self, call: &Call) -> bool {
+        let round_trip = self.round_trip_in(&call.span());
+        let recently = call.started.saturating_sub(RELEASE_ROUND_TRIPS * round_trip)..call.ended;
+        let own = self.calls.iter().filter(|it| it.client == call.client && recently.contains(&it.started));
+        round_trip > self.round_trip.max(SHORTEST_ROUND_TRIP)
+            && own.map(Call::attempts).sum::<usize>() > ATTEMPTS_IN_FLIGHT
+    }
+
+    /// Whether the call's client had begun to close by this time.
+    pub fn is_closed(&self, call: &Call, at: Time) -> bool {
+        self.closes.iter().any(|close| close.client == call.client && close.at <= at)
+    }
+
+    /// When a granted call kept others out. A guard that outlives its client leaves its keys until they expire.
+    pub fn occupation(&self, call: &Call) -> Option<Range<Time>> {
+        let dropped = call.hold()?.dropped;
+        let mut closes = self.closes.iter().filter(|close| close.client == call.client);
+        let expiry =
+            closes.find(|close| close.at + close.deadline <= dropped).map(|it| it.at + it.deadline + TTL);
+        Some(call.ended..expiry.unwrap_or(dropped))
+    }
+}

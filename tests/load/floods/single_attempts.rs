@@ -1,0 +1,192 @@
+//! A request without waiting behaves like `try_lock` on a fair mutex, also if the nodes are in three zones.
+
+use futures::future::join_all;
+use redquorum::testing::MemoryNode;
+use tokio::task::JoinSet;
+
+use super::traffic::scatter;
+use super::*;
+
+const TICKS: usize = 400;
+
+/// The time that a message takes between two zones.
+const DISTANCE: Duration = ms(20);
+const ROUND_TRIP: Duration = ms(40);
+
+/// Each client is next to the nodes of its own zone.
+async fn zones(nodes: usize, clients: usize) -> (MemoryCluster, Vec<Redlock>) {
+    let cluster = MemoryCluster::with_seed(nodes, 1);
+    cluster.nodes().iter().for_each(|node| node.set_age(10 * TTL));
+    let mut built = Vec::new();
+    for client in 0..clients {
+        let routes: Vec<_> = cluster.nodes().iter().map(MemoryNode::route).collect();
+        for (node, route) in routes.iter().enumerate() {
+            route.set_distance(if node % 3 == client % 3 { Duration::ZERO } else { DISTANCE });
+        }
+        let redlock = Redlock::builder().nodes(&routes).build().await.unwrap();
+        redlock.inspect("first").await.unwrap();
+        built.push(redlock);
+    }
+    (cluster, built)
+}
+
+/// All clients try within half the distance. Returns how many won, and requires that the others read "held" in time.
+async fn tick<G: Guard>(
+    number: usize,
+    clients: &[Redlock],
+    make: impl Fn(&Redlock) -> LockRequest<G>,
+) -> usize {
+    let attempts = clients.iter().enumerate().map(|(index, client)| {
+        let request = make(client).without_waiting();
+        async move {
+            sleep(ms(scatter(number * 64 + index) as u64 % 10)).await;
+            timed(request).await
+        }
+    });
+    let results = join_all(attempts).await;
+    for (result, took) in &results {
+        assert!(result.as_ref().err().is_none_or(AcquireError::is_contention), "{result:?}");
+        assert!(*took <= 12 * ROUND_TRIP, "an attempt took {took:?}");
+    }
+    let winners = results.iter().filter(|(result, _)| result.is_ok()).count();
+    drop(results);
+    sleep(10 * ROUND_TRIP).await;
+    winners
+}
+
+#[derive(Clone, Copy, Debug)]
+enum FirstNode {
+    Up,
+    Down,
+    Restarted,
+}
+
+async fn somebody_wins<G: Guard>(permits: usize, make: impl Fn(&Redlock, String) -> LockRequest<G>) {
+    for (nodes, clients) in
+        [(3, 3), (5, 3), (3, 9), (5, 9)].into_iter().filter(|(_, clients)| *clients > permits)
+    {
+        for first_node in [FirstNode::Up, FirstNode::Down, FirstNode::Restarted] {
+            let (cluster, clients) = zones(nodes, clients).await;
+            let mut missed = 0;
+            for number in 0..TICKS {
+                match first_node {
+                    FirstNode::Down if number == 0 => cluster.node(0).crash(),
+                    FirstNode::Restarted if number % 10 == 0 => cluster.node(0).wipe(),
+                    _ => {}
+                }
+                // Several names, so that each node is the best for some.
+                let winners = tick(number, &clients, |client| make(client, format!("k{}", number % 7))).await;
+                assert!(winners <= permits);
+                missed += usize::from(winners < permits);
+            }
+            let case = format!("{nodes} nodes, {} clients, {first_node:?}", clients.len());
+            assert!(missed <= TICKS / 200, "{missed} of {TICKS} ticks left the lock free: {case}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn somebody_wins_a_lock_on_a_common_tick() {
+    somebody_wins(1, |client, name| client.lock(name)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn somebody_wins_a_lock_with_a_minimum_hold_on_a_common_tick() {
+    somebody_wins(1, |client, name| client.lock(name).hold_at_least(ms(200))).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn somebody_wins_a_write_lock_on_a_common_tick() {
+    somebody_wins(1, |client, name| client.rw_lock(name).write()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn somebody_wins_several_keys_on_a_common_tick() {
+    somebody_wins(1, |client, name| client.lock_all([format!("{name}a"), format!("{name}b")])).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_permit_is_won_on_a_common_tick() {
+    somebody_wins(5, |client, name| client.semaphore(name, 5).acquire()).await;
+}
+
+/// The worker tries again as soon as it has dropped its guard.
+async fn a_looping_worker_starves_no_waiter<G: Guard>(make: Make<G>) {
+    for distance in [ms(1), ms(20)] {
+        let (_cluster, clients) = nodes(2, distance, Duration::ZERO).await;
+        let (worker, mut task) = (clients[0].clone(), JoinSet::new());
+        task.spawn(async move {
+            loop {
+                let guard = make(&worker).without_waiting().await;
+                sleep(ms(if guard.is_ok() { 50 } else { 1 })).await;
+            }
+        });
+        for round in 0..20 {
+            sleep(ms(500 + 7 * round)).await;
+            let (guard, took) = timed(make(&clients[1]).wait(30 * SECOND)).await;
+            assert!(guard.is_ok() && took <= 4 * (ms(50) + 3 * distance), "{guard:?} after {took:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_tries_in_a_loop_starves_no_waiter() {
+    a_looping_worker_starves_no_waiter(|client| client.lock("k")).await;
+    a_looping_worker_starves_no_waiter(|client| client.lock_all(["a", "k"])).await;
+    a_looping_worker_starves_no_waiter(|client| client.semaphore("k", 1).acquire()).await;
+    a_looping_worker_starves_no_waiter(|client| client.rw_lock("k").write()).await;
+}
+
+async fn a_key_that_was_contended_is_granted<G: Guard>(make: Make<G>) {
+    for wait in [Duration::ZERO, ms(1)] {
+        let (_cluster, [redlock, other]) = start().await;
+        let guard = make(&redlock).await.unwrap();
+        let waiter = waiting(make(&other)).await;
+        drop(guard);
+        drop(waiter.await.unwrap());
+        sleep(3 * SECOND).await;
+        make(&redlock).wait(wait).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_below_the_round_trip_gets_a_free_key_that_was_contended() {
+    a_key_that_was_contended_is_granted(|client| client.lock("k")).await;
+    a_key_that_was_contended_is_granted(|client| client.lock_all(["a", "k"])).await;
+    a_key_that_was_contended_is_granted(|client| client.semaphore("k", 1).acquire()).await;
+    a_key_that_was_contended_is_granted(|client| client.rw_lock("k").write()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_free_key_and_a_held_one_each_cost_one_round_trip() {
+    let (_cluster, clients) = zones(3, 2).await;
+    let (guard, took) = timed(clients[0].try_acquire("k")).await;
+    assert!(guard.is_ok() && took == ROUND_TRIP, "{guard:?} after {took:?}");
+    let (refused, took) = timed(clients[1].try_acquire("k")).await;
+    assert!(
+        refused.as_ref().is_err_and(AcquireError::is_contention) && took == ROUND_TRIP,
+        "{refused:?} after {took:?}"
+    );
+}
+
+/// An attempt costs each node a write, and at most an undo.
+#[tokio::test(start_paused = true)]
+async fn retries_do_not_multiply_the_traffic_of_a_hot_key() {
+    const ATTEMPTS: usize = 3_000;
+    let (cluster, clients) = zones(3, 9).await;
+    let executed = || cluster.nodes().iter().map(MemoryNode::executed).sum::<u64>() as usize;
+    let (before, mut calls) = (executed(), JoinSet::new());
+    for attempt in 0..ATTEMPTS {
+        let request = clients[scatter(attempt) % clients.len()].lock("k").without_waiting();
+        calls.spawn(async {
+            let guard = request.await;
+            sleep(ms(50)).await;
+            guard.is_ok()
+        });
+        sleep(ms(5)).await;
+    }
+    let grants = calls.join_all().await.into_iter().filter(|is_granted| *is_granted).count();
+    let commands = executed() - before;
+    println!("{grants} grants, {commands} commands");
+    assert!(grants > 50 && commands <= 2 * 3 * ATTEMPTS, "{grants} grants, {commands} commands");
+}
