@@ -39,9 +39,14 @@ soak: ## Run the long tests (hours, on an idle machine); PERCENT=2 PROFILE=dev f
 
 bench_arguments = $(if $(QUICK),--quick) $(SECONDS)
 
+# Runs a program of benches/peers that needs no client but rslock.
+beside_rslock = REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo bench --bench $(1) --no-default-features \
+	--manifest-path benches/peers/Cargo.toml --target-dir "$${CARGO_TARGET_DIR:-target}" -- $(bench_arguments)
+
 .PHONY: bench
-bench: ## Run all benchmark scenarios; QUICK=1 for a short run, SECONDS=5 for rounds longer than 2 s
+bench: ## Run all scenarios, and a slow spell beside rslock; QUICK=1 for a short run, SECONDS=5 for rounds longer than 2 s
 	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo bench --package redquorum-bench -- all $(bench_arguments)
+	$(call beside_rslock,slow-spell)
 
 .PHONY: bench-peers
 bench-peers: ## Compare with other Redlock clients and with etcd; QUICK and SECONDS as above
@@ -49,8 +54,7 @@ bench-peers: ## Compare with other Redlock clients and with etcd; QUICK and SECO
 
 .PHONY: bench-overload
 bench-overload: ## Plot completed locks against offered load, beside rslock and the baseline; QUICK and SECONDS as above
-	REDQUORUM_REDIS_SERVER="$$(scripts/servers.sh default)" cargo bench --bench overload --no-default-features \
-		--manifest-path benches/peers/Cargo.toml --target-dir "$${CARGO_TARGET_DIR:-target}" -- $(bench_arguments)
+	$(call beside_rslock,overload)
 
 .PHONY: bench-scripts
 bench-scripts: ## Measure what each operation costs a server, in each supported version
@@ -59,9 +63,8 @@ bench-scripts: ## Measure what each operation costs a server, in each supported 
 		operation_costs_are_measured skipping_a_full_queue
 
 .PHONY: bench-docs
-bench-docs: bench-peers bench-overload ## Run both comparisons, and refresh docs/benchmarks.md and its plots
-	@scripts/bench-peers.sh report
-	cp target/bench/overload.svg docs/benchmarks/
+bench-docs: ## Measure all tables and plots of docs/benchmarks.md, on an idle machine; QUICK=1 leaves the page alone
+	@scripts/bench-docs.sh $(bench_arguments)
 
 .PHONY: mutants
 mutants: ## Test a sample of cargo-mutants' mutants; SEED=1 for another, scripts/mutants.py --help for more

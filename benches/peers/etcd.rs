@@ -13,9 +13,10 @@ use redquorum_bench::ours::{How, Ours};
 use redquorum_bench::results::{OURS, RUNTIMES, Row};
 use redquorum_bench::settings::Settings;
 
+use crate::DURABLE;
+
 pub const MEMBERS: usize = 3;
-pub const DURABLE: &str = "fsync on every write";
-pub const VOLATILE: &str = "no persistence";
+const VOLATILE: &str = "no persistence";
 
 pub async fn compare(settings: &Settings) -> Result<Vec<Row>, Box<dyn Error>> {
     let cluster = Cluster::start()?;

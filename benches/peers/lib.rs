@@ -1,4 +1,4 @@
-//! What the two comparisons with other clients share.
+//! What the comparisons with other clients share.
 
 pub mod chart;
 pub mod rslock;

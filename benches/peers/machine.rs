@@ -4,10 +4,8 @@ use std::fs;
 use std::process::Command;
 use std::thread::available_parallelism;
 
-use serde::{Deserialize, Serialize};
-
 /// The machine, the day and the versions of a run.
-#[derive(Clone, Serialize, Deserialize, Debug)]
+#[derive(Clone, Debug)]
 #[allow(missing_docs)]
 pub struct Machine {
     pub date: String,
@@ -15,8 +13,6 @@ pub struct Machine {
     pub cores: usize,
     pub memory: String,
     pub system: String,
-    /// How busy the machine was before the run: the processes that ran or wanted to run, over the last minute.
-    pub load: String,
     pub rustc: String,
     pub server: String,
     /// Packages and their versions.
@@ -36,14 +32,12 @@ impl Machine {
             line.map_or("unknown".into(), |line| line.trim_start_matches([':', ' ', '\t']).to_owned())
         };
         let kib = of("/proc/meminfo", "MemTotal").trim_end_matches(" kB").parse::<f64>().unwrap_or(f64::NAN);
-        let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
         Self {
             date: said("date", &["-u", "+%Y-%m-%d"]),
             processor: of("/proc/cpuinfo", "model name"),
             cores: available_parallelism().map_or(1, Into::into),
             memory: format!("{:.0} GiB", kib / 1_048_576.0),
             system: said("uname", &["-sm"]),
-            load: load.split(' ').next().unwrap_or("unknown").to_owned(),
             rustc: said("rustc", &["--version"]).split(' ').take(2).collect::<Vec<_>>().join(" "),
             server,
             versions: PACKAGES.iter().map(|name| ((*name).to_owned(), locked(name))).collect(),

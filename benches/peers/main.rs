@@ -1,26 +1,26 @@
-//! Compares redquorum with other lock clients (`make bench-peers`). The argument `report` writes the last run into
-//! docs/benchmarks.md.
+//! Compares redquorum with other lock clients (`make bench-peers`).
 
 mod clients;
-mod document;
 mod etcd;
 mod leftovers;
 mod machine;
 mod plot;
 mod run;
+mod tables;
+mod ticks;
 
 use std::error::Error;
-use std::fs;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use comparison::rslock::Rslock;
-use harness::{Server, top};
+use harness::{Mode, Proxy, Server};
 use redquorum_bench::baseline::{Baseline, RESPONSE_TIMEOUT};
-use redquorum_bench::contention::{self, HOLD, PROCESSES, QUEUED, RETRY, Retrying, Shift, TASKS, WORKER};
+use redquorum_bench::contention::{self, HOLD, PROCESSES, QUEUED, Retrying, Shift, TASKS, WORKER};
 use redquorum_bench::measure::{self, Entrant, interleave};
 use redquorum_bench::nodes::{self, N, Nodes};
 use redquorum_bench::ours::{How, Ours};
+use redquorum_bench::page::{self, publish};
 use redquorum_bench::results::{BASELINE, DEAD, FENCED, HEALTHY, HUNG, OURS, RUNTIMES, Row};
 use redquorum_bench::settings::{Settings, step};
 
@@ -28,13 +28,15 @@ use clients::{DISTRIBUTED_LOCK, DistributedLock, OldRedlock, REDLOCK, RSLOCK, RS
 use machine::Machine;
 use run::{Leftover, Run};
 
-const RESULTS: &str = "target/bench/peers.json";
+/// Situations beside those of the shared crate.
+const DURABLE: &str = "fsync on every write";
+const DISTANT: &str = "behind 1 ms proxies";
+const WITHOUT_THREAD: &str = "`on_current_runtime`";
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
     let result = match &arguments[..] {
         [first, rest @ ..] if first == WORKER => contention::worker(rest, contend).map_err(Into::into),
-        [first] if first == "report" => report(),
         _ => compare(arguments),
     };
     redquorum_bench::ended("peers", result.map_err(|error| error.to_string()))
@@ -53,62 +55,75 @@ async fn contend(who: &str, urls: &[String], shift: &Shift) -> Result<Vec<String
     })
 }
 
-fn report() -> Result<(), Box<dyn Error>> {
-    let json = fs::read(top().join(RESULTS))
-        .map_err(|error| format!("{RESULTS}: {error}; run `make bench-peers`"))?;
-    let run: Run = serde_json::from_slice(&json)?;
-    if run.quick {
-        return Err("a quick run is too short to publish".into());
-    }
-    let page = top().join("docs/benchmarks.md");
-    fs::write(&page, document::refreshed(fs::read_to_string(&page)?, &run)?)?;
-    plot::draw(&run, &page.with_extension(""))
-}
-
 fn compare(arguments: Vec<String>) -> Result<(), Box<dyn Error>> {
     let settings = &Settings::read(arguments.into_iter())?;
     let machine = Machine::here(nodes::version()?);
     let tokio = measure::runtime(RUNTIMES[0]);
-    let mut rows = measure::compare(&[1, 64], settings, async |nodes| {
-        let everybody = Everybody::connect(&nodes.urls(N), None).await?;
-        let mut entrants = everybody.entrants(HEALTHY);
-        entrants.push(Entrant::new(OURS, FENCED, N, everybody.ours.used(How::Fenced)));
-        Ok(entrants)
-    })?;
+    step("quorum latency");
+    let mut rows = tokio.block_on(latency(settings))?;
     step("one node hung or dead");
     rows.extend(tokio.block_on(faults(settings))?);
-    step("Valkey");
-    for runtime in RUNTIMES {
-        rows.extend(measure::runtime(runtime).block_on(on_valkey(runtime, settings))?);
-    }
     step("etcd");
     rows.extend(tokio.block_on(etcd::compare(settings))?);
+    step("a common tick");
+    let ticks = tokio.block_on(ticks::compare(settings))?;
     step("leftover keys");
     let nodes = Nodes::start()?;
     let leftovers = tokio.block_on(left_behind(&nodes, settings))?;
     drop(tokio);
     step("contention");
     let clients =
-        [QUEUED, RETRY, RSLOCK, RSLOCK_DEFAULT, REDLOCK, DISTRIBUTED_LOCK].map(|who| (who, PROCESSES, TASKS));
+        [QUEUED, RSLOCK, RSLOCK_DEFAULT, REDLOCK, DISTRIBUTED_LOCK].map(|who| (who, PROCESSES, TASKS));
     let run = Run {
         machine,
         rounds: settings.rounds,
         section: settings.section.as_secs_f64(),
         contention_section: settings.contention.as_secs_f64(),
-        quick: settings.quick,
         rows,
         contention: contention::measure(&nodes, &clients, HOLD, settings)?,
         leftovers,
     };
-    for (name, table) in document::tables(&run) {
-        println!("\n{name}\n{table}");
+    for (name, table) in tables::all(&run).into_iter().chain([("ticks", ticks)]) {
+        println!("\n{name}");
+        publish(name, &table)?;
     }
-    let folder = top().join("target/bench");
-    fs::create_dir_all(&folder)?;
-    fs::write(top().join(RESULTS), serde_json::to_vec(&run)?)?;
-    plot::draw(&run, &folder)?;
-    println!("\nResults and plots are in target/bench/");
+    plot::draw(&run, &page::folder()?)?;
+    println!("\nTables and plots are in target/bench/");
     Ok(())
+}
+
+/// Free locks on five healthy nodes of each kind.
+async fn latency(settings: &Settings) -> Result<Vec<Row>, Box<dyn Error>> {
+    let valkey =
+        std::env::var_os("REDQUORUM_VALKEY").ok_or("REDQUORUM_VALKEY is not set; use `make bench-peers`")?;
+    let valkey = Nodes::start_with(|| Server::builder().binary(&valkey));
+    let version = valkey.healthy()[0].version();
+    let (plain, durable) = (Nodes::start()?, Nodes::start_with(|| Server::builder().aof()));
+    let proxies: Vec<_> = plain.healthy()[..N].iter().map(Proxy::start).collect();
+    proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(Duration::from_millis(1))));
+
+    let everybody = Everybody::connect(&plain.urls(N), None).await?;
+    let mut entrants = everybody.entrants(HEALTHY);
+    for (situation, urls) in [
+        (DURABLE, durable.urls(N)),
+        (DISTANT, proxies.iter().map(Proxy::url).collect()),
+        (&format!("Valkey {}.{}", version.major, version.minor), valkey.urls(N)),
+    ] {
+        // The baseline, this library and rslock.
+        entrants.extend(Everybody::connect(&urls, None).await?.entrants(situation).into_iter().take(3));
+    }
+    entrants.push(Entrant::new(OURS, FENCED, N, everybody.ours.used(How::Fenced)));
+    entrants.push(Entrant::new(
+        OURS,
+        WITHOUT_THREAD,
+        N,
+        Ours::connect_on_current_runtime(&plain.urls(N)).await?,
+    ));
+    let mut rows = Vec::new();
+    for tasks in [1, 64] {
+        rows.extend(interleave(&plain, RUNTIMES[0], &entrants, tasks, settings).await);
+    }
+    Ok(rows)
 }
 
 async fn faults(settings: &Settings) -> Result<Vec<Row>, String> {
@@ -119,17 +134,11 @@ async fn faults(settings: &Settings) -> Result<Vec<Row>, String> {
     // Some clients connect on first use.
     interleave(&nodes, RUNTIMES[0], &entrants, 1, &settings.brief()).await;
     nodes.strike();
-    Ok(interleave(&nodes, RUNTIMES[0], &entrants, 1, settings).await)
-}
-
-async fn on_valkey(runtime: &str, settings: &Settings) -> Result<Vec<Row>, String> {
-    let program =
-        std::env::var_os("REDQUORUM_VALKEY").ok_or("REDQUORUM_VALKEY is not set; use `make bench-peers`")?;
-    let nodes = Nodes::start_with(|| Server::builder().binary(&program));
-    let version = nodes.healthy()[0].version();
-    let everybody = Everybody::connect(&nodes.urls(N), None).await?;
-    let entrants = everybody.entrants(&format!("Valkey {}.{}", version.major, version.minor));
-    Ok(interleave(&nodes, runtime, &entrants[..2], 64, settings).await)
+    let mut rows = interleave(&nodes, RUNTIMES[0], &entrants, 1, settings).await;
+    rows.extend(
+        interleave(&nodes, RUNTIMES[0], &[Entrant::new(OURS, HUNG, N, hung.ours)], 64, settings).await,
+    );
+    Ok(rows)
 }
 
 /// All clients, connected to the same nodes.

@@ -7,13 +7,17 @@ use std::path::Path;
 
 use comparison::chart::{Area, Drawn, Frame, INK, PALE, Scale, Style, WIDTH, heading, text};
 use plotters::prelude::*;
-use redquorum_bench::contention::{QUEUED, RETRY};
+use redquorum_bench::contention::QUEUED;
 use redquorum_bench::nodes::N;
-use redquorum_bench::results::{BASELINE, Contention, HEALTHY, OURS, RUNTIMES, Row};
+use redquorum_bench::results::{BASELINE, Contention, HEALTHY, OURS, Row};
 use redquorum_bench::table::{count, tick, time};
 
+use crate::DURABLE;
 use crate::clients::{DISTRIBUTED_LOCK, REDLOCK, RSLOCK, RSLOCK_DEFAULT};
 use crate::run::Run;
+
+/// The situations whose distribution is drawn, with their captions.
+const PANELS: [(&str, &str); 2] = [(HEALTHY, "no persistence"), (DURABLE, DURABLE)];
 
 /// Draws all plots into a folder.
 pub fn draw(run: &Run, folder: &Path) -> Drawn {
@@ -23,11 +27,12 @@ pub fn draw(run: &Run, folder: &Path) -> Drawn {
 
 /// How long a cycle takes, over the share of all cycles.
 fn distribution(run: &Run, file: &Path, clients: &[&str]) -> Drawn {
-    let row = |who: &str, runtime: &str| {
-        run.row(who, HEALTHY, runtime, N, 1).filter(|row| row.distribution.len() > 1)
-    };
-    let rows: Vec<&Row> =
-        clients.iter().flat_map(|who| RUNTIMES.iter().filter_map(|runtime| row(who, runtime))).collect();
+    let row =
+        |who: &str, situation: &str| run.row(who, situation, N, 1).filter(|row| row.distribution.len() > 1);
+    let rows: Vec<&Row> = clients
+        .iter()
+        .flat_map(|who| PANELS.iter().filter_map(|(situation, _)| row(who, situation)))
+        .collect();
     let nines = |share: f64| -(1.0 - share).log10();
     let times = rows.iter().flat_map(|row| row.distribution.iter().map(|(_, micros)| *micros));
     let y = Scale::log(times, tick);
@@ -46,9 +51,9 @@ fn distribution(run: &Run, file: &Path, clients: &[&str]) -> Drawn {
         clients.iter().copied().filter(|who| rows.iter().any(|row| row.who == *who)).collect();
     let title = "How long an uncontended lock takes: acquire and release";
     let subtitle = format!("{N} nodes, 1 task; time within which that share of the cycles ended");
-    panels(file, title, &subtitle, &drawn, 440, |runtime, area| {
+    panels(file, title, &subtitle, &drawn, 440, |situation, area| {
         let frame = Frame::draw(area, &x, &y, "share of cycles", "time for a cycle")?;
-        for (who, row) in drawn.iter().filter_map(|who| Some((who, row(who, runtime)?))) {
+        for (who, row) in drawn.iter().filter_map(|who| Some((who, row(who, situation)?))) {
             let points = row.distribution.iter().map(|(share, micros)| (nines(*share), *micros)).collect();
             frame.line(&points, &style(who))?;
         }
@@ -107,7 +112,6 @@ fn style(who: &str) -> Style {
     let (colour, dashes) = match who {
         QUEUED => return Style::OURS,
         BASELINE => return Style::BASELINE,
-        RETRY => (RGBColor(86, 180, 233), Some((3, 3))),
         "rslock" | RSLOCK => return Style::RSLOCK,
         RSLOCK_DEFAULT => (RGBColor(230, 159, 0), None),
         "redlock" | REDLOCK => (RGBColor(0, 158, 115), Some((12, 3))),
@@ -117,7 +121,7 @@ fn style(who: &str) -> Style {
     Style { colour, dashes }
 }
 
-/// A title, what the colours mean, and a panel for each runtime.
+/// A title, what the colours mean, and a panel for each kind of server.
 fn panels(
     file: &Path,
     title: &str,
@@ -129,10 +133,10 @@ fn panels(
     let root = SVGBackend::new(file, (WIDTH, height)).into_drawing_area();
     let legend: Vec<_> = clients.iter().map(|who| (*who, style(who))).collect();
     let body = heading(&root, title, subtitle, &legend)?;
-    for (runtime, area) in RUNTIMES.into_iter().zip(body.split_evenly((1, 2))) {
-        text(&area, &format!("{runtime} runtime"), (74, 4), 14, INK)?;
+    for ((situation, name), area) in PANELS.into_iter().zip(body.split_evenly((1, 2))) {
+        text(&area, name, (74, 4), 14, INK)?;
         let (_, area) = area.split_vertically(26);
-        panel(runtime, &area)?;
+        panel(situation, &area)?;
     }
     Ok(root.present()?)
 }

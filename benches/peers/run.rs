@@ -1,12 +1,11 @@
-//! The results of one comparison, as stored in `target/bench/peers.json`.
+//! The results of one comparison.
 
 use redquorum_bench::results::{Contention, Row};
-use serde::{Deserialize, Serialize};
 
 use crate::machine::Machine;
 
 /// A whole run of one program.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Debug)]
 pub struct Run {
     /// The machine and the day.
     pub machine: Machine,
@@ -16,8 +15,6 @@ pub struct Run {
     pub section: f64,
     /// The same for processes that contend.
     pub contention_section: f64,
-    /// Whether it was only to show that everything works.
-    pub quick: bool,
     /// Uncontended cycles.
     pub rows: Vec<Row>,
     /// Processes that contend for one lock.
@@ -27,7 +24,7 @@ pub struct Run {
 }
 
 /// Keys that one client left behind.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Debug)]
 pub struct Leftover {
     /// Which client.
     pub who: String,
@@ -41,10 +38,9 @@ pub struct Leftover {
 
 impl Run {
     /// The row of a client in a situation.
-    pub fn row(&self, who: &str, situation: &str, runtime: &str, nodes: usize, tasks: usize) -> Option<&Row> {
-        self.rows.iter().find(|row| {
-            (row.who.as_str(), row.situation.as_str(), row.runtime.as_str()) == (who, situation, runtime)
-                && (row.nodes, row.tasks) == (nodes, tasks)
-        })
+    pub fn row(&self, who: &str, situation: &str, nodes: usize, tasks: usize) -> Option<&Row> {
+        self.rows
+            .iter()
+            .find(|row| (&*row.who, &*row.situation, row.nodes, row.tasks) == (who, situation, nodes, tasks))
     }
 }

@@ -1,65 +1,38 @@
 //! Overload in a process that is short of processor time, with default settings.
-//!
-//! Starting and cancelling the callers' tasks takes processor time that no client can save. So each load also has a
-//! *ceiling*: the rate of a closed loop beside as many tasks that only sleep.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::cell::RefCell;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use harness::{Mode, Proxy, ServerSet};
-use redquorum::{Error, Redlock};
+use redquorum::Redlock;
 use redquorum_bench::goal::Goal;
-use redquorum_bench::nodes::N;
+use redquorum_bench::load::{Callers, LOOPBACK, PATIENT, THIN_LINKS, Workload};
+use redquorum_bench::ours::{How, Ours};
+use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
-use redquorum_bench::table::{Table, count};
-use tokio::time::{Instant, sleep, timeout_at};
+use redquorum_bench::table::{Table, count, percent};
 
-/// How many callers in a closed loop reach the capacity.
-const SATURATING_CALLERS: usize = 256;
 const HELD_LOCKS: usize = 100;
 /// Shorter than a measurement, so that the held locks need their renewals.
 const HELD_TTL: Duration = Duration::from_secs(2);
+const LENGTH: Duration = Duration::from_secs(3);
 
-/// What sets the capacity.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Bottleneck {
-    /// Links of 300 KB/s, while two other threads for each core never sleep.
-    Links,
-    /// Nothing but the cores, which the callers, the client and the servers share.
-    Processors,
-}
+/// The offered loads, as multiples of the capacity.
+const LOADS: [f64; 2] = [2.0, 10.0];
 
-/// Calls that arrive at a fixed rate, whatever becomes of them.
-#[derive(Clone, Copy)]
-struct Arrivals {
-    rate: f64,
-    /// When a caller cancels.
-    limit: Duration,
-}
-
-#[derive(Clone, Copy)]
-enum Load {
-    ClosedLoop,
-    ClosedLoopBesideSleepers(Arrivals),
-    Open(Arrivals),
-}
-
-struct Served {
-    rate: f64,
-    lost_locks: usize,
-}
-
-struct Callers {
-    redlock: Redlock,
-    started: AtomicU64,
-    completed: AtomicU64,
-}
+type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
 
 pub fn run(settings: &Settings) -> crate::Outcome {
-    let length = settings.contention.min(Duration::from_secs(3));
-    compare(Bottleneck::Processors, length)?;
+    let length = settings.contention.min(LENGTH);
+    let mut table = Table::new([
+        "what sets the capacity",
+        "callers",
+        "served at 2×",
+        "at 10×",
+        "held locks lost",
+        "goal",
+    ]);
+    compare(&mut table, "the cores", LOOPBACK, length)?;
     // These end with the scenario's process.
     for _ in 0..2 * std::thread::available_parallelism()?.get() {
         std::thread::spawn(|| {
@@ -68,109 +41,47 @@ pub fn run(settings: &Settings) -> crate::Outcome {
             }
         });
     }
-    compare(Bottleneck::Links, length)
+    compare(
+        &mut table,
+        "links, beside spinning threads",
+        Workload { warm_up: Duration::ZERO, ..THIN_LINKS },
+        length,
+    )?;
+    Ok(publish("burst", &table)?)
 }
 
-fn compare(bottleneck: Bottleneck, length: Duration) -> crate::Outcome {
-    let measure = |load| measure(bottleneck, load, length);
-    let title = format!("{bottleneck:?} set the capacity");
-    let mut table = Table::new([
-        &*title,
-        "capacity",
-        "locks/s",
-        "of capacity",
-        "of the ceiling",
-        "goal",
-        "held locks lost",
-    ]);
-    for limit in [Duration::from_secs(60), Duration::from_millis(500)] {
-        for factor in [2.0, 10.0] {
-            let capacity = measure(Load::ClosedLoop)?.rate;
-            let arrivals = Arrivals { rate: factor * capacity, limit };
-            let ceiling = measure(Load::ClosedLoopBesideSleepers(arrivals))?.rate;
-            let Served { rate, lost_locks } = measure(Load::Open(arrivals))?;
-            table.push(vec![
-                format!("{factor}×, callers cancel after {limit:?}"),
-                count(capacity),
-                count(rate),
-                format!("{:.2}", rate / capacity),
-                format!("{:.2}", rate / ceiling),
-                Goal::AtLeast(if limit > length { 0.9 } else { 0.8 }).judge(&[rate / capacity]),
-                format!("{lost_locks} of {HELD_LOCKS}"),
-            ]);
+fn compare(table: &mut Table, bottleneck: &str, workload: Workload, length: Duration) -> crate::Outcome {
+    let (capacity, _) = measure(workload, |callers| callers.capacity(length))?;
+    for (name, limit, goal) in
+        [("wait", PATIENT, 0.9), ("cancel after 500 ms", Duration::from_millis(500), 0.8)]
+    {
+        let (mut shares, mut lost) = (Vec::new(), 0);
+        for load in LOADS {
+            let served = measure(Workload { limit, ..workload }, |callers| {
+                callers.served_at(load * capacity, length)
+            })?;
+            shares.push(served.0 / capacity);
+            lost += served.1;
         }
+        let mut row = vec![format!("{bottleneck}: {} a second", count(capacity)), name.to_owned()];
+        row.extend(shares.iter().copied().map(percent));
+        row.extend([format!("{lost} of {}", LOADS.len() * HELD_LOCKS), Goal::AtLeast(goal).judge(&shares)]);
+        table.push(row);
     }
-    println!("{table}");
     Ok(())
 }
 
-/// Takes one measurement with new servers, client and runtime.
-fn measure(
-    bottleneck: Bottleneck,
-    load: Load,
-    length: Duration,
-) -> Result<Served, Box<dyn std::error::Error>> {
-    let servers = ServerSet::start(N);
-    let mut urls = servers.urls();
-    let proxies = servers.proxies();
-    if bottleneck == Bottleneck::Links {
-        proxies.iter().for_each(|proxy| proxy.requests(Mode::Throttle(300_000)));
-        urls = proxies.iter().map(Proxy::url).collect();
-    }
-    let runtime = tokio::runtime::Runtime::new()?;
-    let redlock = runtime.block_on(Redlock::builder().nodes(urls).build())?;
-    let hold = |key| redlock.lock(format!("held:{key}")).ttl(HELD_TTL).keep_alive().into_future();
-    let held = runtime.block_on(try_join_all((0..HELD_LOCKS).map(hold)))?;
-    let callers = Arc::new(Callers { redlock, started: 0.into(), completed: 0.into() });
-    let _inside = runtime.enter();
-    let began = Instant::now();
-    match load {
-        Load::ClosedLoop => {
-            callers.start_closed_loop();
-            std::thread::sleep(length);
-        }
-        Load::ClosedLoopBesideSleepers(arrivals) => {
-            callers.start_closed_loop();
-            arrivals.offer(length, || sleep(Duration::MAX));
-        }
-        Load::Open(arrivals) => arrivals.offer(length, || callers.clone().call()),
-    }
-    Ok(Served {
-        rate: callers.completed.load(Relaxed) as f64 / began.elapsed().as_secs_f64(),
-        lost_locks: held.iter().filter(|guard| !guard.is_valid()).count(),
-    })
-}
-
-impl Arrivals {
-    /// Spawns the calls from outside the runtime, so that a busy runtime does not slow their arrival.
-    fn offer<F: Future<Output = ()> + Send + 'static>(self, length: Duration, call: impl Fn() -> F) {
-        let began = Instant::now();
-        for number in 0..(self.rate * length.as_secs_f64()) as u64 {
-            let due = began + Duration::from_secs_f64(number as f64 / self.rate);
-            while Instant::now() < due {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-            tokio::spawn(timeout_at(due + self.limit, call()));
-        }
-    }
-}
-
-impl Callers {
-    fn start_closed_loop(self: &Arc<Self>) {
-        for _ in 0..SATURATING_CALLERS {
-            let this = self.clone();
-            tokio::spawn(async move {
-                loop {
-                    this.clone().call().await;
-                }
-            });
-        }
-    }
-
-    async fn call(self: Arc<Self>) {
-        let key = format!("free:{}", self.started.fetch_add(1, Relaxed));
-        if self.redlock.run(key, async |_| Ok::<_, Error>(())).await.is_ok() {
-            self.completed.fetch_add(1, Relaxed);
-        }
-    }
+/// Takes one measurement with new servers and a new client. Also returns how many of its held locks that cost.
+fn measure(workload: Workload, rate: impl Fn(&Callers<Ours>) -> f64) -> Fallible<(f64, usize)> {
+    let nodes = workload.start_nodes();
+    let held = RefCell::new(Vec::new());
+    let callers = Callers::connect(workload, true, async || {
+        let redlock = Redlock::builder().nodes(&nodes.urls).build().await?;
+        let hold = |key| redlock.lock(format!("held:{key}")).ttl(HELD_TTL).keep_alive().into_future();
+        held.replace(try_join_all((0..HELD_LOCKS).map(hold)).await?);
+        // As in `run`.
+        Ok(Ours::from(redlock).used(How::Renewed))
+    })?;
+    let rate = rate(&callers);
+    Ok((rate, held.take().iter().filter(|guard| !guard.is_valid()).count()))
 }

@@ -8,6 +8,7 @@ use harness::ServerSet;
 use redquorum::Redlock;
 use redquorum_bench::goal::Goal;
 use redquorum_bench::memory::resident;
+use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
 
@@ -23,14 +24,17 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     };
 
     // The locks stay held, or the waiters would reuse their memory.
-    let before = resident();
+    let stored =
+        || cluster[0].info("memory", "used_memory").and_then(|it| it.parse().ok()).unwrap_or(f64::NAN);
+    let (before, stored_before) = (resident(), stored());
     let renewed =
         stream::iter(0..2 * many).map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future());
     let guards: Vec<_> = renewed.buffer_unordered(64).try_collect().await?;
     tokio::time::sleep(Duration::from_secs(if settings.quick { 1 } else { 10 })).await;
-    row("bytes per auto-renewed lock", (resident() - before) / guards.len() as f64, 0, 1024.0);
+    row("client bytes per auto-renewed lock", (resident() - before) / guards.len() as f64, 0, 1024.0);
+    row("node bytes per lock", (stored() - stored_before) / guards.len() as f64, 0, 256.0);
     let (each, turns) = queue(&redlock, "long", many).await?;
-    row("bytes per waiter", each, 0, 4096.0);
+    row("client bytes per waiter", each, 0, 4096.0);
     stream::iter(guards).map(|guard| guard.release()).buffer_unordered(64).try_collect::<()>().await?;
 
     let long = hand_over(turns).await?;
@@ -38,7 +42,7 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     row(&format!("hand-over p50, {many} waiters over 100"), long.div_duration_f64(short), 2, 2.0);
     let first = first_grant(&cluster, many / 50).await?;
     row("first grant p99 in ms, 32 tasks at the same instant", first.as_secs_f64() * 1e3, 1, 50.0);
-    println!("{table}");
+    publish("capacity", &table)?;
     Ok(())
 }
 

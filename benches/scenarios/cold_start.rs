@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use harness::{Server, ServerSet};
 use redquorum_bench::goal::Goal::{self, AtMost};
 use redquorum_bench::nodes::N;
+use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
 
@@ -115,7 +116,7 @@ fn measure(cli: &Path, runs: usize) -> crate::Outcome {
     row("redquorum run", &[AtMost(5.0), AtMost(8.0)], &lock)?;
     cluster[N - 1].freeze();
     row("the same with one node hung", &[AtMost(7.0), AtMost(8.0)], &lock)?;
-    println!("{table}");
+    publish("cold-start", &table)?;
     // This closes its standard input.
     delay.wait()?;
     Ok(())

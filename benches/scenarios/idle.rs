@@ -5,16 +5,17 @@ use std::time::{Duration, Instant};
 use futures::{StreamExt, TryStreamExt, stream};
 use harness::Server;
 use redquorum::Redlock;
+use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// A whole number of probe intervals.
-const WINDOW: Duration = Duration::from_secs(30);
+const WINDOW: Duration = Duration::from_secs(15);
 
 #[tokio::main]
 pub async fn run(settings: &Settings) -> crate::Outcome {
-    let (count, window) = if settings.quick { (50, WINDOW / 6) } else { (1_000, WINDOW) };
+    let (count, window) = if settings.quick { (50, WINDOW / 3) } else { (1_000, WINDOW) };
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let title = format!("{count} idle clients");
@@ -39,7 +40,7 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
         let figures = [commands, bytes / 1e3, cpu * 100.0, memory / 1e3].map(|figure| format!("{figure:.1}"));
         table.push([name.to_owned()].into_iter().chain(figures));
     }
-    println!("{table}");
+    publish("idle", &table)?;
     Ok(())
 }
 

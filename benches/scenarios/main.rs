@@ -20,6 +20,7 @@ mod primitives;
 mod renewal;
 mod scaling;
 mod scheduled;
+mod server_cost;
 mod threading;
 mod wide_area;
 
@@ -42,6 +43,7 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("open-loop", open_loop::run),
     ("burst", burst::run),
     ("idle", idle::run),
+    ("server-cost", server_cost::run),
     ("faults", faults::run),
     ("options", options::run),
     ("threading", threading::run),

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use harness::{Mode, Proxy, ServerSet, eventually};
 use redquorum::{Health, Redlock};
+use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
 
@@ -33,7 +34,7 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
             format!("{lost} of 20"),
         ]);
     }
-    println!("{table}");
+    publish("wide-area-timeouts", &table)?;
 
     let mut table =
         Table::new(["nodes at 2, 30, 70, 110, 150 ms", "acquire p50 / 70 ms", "p99 / p99 with none hung"]);
@@ -50,7 +51,7 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
         let ratios = [p50.div_duration_f64(ms(70)), p99.div_duration_f64(*healthy.get_or_insert(p99))];
         table.push([name.to_owned()].into_iter().chain(ratios.map(|ratio| format!("{ratio:.2}"))));
     }
-    println!("{table}");
+    publish("wide-area", &table)?;
     Ok(())
 }
 

@@ -11,11 +11,13 @@
 pub mod baseline;
 pub mod contention;
 pub mod goal;
+pub mod load;
 pub mod locker;
 pub mod measure;
 pub mod memory;
 pub mod nodes;
 pub mod ours;
+pub mod page;
 pub mod results;
 pub mod settings;
 pub mod table;

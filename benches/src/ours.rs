@@ -40,6 +40,11 @@ impl Ours {
         Ok(Self { redlock, how, renewed: Arc::default() })
     }
 
+    /// Connects a client that has no thread of its own.
+    pub async fn connect_on_current_runtime(urls: &[String]) -> Result<Self, redquorum::BuildError> {
+        Ok(Redlock::builder().nodes(urls).on_current_runtime().build().await?.into())
+    }
+
     /// The same client, used in another way.
     pub fn used(&self, how: How) -> Self {
         Self { how, ..self.clone() }

@@ -2,8 +2,6 @@
 //!
 //! Times are in microseconds, rates in events a second.
 
-use serde::{Deserialize, Serialize};
-
 /// The client with which all others are compared.
 pub const BASELINE: &str = "baseline";
 /// This library.
@@ -22,7 +20,7 @@ pub const DEAD: &str = "one node dead";
 pub const FENCED: &str = "fenced";
 
 /// One client in one situation: what an acquire and a release cost.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Debug)]
 pub struct Row {
     /// Which client.
     pub who: String,
@@ -59,7 +57,7 @@ pub struct Row {
 }
 
 /// Medians over the rounds; the maximum is that of all.
-#[derive(Clone, Copy, Default, Serialize, Deserialize, Debug)]
+#[derive(Clone, Copy, Default, Debug)]
 #[allow(missing_docs)]
 pub struct Latency {
     pub p50: f64,
@@ -69,7 +67,7 @@ pub struct Latency {
 }
 
 /// One round of one client.
-#[derive(Clone, Copy, Serialize, Deserialize, Debug)]
+#[derive(Clone, Copy, Debug)]
 #[allow(missing_docs)]
 pub struct Round {
     pub acquire: Latency,
@@ -81,7 +79,7 @@ pub struct Round {
 }
 
 /// Processes that contend for one lock.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Debug)]
 pub struct Contention {
     /// Which client, and how it waits.
     pub who: String,
@@ -98,7 +96,7 @@ pub struct Contention {
 }
 
 /// One round of contention. Waits are in milliseconds.
-#[derive(Clone, Copy, Serialize, Deserialize, Debug)]
+#[derive(Clone, Copy, Debug)]
 #[allow(missing_docs)]
 pub struct Turns {
     pub rate: f64,

@@ -24,12 +24,12 @@ impl Table {
         self.rows.push(row.into_iter().collect());
     }
 
-    /// As Markdown.
+    /// As Markdown for users, so without the columns from the first goal on.
     pub fn markdown(&self) -> String {
-        let line = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
-        let rule: Vec<String> = (0..self.heads.len()).map(|_| "---".to_owned()).collect();
+        let shown = self.heads.iter().take_while(|head| !head.starts_with("goal")).count();
+        let line = |cells: &[String]| format!("| {} |\n", cells[..shown.min(cells.len())].join(" | "));
         let rows: String = self.rows.iter().map(|row| line(row)).collect();
-        line(&self.heads) + &line(&rule) + &rows
+        line(&self.heads) + &line(&vec!["---".to_owned(); shown]) + &rows
     }
 }
 
@@ -151,6 +151,11 @@ pub fn tick(micros: f64) -> String {
         middle if middle < 1e6 => format!("{} ms", round(middle / 1e3)),
         long => format!("{} s", round(long / 1e6)),
     }
+}
+
+/// A share from 0 to 1, in percent.
+pub fn percent(share: f64) -> String {
+    format!("{:.0} %", 100.0 * share)
 }
 
 /// A whole number with its thousands separated.

@@ -216,6 +216,14 @@ fn tables_contain_no_blank_lines() {
     none(wrong);
 }
 
+/// `make bench-docs` rewrites only what stands between its markers, so any other table would go stale.
+#[test]
+fn every_table_of_the_benchmark_page_is_generated() {
+    let page = fs::read_to_string(top().join("docs/benchmarks.md")).expect("the page");
+    let written = regex(r"(?s)<!-- begin .*?<!-- end ").replace_all(&page, "");
+    none(written.lines().filter(|line| line.starts_with('|')).map(str::to_owned).collect());
+}
+
 /// Rust blocks have no hidden doctest lines, which a Git host would show.
 #[test]
 fn examples_hide_no_lines() {

@@ -2,27 +2,24 @@
 //!
 //! All clients get the same loads: multiples of this library's capacity, which is measured first in a closed loop.
 
-mod load;
 mod plot;
 
 use std::alloc::System;
 use std::error::Error;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::Duration;
 
 use comparison::rslock::Rslock;
-use harness::{Proxy, top};
 use redquorum_bench::baseline::Baseline;
 use redquorum_bench::goal::Goal;
+use redquorum_bench::load::{Callers, HOT_KEY, THIN_LINKS, Workload};
 use redquorum_bench::locker::Locker;
 use redquorum_bench::ours::{How, Ours};
+use redquorum_bench::page;
 use redquorum_bench::results::{BASELINE, OURS};
 use redquorum_bench::settings::{Settings, step};
 use redquorum_bench::table::{Table, count};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
-
-use load::{Callers, FREE_KEYS, HOT_KEY, Workload};
 
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -63,12 +60,10 @@ fn main() -> ExitCode {
 fn run() -> Fallible<()> {
     let settings = Settings::read(std::env::args().skip(1).filter(|argument| argument != "--bench"))?;
     println!("overload, on {}", redquorum_bench::nodes::version()?);
-    let comparisons = [compare(FREE_KEYS, settings.contention)?, compare(HOT_KEY, settings.contention)?];
-    println!("{}", table(&comparisons[0], Goal::AtLeast(0.8)));
-    println!("{}", table(&comparisons[1], Goal::AtLeast(0.9)));
-    let folder = top().join("target/bench");
-    std::fs::create_dir_all(&folder)?;
-    plot::draw(&comparisons, &folder.join("overload.svg"))?;
+    let comparisons = [compare(THIN_LINKS, settings.contention)?, compare(HOT_KEY, settings.contention)?];
+    page::publish("overload-free-keys", &table(&comparisons[0], Goal::AtLeast(0.8)))?;
+    page::publish("overload-hot-key", &table(&comparisons[1], Goal::AtLeast(0.9)))?;
+    plot::draw(&comparisons, &page::folder()?.join("overload.svg"))?;
     println!("The plot is target/bench/overload.svg");
     Ok(())
 }
@@ -95,47 +90,29 @@ fn compare(workload: Workload, length: Duration) -> Fallible<Comparison> {
 
 /// Takes one measurement with new servers, clients and runtime.
 fn measure(who: &str, workload: Workload, what: Measure, length: Duration) -> Fallible<f64> {
-    let (_servers, proxies) = workload.start_nodes();
-    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
-    tokio::runtime::Runtime::new()?.block_on(async {
-        Ok(match who {
-            OURS => {
-                let connect = async || Ok(Ours::connect(&urls, How::Plain).await?);
-                measure_on(callers(workload, true, connect).await?, what, length).await
-            }
-            RSLOCK => {
-                let connect = async || Ok(Rslock::connect(&urls, None).without_retries());
-                measure_on(callers(workload, false, connect).await?, what, length).await
-            }
-            _ => {
-                let connect = async || Ok(Baseline::connect(&urls, None).await?);
-                measure_on(callers(workload, false, connect).await?, what, length).await
-            }
-        })
+    let nodes = workload.start_nodes();
+    let urls = &nodes.urls;
+    Ok(match who {
+        OURS => {
+            let connect = async || Ok(Ours::connect(urls, How::Plain).await?);
+            measure_on(&Callers::connect(workload, true, connect)?, what, length)
+        }
+        RSLOCK => {
+            let connect = async || Ok(Rslock::connect(urls, None).without_retries());
+            measure_on(&Callers::connect(workload, false, connect)?, what, length)
+        }
+        _ => {
+            let connect = async || Ok(Baseline::connect(urls, None).await?);
+            measure_on(&Callers::connect(workload, false, connect)?, what, length)
+        }
     })
 }
 
-async fn callers<L: Locker>(
-    workload: Workload,
-    has_queue: bool,
-    connect: impl AsyncFn() -> Fallible<L>,
-) -> Fallible<Arc<Callers<L>>> {
-    let mut clients = Vec::new();
-    for _ in 0..workload.clients {
-        let client = connect().await?;
-        // Some clients connect on first use.
-        let held = client.acquire("warm-up").await.ok_or("a client cannot acquire a free key")?;
-        client.release(held).await;
-        clients.push(client);
-    }
-    Ok(Callers::new(workload, clients, has_queue))
-}
-
-async fn measure_on(callers: Arc<Callers<impl Locker>>, what: Measure, length: Duration) -> f64 {
+fn measure_on(callers: &Callers<impl Locker>, what: Measure, length: Duration) -> f64 {
     match what {
-        Measure::Capacity => callers.capacity(length).await,
-        Measure::ServedAt(rate) => callers.served_at(rate, length).await,
-        Measure::BytesPerCall => callers.bytes_per_call(heap).await,
+        Measure::Capacity => callers.capacity(length),
+        Measure::ServedAt(rate) => callers.served_at(rate, length),
+        Measure::BytesPerCall => callers.bytes_per_call(heap),
     }
 }
 

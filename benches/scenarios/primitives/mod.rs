@@ -31,17 +31,22 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
+/// Runs a scenario on new servers, and prints its figures.
+fn report(scenario: impl AsyncFnOnce(&ServerSet) -> Fallible<Vec<Figure>>) -> crate::Outcome {
+    println!("{}", tabulate(scenario)?);
+    Ok(())
+}
+
 /// Runs a scenario on new servers.
-fn report<G: Into<String>>(
+fn tabulate<G: Into<String>>(
     scenario: impl AsyncFnOnce(&ServerSet) -> Fallible<Vec<Figure<G>>>,
-) -> crate::Outcome {
+) -> Fallible<Table> {
     let cluster = ServerSet::start(N);
     let mut table = Table::new(["measure", "result", "goal"]);
     for (measure, result, goal) in tokio::runtime::Runtime::new()?.block_on(scenario(&cluster))? {
         table.push([measure.to_owned(), result, goal.into()]);
     }
-    println!("{table}");
-    Ok(())
+    Ok(table)
 }
 
 async fn connect(urls: Vec<String>) -> Fallible<Redlock> {

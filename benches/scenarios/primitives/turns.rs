@@ -7,16 +7,17 @@ use futures::future::try_join_all;
 use harness::{Proxy, ServerSet};
 use redquorum::{Guard, LockRequest, Redlock};
 use redquorum_bench::goal::Goal::{self, AtLeast, AtMost};
+use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
 use tokio::time::sleep;
 
-use super::{Fallible, connect, distant, latency, ms, percentile, report};
+use super::{Fallible, connect, distant, latency, ms, percentile, tabulate};
 
 const ROUND_TRIP: Duration = ms(20);
 const CLIENTS: usize = 12;
 
 pub fn turns(settings: &Settings) -> crate::Outcome {
-    report(async |cluster| {
+    let table = tabulate(async |cluster| {
         // The clients share the proxies, each of which is a thread.
         let (_first, proxies) = distant(cluster, ROUND_TRIP).await?;
         let clients =
@@ -65,7 +66,8 @@ pub fn turns(settings: &Settings) -> crate::Outcome {
             row("rate of 8; 100 permits to as many locks", &rates, AtLeast(0.9)),
             row("commands/s on the busiest node, 1,000 waiters on 256 permits", &[idle], AtMost(500.0)),
         ])
-    })
+    })?;
+    Ok(publish("turns", &table)?)
 }
 
 /// The mean time between two grants, with one task for each entry of `clients`. Counting starts when all tasks contend.

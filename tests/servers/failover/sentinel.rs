@@ -94,7 +94,7 @@ async fn a_frozen_primary_is_abandoned_and_grants_nothing_after_it_resumes() {
     assert!(fail_over(Fault::Freeze, 0, 1, TTL).await.overlapped);
 }
 
-/// Prints the figures of `docs/benchmarks.md`.
+/// Prints how often each kind of failover gives two holders, and how long locking pauses.
 /// `REDQUORUM_FAILOVER_RUNS` and `REDQUORUM_FAILOVER_TTL` (seconds) set its size.
 #[test]
 #[ignore = "takes several minutes"]

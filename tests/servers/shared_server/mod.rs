@@ -1,5 +1,4 @@
 //! The client does no harm to a server that also holds an application's data.
 
 mod application_keys;
-mod costs;
 mod loading;

@@ -1,0 +1,142 @@
+//! The tables of the comparison.
+
+use redquorum_bench::nodes::N;
+use redquorum_bench::results::{DEAD, HEALTHY, HUNG, OURS, Row, ratio};
+use redquorum_bench::table::{self, Table, count, time};
+
+use crate::etcd;
+use crate::machine::Machine;
+use crate::run::Run;
+
+/// The tables, by their names in `docs/benchmarks.md`.
+pub fn all(run: &Run) -> [(&'static str, Table); 7] {
+    [
+        ("machine", machine(run)),
+        ("latency", latency(run)),
+        ("overhead", overhead(run)),
+        ("peers", peers(run)),
+        ("peers-contention", table::contention(&run.contention)),
+        ("leftovers", leftovers(run)),
+        ("etcd", durability(run)),
+    ]
+}
+
+/// This library's rows for one task on five nodes, each with its name in a table.
+fn situations(run: &Run) -> impl Iterator<Item = (String, &Row)> {
+    let rows = run.rows.iter().filter(|row| (&*row.who, row.nodes, row.tasks) == (OURS, N, 1));
+    rows.map(|row| (row.situation.replace(HEALTHY, "no persistence"), row))
+}
+
+fn latency(run: &Run) -> Table {
+    let mut table = Table::new([
+        "five nodes",
+        "acquire p50",
+        "acquire p99",
+        "with the release, p50",
+        "cycles/s, 64 tasks",
+    ]);
+    for (name, row) in situations(run).filter(|(_, row)| row.situation != DEAD) {
+        table.push([
+            name,
+            cell(Some(row), |row| time(row.acquire.p50)),
+            time(row.acquire.p99),
+            time(row.cycle.p50),
+            cell(run.row(OURS, &row.situation, N, 64), |row| count(row.rate)),
+        ]);
+    }
+    table
+}
+
+fn overhead(run: &Run) -> Table {
+    let mut table = Table::new([
+        "redquorum; rslock",
+        "rate over the baseline's, 1 task",
+        "64 tasks",
+        "client CPU for a cycle, 1 task",
+        "64 tasks",
+    ]);
+    let rate = |row: &Row| {
+        let ratio =
+            table::baseline_of(&run.rows, row).map(|baseline| ratio(row, baseline, |round| round.rate));
+        format!("{:.2}", ratio.unwrap_or(f64::NAN))
+    };
+    for (name, row) in situations(run).filter(|(_, row)| ![HUNG, DEAD].contains(&&*row.situation)) {
+        let of_both = |tasks, figure: &dyn Fn(&Row) -> String| {
+            let rows = [OURS, "rslock"].into_iter().filter_map(|who| run.row(who, &row.situation, N, tasks));
+            rows.map(figure).collect::<Vec<_>>().join("; ")
+        };
+        let cpu = |row: &Row| time(row.cpu);
+        table.push([name, of_both(1, &rate), of_both(64, &rate), of_both(1, &cpu), of_both(64, &cpu)]);
+    }
+    table
+}
+
+/// A figure of a row, with any failures that qualify it.
+fn cell(row: Option<&Row>, figure: fn(&Row) -> String) -> String {
+    match row {
+        None => "not measured".to_owned(),
+        Some(row) if row.stuck => "blocks".to_owned(),
+        Some(row) if row.cycles == 0 => "fails".to_owned(),
+        Some(row) if row.failures > 0 => format!("{} ({} failed)", figure(row), row.failures),
+        Some(row) => figure(row),
+    }
+}
+
+fn peers(run: &Run) -> Table {
+    let mut table = Table::new([
+        "client",
+        "cycle p50, 1 task",
+        "cycles/s, 64 tasks",
+        "p50, one node hung",
+        "p50, one node dead",
+    ]);
+    for Row { who, .. } in run.rows.iter().filter(|row| row.situation == HEALTHY && row.tasks == 1) {
+        let p50 = |situation| cell(run.row(who, situation, N, 1), |row| time(row.cycle.p50));
+        let rate = cell(run.row(who, HEALTHY, N, 64), |row| count(row.rate));
+        table.push([who.clone(), p50(HEALTHY), rate, p50(HUNG), p50(DEAD)]);
+    }
+    table
+}
+
+fn durability(run: &Run) -> Table {
+    let mut table =
+        Table::new(["three servers", "cycle p50, 1 task", "cycle p99, 1 task", "cycles/s, 64 tasks"]);
+    for row in run.rows.iter().filter(|row| row.nodes == etcd::MEMBERS && row.tasks == 1) {
+        let rate = cell(run.row(&row.who, &row.situation, etcd::MEMBERS, 64), |row| count(row.rate));
+        table.push([table::client(row), time(row.cycle.p50), time(row.cycle.p99), rate]);
+    }
+    table
+}
+
+fn leftovers(run: &Run) -> Table {
+    let clients: Vec<_> = run.leftovers.chunk_by(|a, b| a.who == b.who).collect();
+    let cases = clients.iter().take(1).copied().flatten().map(|case| &*case.after);
+    let mut table = Table::new(["keys left after"].into_iter().chain(cases));
+    for cases in clients {
+        let cells = cases.iter().map(|case| match case.attempts {
+            0 => "not possible".to_owned(),
+            attempts => format!("{} in {attempts} attempts", case.keys),
+        });
+        table.push([cases[0].who.clone()].into_iter().chain(cells));
+    }
+    table
+}
+
+fn machine(run: &Run) -> Table {
+    let Machine { date, processor, cores, memory, system, rustc, server, versions } = &run.machine;
+    let versions: Vec<_> = versions.iter().map(|(name, version)| format!("`{name}` {version}")).collect();
+    let mut table = Table::new(["set-up", "value"]);
+    let mut line = |name: &str, value| table.push([name.to_owned(), value]);
+    line("date", date.clone());
+    line("machine", format!("{processor}, {cores} cores, {memory}, {system}"));
+    line("servers", format!("{server}, on the same machine, without persistence unless stated"));
+    line("built with", format!("{rustc}, {}", versions.join(", ")));
+    line(
+        "rounds",
+        format!(
+            "{} of {} s per client, {} s under contention or load",
+            run.rounds, run.section, run.contention_section
+        ),
+    );
+    table
+}
