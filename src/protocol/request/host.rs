@@ -1,5 +1,6 @@
 //! What a request needs from the client that runs it.
 
+use super::MAX_SPLIT_RETRIES;
 use crate::protocol::admission::Admission;
 use crate::protocol::delay::Delay;
 use crate::protocol::lease::{Lease, Options};
@@ -66,6 +67,12 @@ pub trait Host: NodeStates {
 
     /// The nodes that may host the key's wait queue, in order of preference. `None` if the client does not use queues.
     fn ranks(&self, key: &Key) -> Option<Ranks>;
+
+    /// How often a request may try again after a split vote. The model checker allows none, because the ranking of the nodes
+    /// would break their symmetry.
+    fn max_split_retries(&self) -> u8 {
+        MAX_SPLIT_RETRIES
+    }
 
     /// Whether the client has recently seen waiters for the key.
     fn is_contended(&self, key: &Key) -> bool;

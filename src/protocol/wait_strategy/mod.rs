@@ -288,7 +288,7 @@ impl Acquisition {
         self.last = Some(Box::new(failed));
         if is_final {
             self.state = State::Over { waited: None };
-        } else if now >= self.deadline {
+        } else if self.wait == Wait::No || now >= self.deadline {
             self.wait_is_over(now);
         } else if self.queues(now) && contended {
             self.state = State::Queueing;

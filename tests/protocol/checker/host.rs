@@ -177,6 +177,10 @@ impl Host for Actor<'_> {
         self.scope.queue.then(|| self.scope.ranks())
     }
 
+    fn max_split_retries(&self) -> u8 {
+        0
+    }
+
     fn is_contended(&self, _: &Key) -> bool {
         self.client.queues(self.scope)
     }

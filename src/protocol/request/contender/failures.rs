@@ -7,7 +7,7 @@ use crate::protocol::message::Reply;
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::NodeSet;
 use crate::protocol::request::spec::{Role, Spec, Target};
-use crate::protocol::request::split_vote::{self, MAX_SPLIT_RETRIES, Verdict};
+use crate::protocol::request::split_vote::{self, Verdict};
 use crate::protocol::request::{Host, Retry};
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
@@ -30,7 +30,8 @@ impl Contender {
         let now = host.now();
         let until = failed.round.started().after(spec.params.timeouts.adapted(host.slowest()).reply);
         let is_last = spec.wait.deadline(self.acquisition.started()) <= until;
-        let may_retry = is_last && self.start != Start::Following && self.split_retries < MAX_SPLIT_RETRIES;
+        let may_retry =
+            is_last && self.start != Start::Following && self.split_retries < host.max_split_retries();
         let may_be_split = failed.failure == Failure::Contended && !failed.is_final();
         let Some(lease) = host.lease(self.index).filter(|_| may_retry && may_be_split) else {
             return self.repeat_or_wait(failed, spec, host);

@@ -376,7 +376,8 @@ pub fn silent_before_release(now: Instant, valid_until: Option<Instant>) -> Find
 /// waiting, it makes only one attempt, with its immediate retries and a few after a split vote.
 pub fn asks_no_more(acquiring: &Acquiring, index: usize) -> Finding {
     require(!acquiring.spent, || "asks again although no token is left".into())?;
-    let (Rounds { fresh, split_retries, .. }, extra) = (acquiring.rounds[index], acquiring.extra_rounds(index));
+    let (Rounds { fresh, split_retries, .. }, extra) =
+        (acquiring.rounds[index], acquiring.extra_rounds(index));
     // The attempt that ends a wait may follow a split vote too, and so may two immediate retries.
     let most = u32::from(MAX_SPLIT_RETRIES) + extra + u32::from(acquiring.waits) + 2;
     require(split_retries <= most, || format!("{split_retries} retries after split votes"))?;

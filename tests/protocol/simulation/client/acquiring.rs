@@ -94,7 +94,11 @@ impl Acquiring {
     /// The rounds that a key may need beyond one, without time to wait: one for each slot of a semaphore, an attempt after a
     /// claim that proved nothing, and one beside each round for an earlier key.
     pub fn extra_rounds(&self, index: usize) -> u32 {
-        let slots = if let Some(Target::Permit(semaphore)) = &self.target { semaphore.slots().len() as u32 } else { 0 };
+        let slots = if let Some(Target::Permit(semaphore)) = &self.target {
+            semaphore.slots().len() as u32
+        } else {
+            0
+        };
         slots + u32::from(self.has_queued) + self.rounds[..index].iter().map(|rounds| rounds.all).sum::<u32>()
     }
 }

@@ -178,6 +178,8 @@ impl World {
             (LeaseEvent::Failed(Failure::Unavailable), Some(parts)) => {
                 self.counters.add(Seen::ResumeUnconfirmed);
                 self.leave_to_ttl(driver);
+                // It may have extended keys, by a TTL that the next holder does not know.
+                self.owners[parts.owner].nodes.iter_mut().for_each(|node| node.effective_late = true);
                 self.forget_lease(task);
                 if self.draw.chance(700) {
                     self.send_parts(parts);
@@ -194,7 +196,8 @@ impl World {
     pub fn see_continuity(&mut self, driver: usize) {
         let Driver { owner, client, .. } = self.drivers[driver];
         let last = self.last_holders[self.owners[owner].key];
-        let finding = require(last == Some(owner) || self.is_excused(client), || {
+        // A grant to a client that was excused at that time is not recorded.
+        let finding = require(last.is_none_or(|last| last == owner) || self.is_excused(client), || {
             format!("o{owner} is resumed, and o{last:?} held the lock in between")
         });
         self.demand(Invariant::TransferIsContinuous, finding);
