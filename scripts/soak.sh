@@ -83,7 +83,7 @@ step_repeats() {
     tests --test lua -- match_the_in_memory_store
     tests --test servers -- equivalence:: thousands_of_locks pushes_are_delivered releasing_a_failed_attempt \
         one_frozen_node_adds_no_latency contended_cycles_over_seven_nodes
-    tests --test memory -- address_errors_show_no_password histories:: renewed_locks_batch
+    tests --test memory -- address_errors_show_no_password histories::
     tests --test cli -- bench_output_matches_the_manual
 }
 step_config_files() { REDQUORUM_FUZZ=$(scaled 1000000 20000) tests --bin redquorum -- any_file; }

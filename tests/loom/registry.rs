@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::Eligibility;
 use crate::protocol::time::Instant;
+use crate::protocol::timeout::RoundTrip;
 
 #[path = "../../src/registry/cleanups.rs"]
 mod cleanups;
@@ -36,4 +37,8 @@ impl NodeTable {
     }
 
     pub(crate) fn note_round_trip(&self, _: NodeId, _: Duration) {}
+
+    pub(crate) fn round_trip(&self, _: NodeId) -> RoundTrip {
+        RoundTrip::default()
+    }
 }

@@ -1,8 +1,10 @@
 //! Thousands of calls in a fixed pattern: more than the nodes or a key can serve, or on slow nodes.
 
 mod congestion;
+mod minority;
 mod order;
 mod overload;
+mod renewals;
 mod single_attempts;
 mod slow_spells;
 #[path = "../../memory/primitives/support.rs"]

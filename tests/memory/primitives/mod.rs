@@ -7,7 +7,6 @@ mod election;
 mod holders;
 mod jobs;
 mod leaving;
-mod minority;
 mod multi;
 mod once;
 mod rw_lock;

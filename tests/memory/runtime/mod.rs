@@ -2,13 +2,12 @@
 //!
 //! The protocol simulation shows that the decisions are right. These tests show that the runtime around them loses nothing:
 //! every await is cancelled in turn, guards are dropped everywhere, clients are closed at any time. There is no real socket
-//! under the paused clock, so minutes pass in milliseconds. The tests in `executors` use a server and the real clock.
+//! under the paused clock, so minutes pass in milliseconds.
 
 mod cancel;
 mod checks;
 mod closing;
 mod drops;
-mod executors;
 mod fencing;
 mod histories;
 mod inline_wakers;

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use redquorum::testing::{MemoryCluster, MemoryNode};
 use redquorum::{AcquireError, ExtendError, InvalidRequest, LockGuard, Lost, Redlock, ReleaseError};
 use tokio::time::{Instant, sleep};
@@ -21,14 +20,6 @@ const SETTLED: Duration = Duration::from_secs(15);
 
 async fn acquire_renewed(redlock: &Redlock) -> LockGuard {
     redlock.lock(KEY).keep_alive().await.unwrap()
-}
-
-async fn acquire_many_renewed(redlock: &Redlock, count: u64) -> Vec<LockGuard> {
-    let mut guards = Vec::new();
-    for i in 0..count {
-        guards.push(redlock.lock(format!("k{i}")).keep_alive().await.unwrap());
-    }
-    guards
 }
 
 /// A manual extension returns its own result, not that of a renewal that is in flight. So whenever it
@@ -331,7 +322,11 @@ async fn a_thousand_lost_guards_leak_no_task_or_cleanup() {
     let (cluster, [redlock]) = start_with_ttl(3).await;
     let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
     let baseline = tasks();
-    let guards = acquire_many_renewed(&redlock, 1_000).await;
+    let guards = futures::future::join_all(
+        (0..1_000).map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future()),
+    )
+    .await;
+    let guards: Vec<_> = guards.into_iter().map(Result::unwrap).collect();
     assert_eq!(tasks(), baseline, "no task of its own for an auto-renewed lock");
     cluster.nodes().iter().for_each(MemoryNode::wipe);
     for (i, guard) in guards.into_iter().enumerate() {
@@ -433,24 +428,6 @@ async fn close_keeps_renewing_locks_until_its_deadline_and_then_lets_them_expire
     nothing_is_sent(&cluster, "closed").await;
 }
 
-/// Work that stops when it is told frees its lock, also with more locks than a node takes requests at once.
-#[tokio::test(start_paused = true)]
-async fn close_releases_ten_thousand_renewed_locks() {
-    let cluster = MemoryCluster::new(3);
-    cluster.nodes().iter().for_each(|node| node.delay(TICK));
-    let redlock = cluster.builder().build().await.unwrap();
-    for guard in acquire_many_renewed(&redlock, 10_000).await {
-        tokio::spawn(async move { guard.lost().await });
-    }
-    let began = Instant::now();
-
-    assert!(!redlock.close(TTL).await, "they were held to the end");
-
-    assert!(began.elapsed() <= TTL + Duration::from_millis(500), "{:?}", began.elapsed());
-    assert_eq!(redlock.pending_cleanups(), 0);
-    assert!(cluster.nodes().iter().all(|node| node.keys().is_empty()));
-}
-
 /// If the last auto-renewed lock is released while the client closes, the client closes at once, with nothing open.
 #[tokio::test(start_paused = true)]
 async fn close_returns_when_the_last_renewed_lock_is_released() {
@@ -514,27 +491,6 @@ async fn a_renewed_lock_passes_to_the_first_waiter_on_release() {
     }
 }
 
-/// Ten thousand auto-renewed locks reach a node in groups of ten or more, which its pipeline can batch, even if all
-/// were acquired at once. None is lost.
-#[tokio::test(start_paused = true)]
-async fn ten_thousand_renewed_locks_batch_their_requests() {
-    const LOCKS: u64 = 10_000;
-    let (cluster, [redlock]) = start(3).await;
-    let guards = acquire_many_renewed(&redlock, LOCKS).await;
-    for _ in 0..harness::repeats::<u32>(1, 3) {
-        let mut groups = 0;
-        // One TTL, in steps of the timers' resolution.
-        for _ in 0..10_000 {
-            let before = executed(&cluster);
-            sleep(Duration::from_millis(1)).await;
-            groups += u64::from(executed(&cluster) != before);
-        }
-        // Each lock is extended at least three times in a TTL.
-        assert!((1..=3 * LOCKS / 10).contains(&groups), "{groups} groups");
-        assert!(guards.iter().all(LockGuard::is_valid));
-    }
-}
-
 /// A guard's report includes replies that arrived after the acquire returned, whether or not the lock is
 /// auto-renewed.
 #[tokio::test(start_paused = true)]
@@ -564,22 +520,6 @@ async fn an_extension_that_no_node_accepts_fails_at_once() {
 
     assert!(matches!(failed, Err(ExtendError::Unconfirmed { .. })), "{failed:?}");
     assert!(began.elapsed() <= Duration::from_millis(51), "{:?}", began.elapsed());
-}
-
-/// However many extensions are under way, a node has room for releases.
-#[tokio::test(start_paused = true)]
-async fn a_backlog_of_extensions_does_not_block_releases() {
-    let cluster = MemoryCluster::new(3);
-    let seconds = Duration::from_secs;
-    let redlock = cluster.builder().ttl(seconds(30)).reply_timeout(seconds(9)).build().await.unwrap();
-    let mut guards = acquire_many_renewed(&redlock, 5_000).await;
-    // All are due between the seventh second and the tenth.
-    cluster.nodes().iter().for_each(|node| node.delay(seconds(3)));
-    sleep(Duration::from_millis(9_800)).await;
-
-    let released = join_all(guards.drain(..200).map(LockGuard::release)).await;
-
-    assert!(released.iter().all(Result::is_ok), "{:?}", released.iter().find(|released| released.is_err()));
 }
 
 /// An extension between the report of the loss and the end of validity is refused, instead of hanging.

@@ -101,20 +101,21 @@ async fn a_wiped_node_allows_no_second_holder() {
         cluster.node(2).crash();
         let redlock = client(&cluster).await;
         let held = redlock.try_acquire("k").await.unwrap();
+        let promised = Instant::now() + held.remaining();
         cluster.node(2).heal();
         cluster.node(1).wipe();
         let rival = if guards { delayed(&cluster) } else { cluster.builder() }.build().await.unwrap();
 
         let result = rival.try_acquire("k").await;
 
-        assert!(held.is_valid());
+        assert!(Instant::now() < promised);
         assert_eq!(result.is_err(), guards, "{result:?}");
         if guards {
             assert!(matches!(rival.nodes()[1].vote, NodeVote::TooYoung { remaining: Some(GUARD) }));
             // The second client has to wait for the whole TTL of the first one, and then gets the lock.
             drop(result);
             let next = rival.lock("k").wait(GUARD + TTL).await.unwrap();
-            assert!(!held.is_valid() && next.is_valid());
+            assert!(Instant::now() >= promised && next.is_valid());
         }
     }
 }

@@ -4,6 +4,7 @@ mod batching;
 mod blocking;
 mod client_thread;
 mod defaults;
+mod executors;
 mod exit;
 mod fencing;
 mod input;

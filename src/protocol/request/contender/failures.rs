@@ -13,6 +13,9 @@ use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::protocol::wait_strategy::Failed;
 
+/// A search takes a failed attempt, a probe and another attempt.
+const SEARCH_ROUND_TRIPS: u32 = 3;
+
 impl Contender {
     /// A single attempt goes on without the queue unless its claim has shown a holder. Another slot may be free, and a claim
     /// neither settles a split vote nor survives a broken connection.
@@ -97,7 +100,7 @@ impl Contender {
                     self.activity = Activity::Probing(Box::new(failed));
                     return;
                 }
-                Some(candidates) if !candidates.is_empty() && self.may_search(now) => return,
+                Some(candidates) if !candidates.is_empty() && self.may_search(host) => return,
                 _ => {}
             }
         }
@@ -129,13 +132,16 @@ impl Contender {
     /// Whether to ask the nodes which semaphore slots are free after a failed attempt. That is unnecessary if the
     /// request is going to queue.
     fn probes(&self, semaphore: &Semaphore, now: Instant) -> bool {
-        semaphore.slots().len() > 1 && !self.acquisition.would_queue(now) && self.may_search(now)
+        let has_time = self.acquisition.is_first_attempt() || !self.acquisition.is_overdue(now);
+        semaphore.slots().len() > 1 && !self.acquisition.would_queue(now) && has_time
     }
 
-    /// After the deadline only the first attempt looks for a free slot, so that a very short wait is never less successful
-    /// than no wait.
-    fn may_search(&self, now: Instant) -> bool {
-        self.acquisition.is_first_attempt() || !self.acquisition.is_overdue(now)
+    /// The search for a free slot ends with the wait. A wait that is too short for a search counts as none, so that it is
+    /// never less successful.
+    fn may_search(&self, host: &impl Host) -> bool {
+        let wait = self.deadline().since(self.acquisition.started());
+        let is_short = wait <= SEARCH_ROUND_TRIPS * host.slowest().smoothed().unwrap_or_default();
+        is_short && self.acquisition.is_first_attempt() || !self.acquisition.is_overdue(host.now())
     }
 }
 

@@ -312,13 +312,14 @@ fn free_slots_are_not_searched_for_again_after_the_deadline() {
 }
 
 #[test]
-fn a_first_attempt_tries_each_slot_that_seemed_free_once_even_if_the_wait_is_over() {
-    for wait in [Wait::No, at_most(100)] {
+fn each_slot_that_seemed_free_is_tried_once_unless_a_longer_wait_is_over() {
+    for (wait, slots) in [(Wait::No, &[1, 2][..]), (at_most(30), &[1, 2]), (at_most(100), &[1])] {
         let mut run = Client::new(&SLOTS).start(permit(3, wait));
+        run.client.slowest = RoundTrip::default().with_sample(ms(10));
         run.client.now = at(100);
         run.settle();
         run.report_slots(&[true, false, false]);
-        for slot in [1, 2] {
+        for slot in slots {
             assert_eq!(run.asked(), [format!("set s:slot:{slot}")]);
             run.round_trip();
         }

@@ -11,7 +11,7 @@ use redquorum::{
 };
 use tokio::runtime::{Builder, Runtime};
 
-use super::support::KEY;
+const KEY: &str = "k";
 
 /// Far longer than any call takes here, on a busy machine.
 const SOON: Duration = Duration::from_secs(20);

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use futures::future::try_join_all;
 use redquorum::Lost;
 use redquorum::testing::MemoryNode;
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::runtime::support::build_clients;
 
 for_each_primitive!(
     a_loss_leaves_the_keys_until_the_guard_is_dropped
@@ -28,8 +28,8 @@ const KEYS: [&str; 6] = ["k", "a", "z", "k:slot:0", "k:slot:1", "{k}:redquorum:g
 async fn start_delayed<const N: usize>(nodes: usize) -> (MemoryCluster, [Redlock; N]) {
     let cluster = MemoryCluster::new(nodes);
     cluster.nodes().iter().for_each(|node| node.set_age(10 * TTL));
-    let clients = build_clients(|| cluster.builder().restart_delay(TTL)).await;
-    (cluster, clients)
+    let clients = try_join_all((0..N).map(|_| cluster.builder().restart_delay(TTL).build())).await.unwrap();
+    (cluster, clients.try_into().unwrap())
 }
 
 /// Acquires on the first three of five nodes only, like the winner of a race.
