@@ -221,10 +221,11 @@ impl Round {
     }
 
     /// If a quorum has replied but not all of those replies are grants: the time from the round's start to the latest
-    /// reply. The timeout for the remaining nodes is derived from it.
+    /// reply. The timeout for the remaining nodes is derived from it. A node that may not vote is no more help than one that
+    /// is down.
     pub fn quorum_replied(&self) -> Option<Duration> {
-        let has_replied =
-            !self.is_unanimous() && self.quorum.is_reached_by(self.nodes_where(Reply::is_an_answer));
+        let voted = self.nodes_where(|reply| reply.is_an_answer() && !matches!(reply, Reply::Uncounted(_)));
+        let has_replied = !self.is_unanimous() && self.quorum.is_reached_by(voted);
         has_replied.then(|| self.votes().map(|vote| vote.elapsed).max()).flatten()
     }
 
@@ -710,6 +711,8 @@ mod tests {
         };
         assert_eq!(replied([Reply::Granted, held_by(1), Reply::Granted]), Some(Duration::from_millis(20)));
         assert_eq!(replied([Reply::Granted, down(), Reply::Granted]), None);
+        let young = Reply::Uncounted(Uncounted::TooYoung { until: at(5_000) });
+        assert_eq!(replied([Reply::Granted, young, Reply::Granted]), None);
         assert_eq!(replied([Reply::Granted, Reply::Granted, Reply::Granted]), None);
     }
 
