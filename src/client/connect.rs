@@ -74,17 +74,9 @@ pub(super) async fn connected(shared: &Shared, limit: Duration) -> Result<(), Bu
     };
     let waited = Duration::from_secs(shared.clock.now().since(began).as_secs());
     let limit = if shared.config.connect_timeout.is_some() { limit } else { limit.max(waited) };
-    // Attempts that used the whole connect timeout fail at this same moment; wait for their reasons. The result of
-    // `wait_for` holds a lock and is not `Send`, so it is dropped inside the block.
-    let first_attempts = states.iter_mut().map(|state| async {
-        let _ = state.wait_for(|state| *state != State::Connecting).await;
-    });
+    // Attempts that used the whole connect timeout fail at this same moment; wait for their reasons.
     let grace = shared.clock.now().after(GRACE_FOR_THE_REST).max(began.after(TIME_FOR_ALL));
-    tokio::select! {
-        biased;
-        _ = futures::future::join_all(first_attempts) => {}
-        () = shared.clock.sleep_until(grace) => {}
-    }
+    all_first_attempts(shared, grace).await;
     while reached && needs_connecting_node(shared, &mut states) {
         let changes = states.iter_mut().map(|state| Box::pin(state.changed()));
         tokio::select! {
@@ -97,6 +89,19 @@ pub(super) async fn connected(shared: &Shared, limit: Duration) -> Result<(), Bu
     // The grace period may have completed the quorum.
     let up = shared.nodes.iter().map(|node| *node.state().borrow() == State::Up);
     if reached || is_quorum(shared, up) { Ok(()) } else { Err(not_connected(shared, limit)) }
+}
+
+/// Waits for every node's first connection attempt, but not beyond `until`.
+async fn all_first_attempts(shared: &Shared, until: Instant) {
+    // The result of `wait_for` holds a lock and is not `Send`, so it is dropped inside the block.
+    let attempts = shared.nodes.iter().map(Node::state).map(|mut state| async move {
+        let _ = state.wait_for(|state| *state != State::Connecting).await;
+    });
+    tokio::select! {
+        biased;
+        _ = futures::future::join_all(attempts) => {}
+        () = shared.clock.sleep_until(until) => {}
+    }
 }
 
 /// Waits for first connection attempts while a quorum depends on them, but not beyond `until`.
@@ -132,6 +137,10 @@ fn needs_connecting_node(shared: &Shared, states: &mut [watch::Receiver<State>])
 pub(super) async fn refuse_if_behind(shared: &Shared) -> Result<(), BuildError> {
     let lists = &shared.lists_in_use;
     let clock = &shared.clock;
+    if !shared.config.allow_other_lists && lists.shows_conflict(clock.now()) {
+        // A node that is still connecting may complete the majority.
+        all_first_attempts(shared, clock.now().after(shared.config.connect_timeout())).await;
+    }
     let first = lists.records();
     let until = clock.now().after(ENTRY_LIFETIME + GRACE_FOR_RECORDS);
     let mut is_told = shared.config.allow_other_lists;

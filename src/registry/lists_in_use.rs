@@ -144,6 +144,14 @@ impl ListsInUse {
         self.lock().iter().map(|seen| seen.record.clone()).collect()
     }
 
+    /// Whether any node's record shows a conflict that may keep this client from starting.
+    pub(crate) fn shows_conflict(&self, now: Instant) -> bool {
+        let seen = self.lock();
+        let mine = self.mine(&seen, now);
+        let mut records = seen.iter().flat_map(|seen| &seen.record);
+        records.any(|record| record.compatibility(&mine, record) != Compatibility::Clear)
+    }
+
     /// Decides whether this client may start. `first` is the result of `records` when the check began. A majority of
     /// the nodes must agree on a conflict, so that one hostile node cannot lock clients out.
     pub(crate) fn compatibility(&self, first: &Records, now: Instant) -> Compatibility {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clients::{SOON, builder, ms};
-use harness::{Server, ServerSet, eventually};
+use harness::{Mode, Server, ServerSet, eventually};
 use redquorum::{BuildError, Redlock, RedlockBuilder};
 
 /// One node is replaced: the first one leaves, and the last one is new.
@@ -83,6 +83,19 @@ async fn a_client_with_an_outdated_list_is_refused() {
     // Once the others have ended, their entries get old. The client waits for that.
     working.close(SOON).await;
     nodes(&cluster, OLD).build().await.expect("no other client");
+}
+
+/// `build` has a quorum without the distant node, but only that node makes the conflict a majority's.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_with_an_outdated_list_is_refused_although_a_shared_node_connects_late() {
+    let cluster = ServerSet::start(4);
+    let _working = working(&cluster, NEW, nodes(&cluster, NEW)).await;
+    let proxies = cluster.proxies();
+    proxies[2].replies(Mode::Delay(ms(150)));
+
+    let refused = builder([cluster[0].url(), cluster[1].url(), proxies[2].url()]).build().await;
+
+    assert!(matches!(refused, Err(BuildError::OtherLists { .. })), "{refused:?}");
 }
 
 /// After all clients were stopped, one forgotten client with the old list does not keep those with the new list away.
