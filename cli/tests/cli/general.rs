@@ -279,7 +279,7 @@ fn pipes_get_plain_text() {
     assert!(!out(&run_to_end(cli(&cluster, &["nodes"]))).contains('\x1b'));
     assert!(out(&run_to_end(cli(&cluster, &["--color", "always", "nodes"]))).contains('\x1b'));
     let logged = err(&run_to_end(cli(&cluster, &["-vv", "nodes"])));
-    assert!(logged.contains("INFO") && !logged.contains('\x1b'), "{logged}");
+    assert!(logged.contains("DEBUG") && !logged.contains('\x1b'), "{logged}");
     for args in
         [&["nodes"][..], &["status", "job"], &["--json", "nodes"], &["man"], &["demo"], &["doctor", "--list"]]
     {

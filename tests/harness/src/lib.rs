@@ -37,7 +37,7 @@ pub use kvrocks::Kvrocks;
 pub use log_capture::LogCapture;
 pub use matrix::server_where;
 pub use network::Network;
-pub use polling::{Poller, eventually, eventually_blocking};
+pub use polling::{Poller, ends, eventually, eventually_blocking};
 pub use port::Port;
 pub use proxy::{Flow, Mode, Proxy, Traffic};
 pub use replies::ReplyFramer;

@@ -69,3 +69,11 @@ pub async fn eventually(within: Duration, what: &str, mut condition: impl FnMut(
 pub fn eventually_blocking(within: Duration, what: &str, condition: impl FnMut() -> bool) {
     assert!(Poller::new(within).block_until(condition), "not within {within:?}: {what}");
 }
+
+/// Runs `work` in a thread of its own. Panics with `what` if it panics, or does not end within 20 s.
+#[track_caller]
+pub fn ends(what: &str, work: impl FnOnce() + Send + 'static) {
+    let thread = thread::spawn(work);
+    eventually_blocking(Duration::from_secs(20), what, || thread.is_finished());
+    assert!(thread.join().is_ok(), "{what}: panicked");
+}

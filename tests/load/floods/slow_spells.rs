@@ -100,5 +100,5 @@ async fn a_fixed_limit_holds_requests_back_and_the_error_gives_the_delay() {
     let errors = errors(1, SECOND, 10, |key| redlock.lock(key).wait(ms(250))).await;
 
     assert_eq!(errors.len(), 4);
-    assert!(errors[0].contains("overloaded") && errors[0].contains("take 100.0ms to reply"), "{}", errors[0]);
+    assert!(errors[0].contains("overloaded") && errors[0].contains("take 100 ms to reply"), "{}", errors[0]);
 }

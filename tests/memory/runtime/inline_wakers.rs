@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 
 use futures::FutureExt;
+use harness::ends;
 use redquorum::{LockGuard, Lost};
 use tokio::runtime::Builder;
 
-use super::executors::ends;
 use super::support::{KEY, start_with_ttl};
 
 /// Passes a guard to `action` inside the first wake-up after its lock has ended.

@@ -1,10 +1,10 @@
 //! Runs the client's futures on every kind of executor, and after the client's runtime has ended.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use harness::ends;
 use redquorum::{
     AcquireError, BuildError, ChangeError, ExtendError, Lost, Redlock, RedlockBuilder, ReleaseError,
     ResumeError,
@@ -41,20 +41,6 @@ fn executors() -> [Executor; 7] {
 
 fn in_a_task(runtime: &Runtime, work: Work) {
     runtime.block_on(runtime.spawn(work)).unwrap();
-}
-
-/// Runs the work on an executor in a thread of its own. Fails if it panics or does not end.
-pub(super) fn ends(what: &str, run: impl FnOnce() + Send + 'static) {
-    let (told, ended) = std::sync::mpsc::channel();
-    let thread = thread::spawn(move || {
-        let outcome = catch_unwind(AssertUnwindSafe(run));
-        let _ = told.send(outcome.is_ok());
-    });
-    match ended.recv_timeout(SOON) {
-        Ok(well) => assert!(well, "{what}: panicked"),
-        Err(error) => panic!("{what}: did not end: {error}"),
-    }
-    thread.join().unwrap();
 }
 
 fn home() -> Runtime {

@@ -103,9 +103,9 @@ async fn one_node_is_a_quorum_of_one() {
     assert!(!cluster[0].exists("k"));
 }
 
-/// Two clients each get half of the nodes. Both fail, release their half, and report contention.
+/// Two clients each get half of the nodes. One of them reports contention and releases its half, and the other gets the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_clients_with_half_of_the_nodes_each_both_fail() {
+async fn of_two_clients_with_half_of_the_nodes_each_one_gets_the_lock() {
     for n in [2, 4] {
         let cluster = ServerSet::start(n);
         // Each client reaches its own half at once, and the other half late, when the other client has locked
@@ -126,11 +126,14 @@ async fn two_clients_with_half_of_the_nodes_each_both_fail() {
 
         let (one, other) = tokio::join!(redlocks[0].try_acquire("k"), redlocks[1].try_acquire("k"));
 
-        for result in [one, other] {
-            let Err(AcquireError::Held { report, .. }) = &result else { panic!("{n} nodes: {result:?}") };
-            assert_eq!(report.granted(), n / 2, "{report}");
-            assert!(result.is_err_and(|error| error.is_contention()));
-        }
+        let (guard, error) = match (one, other) {
+            (Ok(guard), Err(error)) | (Err(error), Ok(guard)) => (guard, error),
+            results => panic!("{n} nodes: {results:?}"),
+        };
+        let AcquireError::Held { report, .. } = &error else { panic!("{n} nodes: {error:?}") };
+        assert_eq!(report.granted(), n / 2, "{report}");
+        assert!(error.is_contention());
+        guard.release().await.expect("released");
         cluster.no_key("k", SOON).await;
     }
 }
