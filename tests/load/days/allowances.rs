@@ -53,10 +53,14 @@ impl History {
         SHORTEST_ROUND_TRIP.max(self.round_trip + extra)
     }
 
+    /// Whether polls may have timed out in this time.
+    pub fn has_timeouts(&self, span: &Range<Time>) -> bool {
+        self.round_trip_in(span) > REPLY_TIMEOUT
+    }
+
     /// Whether a fault may have moved or paused a queue in this time.
     pub fn is_disturbed(&self, span: &Range<Time>) -> bool {
-        let has_timeouts = self.round_trip_in(span) > REPLY_TIMEOUT;
-        has_timeouts
+        self.has_timeouts(span)
             || self.restarts.iter().any(|it| overlap(span, &(it.down.start..it.down.end + TTL + SECOND)))
     }
 

@@ -162,7 +162,9 @@ impl Case<'_> {
         };
         let is_in_a_stream =
             rivals.iter().filter(is_apart).count() >= STREAM_OF_ATTEMPTS * call.target.capacity();
-        require(causes >= call.target.capacity() || is_in_a_stream, || {
+        // Two requests may choose the same permit, and the loser's queue may not answer in time.
+        let has_lost_a_permit = causes > 0 && call.waits() && history.has_timeouts(&call.span());
+        require(causes >= call.target.capacity() || is_in_a_stream || has_lost_a_permit, || {
             format!("{causes} others held it or waited for it")
         })
     }

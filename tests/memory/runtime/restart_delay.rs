@@ -105,13 +105,14 @@ async fn a_wiped_node_allows_no_second_holder() {
         cluster.node(2).heal();
         cluster.node(1).wipe();
         let rival = if guards { delayed(&cluster) } else { cluster.builder() }.build().await.unwrap();
+        let vote = rival.nodes().swap_remove(1).vote;
 
         let result = rival.try_acquire("k").await;
 
         assert!(Instant::now() < promised);
         assert_eq!(result.is_err(), guards, "{result:?}");
         if guards {
-            assert!(matches!(rival.nodes()[1].vote, NodeVote::TooYoung { remaining: Some(GUARD) }));
+            assert!(matches!(vote, NodeVote::TooYoung { remaining: Some(GUARD) }), "{vote:?}");
             // The second client has to wait for the whole TTL of the first one, and then gets the lock.
             drop(result);
             let next = rival.lock("k").wait(GUARD + TTL).await.unwrap();
