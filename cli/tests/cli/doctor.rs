@@ -749,6 +749,18 @@ fn a_reconfiguration_step_does_not_pass_beside_a_client_with_another_prefix() {
     assert_eq!(diagnose(old, &["--only", "step-open,step-skipped"]).0, 0, "no change is under way");
 }
 
+/// The operator would then stop a node that the service still needs.
+#[test]
+fn the_last_reconfiguration_step_does_not_pass_beside_a_client_with_only_the_old_list() {
+    let cluster = ServerSet::start(4);
+    let urls = cluster.urls();
+    let _service = service_with_one_list(&urls[..3], "billing:", &cluster[0]);
+    let step = ["--only", "step-open,step-skipped"];
+
+    assert_found(&urls[1..], &step, 1, &["other-prefix"]);
+    assert_found(&urls[1..], &[&step[..], &["--prefix", "billing:"]].concat(), 1, &["step-open"]);
+}
+
 /// A list's fingerprint depends on the spelling of its addresses.
 #[test]
 fn a_reconfiguration_step_does_not_pass_beside_a_client_that_spells_its_nodes_differently() {

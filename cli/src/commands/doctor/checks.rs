@@ -503,6 +503,7 @@ mod tests {
             topology_error: None,
             probes: Vec::new(),
             lists: Default::default(),
+            is_changing_nodes: false,
             prefix_fingerprint: String::new(),
             prefix: String::new(),
             ttl: TTL,
@@ -528,7 +529,8 @@ mod tests {
             let clients = names.iter().map(|name| ((*name).to_owned(), "10.0.0.7".to_owned())).collect();
             let server =
                 vec![ServerInfo { clients: Some(clients), ..with_info(&[]) }, with_info(&[]), with_info(&[])];
-            Survey { lists: ("aa".to_owned(), next.map(str::to_owned)), ..survey(server) }
+            let lists = ("aa".to_owned(), next.map(str::to_owned));
+            Survey { lists, is_changing_nodes: next.is_some(), ..survey(server) }
         };
         let joint = Some("bb");
         for (next, clients, expected) in [

@@ -83,8 +83,8 @@ impl Clients {
 
     /// Describes the clients that are not at this command's step. `None` if there are none.
     fn at_other_steps(&self, survey: &Survey) -> Option<String> {
-        // A client that spells its addresses differently seems unrelated, but may still have the old list.
-        let unrelated = survey.lists.1.is_some().then_some(Lists::Unrelated);
+        // A client that seems unrelated may still have the old list: in another spelling, or at the last step.
+        let unrelated = survey.is_changing_nodes.then_some(Lists::Unrelated);
         let steps = [Lists::PresentOnly, Lists::NextOnly, Lists::AnotherToo].into_iter().chain(unrelated);
         let description: Vec<_> = steps.filter_map(|lists| self.describe(lists)).collect();
         (!description.is_empty()).then(|| description.join(", "))

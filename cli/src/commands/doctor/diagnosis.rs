@@ -9,6 +9,11 @@ use super::probe::ServerInfo;
 use super::quorum_checks::MAX_DRIFT;
 use crate::client::nodes::lists;
 
+/// Whether `--only` names a check for a step of a change of nodes.
+pub fn selects_a_step(only: &[String]) -> bool {
+    only.iter().any(|name| name.starts_with("step-"))
+}
+
 pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosis {
     let is_named = |names: &[String], check: &Check| names.iter().any(|name| name == check.name);
     let mut findings = Vec::new();
@@ -16,7 +21,7 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
     let mut completed = 0;
     let mut gaps: BTreeMap<_, Vec<_>> = BTreeMap::new();
     // A check of a step must not pass only because this command lacks the clients' prefix.
-    let checks_a_step = only.iter().any(|name| name.starts_with("step-"));
+    let checks_a_step = selects_a_step(only);
     let is_selected = |check: &Check| {
         only.is_empty() || is_named(only, check) || (checks_a_step && check.name == "other-prefix")
     };
@@ -56,7 +61,7 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
     }
     let (ignored, findings): (Vec<_>, Vec<_>) =
         findings.into_iter().partition(|(check, _)| is_named(ignore, check));
-    let concerns_clients = checks_a_step || survey.lists.1.is_some();
+    let concerns_clients = survey.is_changing_nodes;
     Diagnosis { findings, completed, not_checked, ignored: ignored.len(), concerns_clients }
 }
 

@@ -27,7 +27,7 @@ use crate::config::{Config, RestartDelay, TTL};
 use crate::exit::{self, Failure};
 use crate::output::Output;
 use checks::{CHECKS, all_checks};
-use diagnosis::diagnose;
+use diagnosis::{diagnose, selects_a_step};
 use members::Members;
 use model::{Check, Level, Survey};
 use probe::{ProbeError, ServerInfo};
@@ -141,6 +141,7 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
         members,
         topology_error,
         probes,
+        is_changing_nodes: lists.1.is_some() || selects_a_step(&args.only),
         lists,
         prefix_fingerprint,
         prefix: config.prefix.clone(),

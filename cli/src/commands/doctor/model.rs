@@ -89,6 +89,8 @@ pub struct Survey {
     pub probes: Vec<NodeProbe>,
     /// Fingerprints of the current and the next node list, as they appear in client names.
     pub lists: (String, Option<String>),
+    /// Whether a change of nodes is under way: this command has a next list, or selects the check of a step.
+    pub is_changing_nodes: bool,
     /// Fingerprint of the key prefix. Clients with a different prefix share no locks with this one.
     pub prefix_fingerprint: String,
     pub prefix: String,
