@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::history::{Call, History, SECOND, TTL, Time, ms};
+use super::history::{Call, History, Outcome, SECOND, TTL, Time, ms};
 
 /// The round trips for which a lock may stay free while a call waits for it.
 pub const IDLE_ROUND_TRIPS: u32 = 12;
@@ -39,6 +39,9 @@ const SHORTEST_ROUND_TRIP: Duration = ms(4);
 /// A longer step in the round trip makes polls time out, so that their queue moves as after a fault.
 const REPLY_TIMEOUT: Duration = ms(200);
 
+/// After a longer step in the round trip, the first node that shows it gets no new work until the others do.
+const LAG: Duration = ms(400);
+
 pub fn overlap(one: &Range<Time>, other: &Range<Time>) -> bool {
     one.start <= other.end && other.start <= one.end
 }
@@ -60,8 +63,17 @@ impl History {
 
     /// Whether a fault may have moved or paused a queue in this time.
     pub fn is_disturbed(&self, span: &Range<Time>) -> bool {
-        self.has_timeouts(span)
-            || self.restarts.iter().any(|it| overlap(span, &(it.down.start..it.down.end + TTL + SECOND)))
+        self.has_timeouts(span) || self.lacks_a_minority(span)
+    }
+
+    /// Whether a minority was down or in its restart delay in this time.
+    fn lacks_a_minority(&self, span: &Range<Time>) -> bool {
+        self.restarts.iter().any(|it| overlap(span, &(it.down.start..it.down.end + TTL + SECOND)))
+    }
+
+    /// Whether a node may have seemed to lag, while the others were too few for a quorum.
+    pub fn may_lack_a_quorum(&self, call: &Call) -> bool {
+        self.round_trip_in(&call.span()) > LAG && self.lacks_a_minority(&call.span())
     }
 
     /// Whether the call's client may have taken a slow spell for an overload.
@@ -69,8 +81,14 @@ impl History {
         let round_trip = self.round_trip_in(&call.span());
         let recently = call.started.saturating_sub(RELEASE_ROUND_TRIPS * round_trip)..call.ended;
         let own = self.calls.iter().filter(|it| it.client == call.client && recently.contains(&it.started));
+        let is_wasted = |it: &&Call| {
+            it.client == call.client && it.outcome == Outcome::Cancelled && it.ended <= call.ended
+        };
+        // Each caller that leaves before the reply lowers the limit.
+        let wasted =
+            self.calls.iter().filter(is_wasted).filter(|it| it.ended - it.started < round_trip).count();
         round_trip > self.round_trip.max(SHORTEST_ROUND_TRIP)
-            && own.map(Call::attempts).sum::<usize>() > ATTEMPTS_IN_FLIGHT
+            && own.map(Call::attempts).sum::<usize>() + wasted > ATTEMPTS_IN_FLIGHT
     }
 
     /// Whether the call's client had begun to close by this time.

@@ -95,6 +95,7 @@ impl Case<'_> {
         let mut busy = self.fully_occupied();
         // A turn that goes to a waiter which is just leaving is wasted.
         let gave_up = rivals.iter().filter(|rival| rival.waits() && rival.hold().is_none());
+        let gave_up = gave_up.filter(|it| !it.target.is_taken_in_steps() || it.target == call.target);
         busy.extend(gave_up.map(|rival| rival.ended..rival.ended));
         // Each request that was ahead may hold a part of what it needs for as long as it waits.
         let mut turns_left =
@@ -134,6 +135,7 @@ impl Case<'_> {
         let Self { history, call, rivals } = self;
         match &call.outcome {
             Outcome::Held => {}
+            Outcome::NoQuorum(error) => return require(history.may_lack_a_quorum(call), || error.clone()),
             Outcome::Failed(error) => return Err(error.clone()),
             Outcome::Overloaded => {
                 return require(history.may_be_held_back(call), || "no overload".to_owned());

@@ -44,6 +44,8 @@ pub enum Outcome {
     /// The error said that somebody else has the lock.
     Held,
     Overloaded,
+    /// Too few nodes voted, with the error's message.
+    NoQuorum(String),
     Closed,
     Cancelled,
     /// Any other error, with its message.

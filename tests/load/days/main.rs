@@ -26,7 +26,7 @@ use self::history::History;
 use self::plan::Plan;
 use self::run::run;
 
-const DAYS: u64 = 2_000;
+const DAYS: u64 = 5_000;
 
 /// Stamps each log line with the time since the first one, which precedes the day by the clients' set-up.
 #[derive(Default)]

@@ -86,6 +86,8 @@ struct Workload {
     clients: usize,
     /// Each request draws from these.
     patiences: Vec<Patience>,
+    /// If set, the wait of writers and of requests for several keys, which would keep others out meanwhile.
+    wait_in_steps: Option<Duration>,
     longest_hold: u64,
     requests: usize,
 }
@@ -181,6 +183,7 @@ impl Draw {
             primitive: self.pick(&primitives),
             clients: if self.chance(0.7) { clients } else { self.0.random_range(1..=clients) },
             patiences: self.pick(&patiences).to_vec(),
+            wait_in_steps: self.chance(0.5).then_some(limit),
             longest_hold: self.pick(&[5, 50, 50, 500]),
             requests: 0,
         };
@@ -191,6 +194,14 @@ impl Draw {
                 let mut caller = self.caller(&mut workload, starts, 1);
                 caller.requests[0].patience = Patience::Forever;
                 caller.requests[0].hold = self.millis(2_000..=60_000);
+                // Keeps only some callers out, so that the others meet those that wait.
+                match workload.primitive {
+                    SeveralKeys => caller.requests[0].target = Target::Keys(vec![format!("k{number}b")]),
+                    ReadWrite if self.chance(0.5) => {
+                        caller.requests[0].target = Target::Read(format!("k{number}"))
+                    }
+                    _ => {}
+                }
                 callers.push(caller);
             }
         }
@@ -262,10 +273,14 @@ impl Draw {
             Primitive::ReadWrite => Target::Write(name),
             Primitive::FreeKeys => Target::Keys(vec![format!("{name}:{}", workload.requests)]),
         };
+        let patience = match workload.wait_in_steps {
+            Some(limit) if target.is_taken_in_steps() => Patience::Waits(limit),
+            _ => self.pick(&workload.patiences),
+        };
         Request {
             target,
             form: if let Primitive::OneKey(form) = workload.primitive { form } else { Form::Lock },
-            patience: self.pick(&workload.patiences),
+            patience,
             hold: self.millis(1..=workload.longest_hold),
             ignores_loss: self.chance(0.5),
             releases: self.chance(0.5),
