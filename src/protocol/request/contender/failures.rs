@@ -81,7 +81,7 @@ impl Contender {
     }
 
     /// Repeats a failed attempt at once if it failed only on broken connections, or if another semaphore slot may be free.
-    /// Otherwise the [`Acquisition`] decides how to wait.
+    /// Otherwise the acquisition decides how to wait.
     pub(super) fn repeat_or_wait(&mut self, failed: Failed, spec: &Spec, host: &mut impl Host) {
         let now = host.now();
         match self.retries.after(&failed.round, spec.params.quorum, spec.params.timeouts, host, now) {
