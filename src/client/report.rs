@@ -37,8 +37,9 @@ pub struct Report {
     pub(super) is_slot: bool,
     /// Whether the client was too busy to ask a quorum.
     pub(super) is_overload: bool,
-    /// In an overload, how many milliseconds a quorum took to reply at that time.
-    pub(super) quorum_delay_ms: Option<u32>,
+    /// In an overload, how many milliseconds a quorum took to reply at that time. A wider type would make
+    /// `AcquireError` so large that Clippy warns in its users' code.
+    pub(super) quorum_delay_ms: Option<u16>,
     /// The likely cause of a failure and its fix.
     hint: Option<Arc<str>>,
 }

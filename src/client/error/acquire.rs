@@ -361,8 +361,9 @@ impl AcquireError {
         let mut report = Report::new(&failed.round, &shared.nodes);
         report.is_overload = failed.is_overload();
         if report.is_overload {
-            report.quorum_delay_ms =
-                shared.quorum_delay().map(|delay| delay.latest.as_micros().div_ceil(1_000) as u32);
+            report.quorum_delay_ms = shared
+                .quorum_delay()
+                .map(|delay| delay.latest.as_micros().div_ceil(1_000).try_into().unwrap_or(u16::MAX));
         }
         let report = report.with_hint(super::hint::of(failed, params, shared));
         match failed.failure {

@@ -153,6 +153,6 @@ mod tests {
         check::<ResumeError>();
         check::<WithLockError>();
         check::<InvalidRequest>();
-        assert!(size_of::<AcquireError>() <= 128, "{}", size_of::<AcquireError>());
+        assert!(size_of::<AcquireError>() < 128, "{}", size_of::<AcquireError>());
     }
 }
