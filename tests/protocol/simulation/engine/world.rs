@@ -146,8 +146,12 @@ impl Events {
 /// The latest end of all faults.
 const LONGEST_SAFETY_PHASE: TrueTime = 30_000 * MILLI;
 
-/// A history with more events than this is stuck in a loop.
+/// A history with more events than this is stuck in a loop. Regular probes do not count: their number depends only on the
+/// history's length, which [`Event::Deadline`] bounds.
 const MOST_EVENTS: u64 = 200_000;
+
+/// A probe is sent, arrives and is answered.
+const EVENTS_PER_PROBE: u64 = 3;
 
 /// After the last fault, every task must get its lock within the settling time plus this time, which is for many tasks
 /// that retry in random order.
@@ -372,11 +376,14 @@ impl World {
     /// Plays the history to its end, or to the first violation.
     pub fn run(&mut self) -> Option<Violation> {
         let mut events = 0;
+        let mut regular_probes = 0;
         while let Some((at, event)) = self.queue.pop() {
             self.now = at;
             events += 1;
-            if events > MOST_EVENTS {
-                self.demand(Invariant::Progress, Err(format!("no end after {MOST_EVENTS} events")));
+            regular_probes += u64::from(matches!(event, Event::Probe(_)));
+            if events > MOST_EVENTS + EVENTS_PER_PROBE * regular_probes {
+                let detail = format!("no end after {MOST_EVENTS} events; the next is {event:?}");
+                self.demand(Invariant::Progress, Err(detail));
                 break;
             }
             self.happen(event);
