@@ -304,9 +304,9 @@ impl Contender {
         self.advance(spec, host);
     }
 
-    /// See [`Waiter::donate_turn`].
+    /// See [`Waiter::donate_turn`]. A single attempt has withdrawn its entry, which the node would take for its turn.
     pub(super) fn donate_turn(&mut self, host: &mut impl Host) {
-        if let Some(queued) = &mut self.queued {
+        if let Some(queued) = self.queued.as_mut().filter(|_| !self.acquisition.is_single()) {
             queued.donate_turn(host);
         }
     }

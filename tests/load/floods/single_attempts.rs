@@ -190,3 +190,50 @@ async fn retries_do_not_multiply_the_traffic_of_a_hot_key() {
     println!("{grants} grants, {commands} commands");
     assert!(grants > 50 && commands <= 2 * 3 * ATTEMPTS, "{grants} grants, {commands} commands");
 }
+
+/// It has no turn to donate, since it takes its entry out of the queue at once.
+#[tokio::test(start_paused = true)]
+async fn a_refused_attempt_costs_no_more_beside_a_long_queue() {
+    let mut costs = Vec::new();
+    for waiters in [1, 8] {
+        let (cluster, [redlock, other]) = start().await;
+        let executed = || cluster.nodes().iter().map(MemoryNode::executed).sum::<u64>();
+        let _guard = other.lock("k").await.unwrap();
+        let mut calls = Vec::new();
+        for _ in 0..waiters {
+            calls.push(waiting(other.lock("k")).await);
+        }
+        // This tells the client of the queue.
+        redlock.lock("k").wait(ms(100)).await.unwrap_err();
+        sleep(ms(100)).await;
+
+        let cost = async || {
+            let before = executed();
+            assert!(redlock.try_acquire("k").await.unwrap_err().is_contention());
+            sleep(ms(50)).await;
+            executed() - before
+        };
+        // One of the two may coincide with the waiters' poll.
+        costs.push(cost().await.min(cost().await));
+    }
+    assert_eq!(costs[0], costs[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_is_no_split_vote_if_one_of_its_nodes_fails_after_its_reply() {
+    // Each key has another best node.
+    for key in ["a", "b", "c", "d", "e", "f"] {
+        let (cluster, clients) = zones(3, 2).await;
+        let _guard = clients[0].lock(key).await.unwrap();
+        cluster.node(0).forget(key);
+        let crash = async {
+            sleep(DISTANCE / 2).await;
+            cluster.node(1).crash();
+        };
+
+        let ((refused, took), ()) = tokio::join!(timed(clients[1].try_acquire(key)), crash);
+
+        assert!(refused.unwrap_err().is_contention());
+        assert_eq!(took, 2 * ROUND_TRIP, "{key}: one attempt and its undo");
+    }
+}

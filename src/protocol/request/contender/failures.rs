@@ -145,9 +145,9 @@ impl Contender {
     }
 }
 
-/// The nodes whose grants would have counted in this round.
+/// The nodes whose grants would have counted in this round. A reply still counts after its connection has ended.
 fn voters(round: &Round, host: &impl Host) -> NodeSet {
     let may_vote =
-        |node: &_| host.eligibility(*node).is_some_and(|it| it.objection(round.started()).is_none());
+        |node: &_| host.eligibility(*node).is_none_or(|it| it.objection(round.started()).is_none());
     round.quorum().all().filter(may_vote).collect()
 }
