@@ -73,6 +73,8 @@ pub struct Acquiring {
     must_retry: bool,
     /// Whether one of its claims needed a second round for its token.
     pub raises: bool,
+    /// When an extension of one of its early keys last ended.
+    extension_ended: Option<TrueTime>,
 }
 
 /// The rounds for one key of a request.
@@ -244,6 +246,9 @@ impl World {
             (Some(LeaseEvent::Failed(failure)), _) => self.see_failure(task, index, driver, failure),
             (Some(LeaseEvent::Extended(_)), _) => self.counters.add(Seen::EarlyKeyExtended),
             _ => {}
+        }
+        if let Some(LeaseEvent::Extended(_) | LeaseEvent::NotExtended(_)) = event {
+            self.tasks[task].acquiring.extension_ended = Some(self.now);
         }
         let failed = claimant.filter(|_| matches!(event, Some(LeaseEvent::Failed(_))));
         if let Some(waiter) = failed {
@@ -514,6 +519,9 @@ impl World {
         let slack =
             rounds * self.plan.timeouts().longest() + Duration::from_nanos(timers * self.plan.latency);
         let slack = slack + if splits > 0 { SHORTEST_SPLIT_PAUSES } else { Duration::ZERO };
+        // The last extension of early keys waits for slow nodes for as long as those keys are valid.
+        let has_extended = acquiring.extension_ended == Some(self.now);
+        let slack = slack + if has_extended { self.plan.longest_ttl().duration() } else { Duration::ZERO };
         let ended = self.client_when(client, deadline);
         // A clock that is advanced after a pause may jump past the deadline.
         let resumed = self.clients[client].paused_until.max(polled_from);

@@ -363,7 +363,9 @@ impl World {
             self.stop_polling();
         }
         for server in 0..self.servers.len() {
-            self.servers[server].mood = Mood::Well;
+            if self.servers[server].mood != Mood::Well {
+                self.recover(server);
+            }
             self.thaw(server);
             self.servers[server].down_until = self.now;
             self.schedule(self.now, Event::Restart(server));
