@@ -16,7 +16,7 @@ use crate::protocol::backoff::Backoff;
 use crate::protocol::message::{GATE_SUFFIX, auxiliary_key};
 use crate::protocol::primitives::holder::MAX_METADATA;
 use crate::protocol::primitives::slots::{MAX_PERMITS, Semaphore};
-use crate::protocol::request::{self, Entry, MAX_KEYS, Spec};
+use crate::protocol::request::{self, AdmissionState, MAX_KEYS, Spec};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_strategy::Wait;
@@ -88,8 +88,8 @@ impl Target {
                 let (ticket, until) = {
                     let (spec, keeping) = self.check(shared).inspect_err(|_| metered.dismiss())?;
                     match backlog::enter(shared, &spec, started) {
-                        Entry::Waiting { ticket, until } => (ticket, until),
-                        entry => break 'start self.start(entry, spec, keeping, started, &epoch),
+                        AdmissionState::Waiting { ticket, until } => (ticket, until),
+                        admission => break 'start self.start(admission, spec, keeping, started, &epoch),
                     }
                 };
                 let backlogged = Backlogged::new(&shared.backlog, &shared.clock, ticket);
@@ -97,7 +97,7 @@ impl Target {
                 // Building it again costs less than keeping it for each call in the backlog.
                 let (spec, keeping) = self.check(shared)?;
                 backlogged.keep_ticket();
-                self.start(Entry::Waiting { ticket, until }, spec, keeping, started, &epoch)
+                self.start(AdmissionState::Waiting { ticket, until }, spec, keeping, started, &epoch)
             };
             let granted = match acquiring.await {
                 // The nodes were changed during the wait, so the request starts again on the new ones.
@@ -113,7 +113,7 @@ impl Target {
     /// Starts the request in one epoch. The future is boxed, so that a call in the backlog needs no room for it.
     fn start<'a>(
         &'a self,
-        entry: Entry,
+        admission: AdmissionState,
         spec: Spec,
         keeping: KeepAlive,
         started: Instant,
@@ -124,8 +124,9 @@ impl Target {
         let first_guarded = spec.target.first_guarded();
         let metadata = self.metadata.as_deref();
         let span = tracing::debug_span!("acquire", key = %spec.target.key(0));
-        let acquiring = span
-            .in_scope(|| acquire(shared, places, entry, spec, metadata, self.options.metrics_kind, started));
+        let acquiring = span.in_scope(|| {
+            acquire(shared, places, admission, spec, metadata, self.options.metrics_kind, started)
+        });
         Box::pin(acquiring.instrument(span).map(move |acquired| match acquired {
             Ok(leases) => Ok(Granted { leases, first_guarded, ttl: params.ttl, is_renewed: keeping.alive }),
             Err(why) => {

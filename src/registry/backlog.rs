@@ -1,19 +1,15 @@
 //! A client's [`Admission`] behind a mutex, and the wakers of the requests in its backlog.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 
 use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use crate::metrics;
-use crate::protocol::admission::{Admission, IDLE_CAPACITY, Ticket};
+use crate::protocol::admission::{Admission, Ticket};
 use crate::protocol::time::Instant;
-
-/// Deadlines are sorted only this far ahead, because most requests get their pass or are cancelled long before theirs.
-const LOOK_AHEAD: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Backlog {
@@ -25,11 +21,8 @@ pub(crate) struct Backlog {
 #[derive(Debug, Default)]
 struct State {
     admission: Admission,
-    /// Indexed by [`Ticket::slot`].
-    sleepers: Vec<Option<Sleeper>>,
-    /// The sleepers' deadlines up to `horizon`.
+    sleepers: BTreeMap<Ticket, Sleeper>,
     deadlines: BTreeSet<(Instant, Ticket)>,
-    horizon: Instant,
     /// The deadlines up to this one have passed.
     passed: Instant,
     /// The last result of [`Backlog::timeout`], or an earlier time that has been notified since.
@@ -38,7 +31,6 @@ struct State {
 
 #[derive(Debug)]
 struct Sleeper {
-    ticket: Ticket,
     waker: Waker,
     deadline: Option<Instant>,
 }
@@ -46,25 +38,11 @@ struct Sleeper {
 impl State {
     /// Wake or drop the result only after unlocking: either can run another request's code.
     fn take_waker(&mut self, ticket: Ticket) -> Option<Waker> {
-        let sleeper = self.sleepers.get_mut(ticket.slot())?.take_if(|sleeper| sleeper.ticket == ticket)?;
-        if let Some(deadline) = sleeper.deadline
-            && deadline <= self.horizon
-        {
+        let sleeper = self.sleepers.remove(&ticket)?;
+        if let Some(deadline) = sleeper.deadline {
             self.deadlines.remove(&(deadline, ticket));
         }
         Some(sleeper.waker)
-    }
-
-    fn extend_horizon(&mut self, now: Instant) {
-        self.horizon = now.after(LOOK_AHEAD);
-        let deadlines =
-            self.sleepers.iter().flatten().filter_map(|sleeper| Some((sleeper.deadline?, sleeper.ticket)));
-        self.deadlines = deadlines.filter(|(deadline, _)| *deadline <= self.horizon).collect();
-    }
-
-    /// When the admission or the horizon next needs attention; `None` while no request waits.
-    fn upkeep(&self) -> Option<Instant> {
-        Some(self.admission.poll_timeout()?.min(self.horizon))
     }
 
     /// Returns whether the timer must be set anew for `due`.
@@ -102,11 +80,7 @@ impl Backlog {
             admitted.extend(state.take_waker(ticket));
         }
         let backlog = state.admission.backlog();
-        let upkeep = state.upkeep();
-        if upkeep.is_none() && state.sleepers.len() > IDLE_CAPACITY {
-            state.sleepers = Vec::new();
-        }
-        let is_earlier = upkeep.is_some_and(|due| state.arm(due));
+        let is_earlier = state.admission.poll_timeout().is_some_and(|due| state.arm(due));
         drop(state);
         if is_earlier {
             self.has_earlier_timeout.notify_one();
@@ -128,19 +102,14 @@ impl Backlog {
         if state.admission.is_admitted(ticket) || deadline.is_some_and(|deadline| deadline <= state.passed) {
             return Poll::Ready(());
         }
-        if state.sleepers.len() <= ticket.slot() {
-            state.sleepers.resize_with(ticket.slot() + 1, || None);
-        }
-        let earlier =
-            state.sleepers[ticket.slot()].replace(Sleeper { ticket, waker: cx.waker().clone(), deadline });
+        let earlier = state.sleepers.insert(ticket, Sleeper { waker: cx.waker().clone(), deadline });
         let mut is_earlier = false;
-        if let (Some(deadline), None) = (deadline, &earlier)
-            && deadline <= state.horizon
-        {
+        if let Some(deadline) = deadline {
             state.deadlines.insert((deadline, ticket));
             is_earlier = state.arm(deadline);
         }
         drop(state);
+        drop(earlier);
         if is_earlier {
             self.has_earlier_timeout.notify_one();
         }
@@ -151,9 +120,6 @@ impl Backlog {
     pub(crate) fn pass_deadlines(&self, now: Instant) {
         let mut state = self.lock();
         state.passed = state.passed.max(now);
-        if state.horizon <= now {
-            state.extend_horizon(now);
-        }
         let mut due = Vec::new();
         while state.deadlines.first().is_some_and(|(deadline, _)| *deadline <= now)
             && let Some((_, ticket)) = state.deadlines.pop_first()
@@ -168,7 +134,7 @@ impl Backlog {
     pub(crate) fn timeout(&self) -> Option<Instant> {
         let mut state = self.lock();
         let deadline = state.deadlines.first().map(|(deadline, _)| *deadline);
-        state.armed = deadline.into_iter().chain(state.upkeep()).min();
+        state.armed = deadline.into_iter().chain(state.admission.poll_timeout()).min();
         state.armed
     }
 

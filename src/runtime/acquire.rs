@@ -10,7 +10,7 @@ use super::places::SharedPlaces;
 use super::running::Running;
 use super::shared::Shared;
 use crate::metrics;
-use crate::protocol::request::{Entry, Outcome, Spec};
+use crate::protocol::request::{AdmissionState, Outcome, Spec};
 use crate::protocol::time::Instant;
 
 /// Acquires the leases of a request whose wait began at `started`.
@@ -21,13 +21,13 @@ use crate::protocol::time::Instant;
 pub(crate) fn acquire(
     shared: &Arc<Shared>,
     places: &SharedPlaces,
-    entry: Entry,
+    admission: AdmissionState,
     spec: Spec,
     metadata: Option<&str>,
     metrics_kind: metrics::Kind,
     started: Instant,
 ) -> impl Future<Output = Result<Leases, NotAcquired>> {
-    let mut running = Running::start(shared, entry, spec, metrics_kind, started);
+    let mut running = Running::start(shared, admission, spec, metrics_kind, started);
     async move {
         // Without a connected node a request fails immediately. Yield, so that a retry loop cannot starve the tasks
         // that reconnect.

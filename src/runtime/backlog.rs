@@ -12,16 +12,17 @@ use tokio_util::sync::CancellationToken;
 use super::shared::Shared;
 use crate::clock::Clock;
 use crate::protocol::admission::Ticket;
-use crate::protocol::request::{Entry, Spec};
+use crate::protocol::request::{AdmissionState, Spec};
 use crate::protocol::time::Instant;
 use crate::registry::Backlog;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Asks for the first pass of a request whose wait began at `started`.
-pub(crate) fn enter(shared: &Shared, spec: &Spec, started: Instant) -> Entry {
+pub(crate) fn enter(shared: &Shared, spec: &Spec, started: Instant) -> AdmissionState {
     let now = shared.clock.now();
-    shared.backlog.change(None, |admission| Entry::new(spec, started, admission, now))
+    let wait_end = spec.wait.deadline(started);
+    shared.backlog.change(None, |admission| AdmissionState::enter(spec, wait_end, false, admission, now))
 }
 
 /// A ticket that no request has yet. Dropping this gives it up.

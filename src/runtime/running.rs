@@ -6,7 +6,7 @@ use super::host::RequestHost;
 use super::shared::Shared;
 use super::timer::Timer;
 use crate::metrics;
-use crate::protocol::request::{Entry, Request, Spec};
+use crate::protocol::request::{AdmissionState, Request, Spec};
 use crate::protocol::time::Instant;
 
 /// A request that is abandoned when it is dropped. It holds no timer, so any caller's task can drive it.
@@ -18,13 +18,13 @@ pub(super) struct Running {
 impl Running {
     pub(super) fn start(
         shared: &Arc<Shared>,
-        entry: Entry,
+        admission: AdmissionState,
         spec: Spec,
         metrics_kind: metrics::Kind,
         started: Instant,
     ) -> Box<Self> {
         let mut host = RequestHost::new(shared, metrics_kind);
-        Box::new(Self { request: Request::start_with(entry, spec, started, &mut host), host })
+        Box::new(Self { request: Request::start_with(admission, spec, started, &mut host), host })
     }
 
     /// Repeats the checks of a grant, for a request that may have won some time ago.

@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use self::limit::{Ended, Limit};
 pub use self::limit::{MAX_ATTEMPTS, MIN_ATTEMPTS};
+pub use self::tickets::Ticket;
 use self::tickets::{Entry, State, Tickets};
-pub use self::tickets::{IDLE_CAPACITY, Ticket};
 use crate::protocol::delay::{Delay, SLOW_MARGIN};
 use crate::protocol::time::Instant;
 
@@ -156,7 +156,7 @@ impl Admission {
 
     /// Gives up a ticket, and its pass if that has come.
     pub fn leave(&mut self, ticket: Ticket, now: Instant) {
-        if let Some(State::Admitted(pass)) = self.tickets.remove(ticket) {
+        if let Some(Entry { state: State::Admitted(pass), .. }) = self.tickets.remove(ticket) {
             self.free(pass);
             self.handle_timeout(now);
         }
@@ -188,7 +188,7 @@ impl Admission {
         }
         if matches!(used, Use::Served | Use::Recovered) {
             while let Some(retry) = self.tickets.oldest_deferred() {
-                self.tickets.set_state(retry.ticket, State::Waiting { since: now });
+                self.tickets.set_state(retry, State::Waiting { since: now });
             }
         }
         self.handle_timeout(now);
@@ -209,7 +209,7 @@ impl Admission {
                 && let Some(retry) = self.tickets.oldest_deferred()
             {
                 self.retries_left -= 1;
-                self.tickets.set_state(retry.ticket, State::Waiting { since: now });
+                self.tickets.set_state(retry, State::Waiting { since: now });
             }
         }
         while let Some(&(until, pass)) = self.unanswered.front()

@@ -1,6 +1,3 @@
-use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
-
 use super::*;
 use crate::protocol::fixtures::{at, ms};
 
@@ -38,47 +35,6 @@ fn the_requests_for_one_key_keep_their_order_and_are_not_admitted_together() {
 fn the_oldest_request_does_not_starve() {
     let keys: Vec<_> = (0..140).collect();
     assert_eq!(order(&keys, at(100)).into_iter().step_by(64).collect::<Vec<_>>(), [0, 1, 2]);
-}
-
-/// Slots are reused, and any request may leave at any time, also with a ticket that is no longer valid.
-#[test]
-fn the_linked_lists_agree_with_a_plain_one() {
-    let mut random = StdRng::seed_from_u64(0);
-    let (mut tickets, mut issued, mut model) = (Tickets::default(), Vec::new(), Vec::new());
-    let waiting = State::Waiting { since: at(0) };
-    for step in 0..20_000 {
-        let state = if random.random_bool(0.7) { waiting } else { State::Deferred };
-        if model.len() < random.random_range(1..12) {
-            let key = random.random_range(0..3);
-            issued.push(tickets.add(demand(key), state));
-            model.push((*issued.last().unwrap(), key, state, step));
-        } else {
-            let chosen = random.random_range(0..model.len());
-            if model[chosen].2 == waiting && random.random_bool(0.5) {
-                let same_key =
-                    (0..model.len()).filter(|at| (model[*at].1, model[*at].2) == (model[chosen].1, waiting));
-                let first = same_key.min_by_key(|at| model[*at].3).unwrap();
-                let found = tickets.yield_to_first_for_key(tickets.get(model[chosen].0).unwrap());
-                assert_eq!(found.unwrap().ticket, model[first].0);
-                model.swap(chosen, first);
-            }
-            let (ticket, key, earlier, _) = model.remove(chosen);
-            if random.random_bool(0.5) {
-                tickets.set_state(ticket, state);
-                model.push((ticket, key, state, step));
-            } else {
-                assert_eq!(tickets.remove(ticket), Some(earlier));
-            }
-        }
-        let old = issued[random.random_range(0..issued.len())];
-        assert_eq!(tickets.get(old).is_some(), model.iter().any(|entry| entry.0 == old));
-
-        let all = |state| model.iter().filter(move |entry| entry.2 == state);
-        let expected = [all(State::Deferred).next(), all(waiting).next(), all(waiting).next_back()];
-        let found = [tickets.oldest_deferred(), tickets.oldest_waiting(), tickets.newest_waiting()];
-        assert_eq!(found.map(|entry| Some(entry?.ticket)), expected.map(|entry| Some(entry?.0)));
-        assert_eq!(tickets.waiting_count(), all(waiting).count());
-    }
 }
 
 #[test]

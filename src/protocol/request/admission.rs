@@ -15,8 +15,9 @@ use crate::protocol::wait_strategy::{End, Failed};
 /// With its records, which need no pass, a job costs the nodes about as much as this many attempts.
 const JOB_COST: u32 = 6;
 
+/// Whether a request has a pass or waits for one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum AdmissionState {
+pub enum AdmissionState {
     None,
     /// The request is in the backlog, at most until this time.
     Waiting {
@@ -29,40 +30,29 @@ pub(super) enum AdmissionState {
     },
 }
 
-/// The result of asking for a pass.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Entry {
-    Admitted(Pass),
-    /// The request is in the backlog, at most until this time.
-    Waiting {
-        ticket: Ticket,
-        until: Instant,
-    },
-}
-
-impl Entry {
-    /// Asks for the first pass of a request whose wait began at `started`.
-    pub fn new(spec: &Spec, started: Instant, admission: &mut Admission, now: Instant) -> Self {
-        match admission.enter(demand(spec), now) {
-            Ok(pass) => Self::Admitted(pass),
-            Err(ticket) => Self::waiting(ticket, spec, started, spec.wait.deadline(started), now),
-        }
-    }
-
-    fn waiting(ticket: Ticket, spec: &Spec, started: Instant, wait_end: Instant, now: Instant) -> Self {
+impl AdmissionState {
+    /// Asks for a pass for a request whose wait ends at `wait_end`. See [`Demand::follows_outage`].
+    pub fn enter(
+        spec: &Spec,
+        wait_end: Instant,
+        follows_outage: bool,
+        admission: &mut Admission,
+        now: Instant,
+    ) -> Self {
+        let key = spec.target.role(0).queue().quick_hash();
+        let attempts = if spec.is_job { JOB_COST } else { spec.target.leases() as u32 };
         // A single attempt has no wait of its own, and may take as long as it would wait for the nodes.
-        let is_single = spec.wait.deadline(started) <= started;
-        Self::Waiting {
-            ticket,
-            until: if is_single { now.after(spec.params.timeouts.longest()) } else { wait_end },
+        let is_single = spec.wait.deadline(now) <= now;
+        let until = if is_single { now.after(spec.params.timeouts.longest()) } else { wait_end };
+        match admission.enter(Demand { key, attempts, follows_outage }, now) {
+            Ok(pass) => Self::held(pass, follows_outage),
+            Err(ticket) => Self::Waiting { ticket, until },
         }
     }
-}
 
-fn demand(spec: &Spec) -> Demand {
-    let key = spec.target.role(0).queue().quick_hash();
-    let attempts = if spec.is_job { JOB_COST } else { spec.target.leases() as u32 };
-    Demand { key, attempts, follows_outage: false }
+    fn held(pass: Pass, follows_outage: bool) -> Self {
+        Self::Held { pass, used: if follows_outage { Use::Recovered } else { Use::Other } }
+    }
 }
 
 impl Request {
@@ -75,7 +65,7 @@ impl Request {
     pub fn handle_admitted(&mut self, host: &mut impl Host) {
         let Some(ticket) = self.ticket() else { return };
         if let Some(pass) = host.admission(|admission| admission.take(ticket)) {
-            self.hold_pass(pass);
+            self.admission = AdmissionState::held(pass, self.follows_outage());
             self.handle_due_parts(host);
         }
     }
@@ -83,26 +73,11 @@ impl Request {
     /// Takes a pass for a retry, or enters the backlog. Returns whether the request has a pass.
     pub(super) fn request_admission(&mut self, host: &mut impl Host) -> bool {
         let now = host.now();
-        let demand = Demand { follows_outage: self.follows_outage(), ..demand(&self.spec) };
-        self.set_entry(match host.admission(|admission| admission.enter(demand, now)) {
-            Ok(pass) => Entry::Admitted(pass),
-            Err(ticket) => Entry::waiting(ticket, &self.spec, self.started, self.wait_end(), now),
+        let follows_outage = self.follows_outage();
+        self.admission = host.admission(|admission| {
+            AdmissionState::enter(&self.spec, self.wait_end(), follows_outage, admission, now)
         });
         self.ticket().is_none()
-    }
-
-    pub(super) fn set_entry(&mut self, entry: Entry) {
-        match entry {
-            Entry::Admitted(pass) => self.hold_pass(pass),
-            Entry::Waiting { ticket, until } => self.admission = AdmissionState::Waiting { ticket, until },
-        }
-    }
-
-    fn hold_pass(&mut self, pass: Pass) {
-        self.admission = AdmissionState::Held {
-            pass,
-            used: if self.follows_outage() { Use::Recovered } else { Use::Other },
-        };
     }
 
     fn follows_outage(&self) -> bool {
@@ -114,7 +89,7 @@ impl Request {
     /// goes on.
     pub(super) fn leave_backlog(&mut self, ticket: Ticket, host: &mut impl Host) -> bool {
         if let Some(pass) = host.admission(|admission| admission.take(ticket)) {
-            self.hold_pass(pass);
+            self.admission = AdmissionState::held(pass, self.follows_outage());
             return true;
         }
         self.give_up_admission(host);

@@ -23,8 +23,7 @@ mod split_vote;
 #[cfg(test)]
 mod tests;
 
-use self::admission::AdmissionState;
-pub use self::admission::Entry;
+pub use self::admission::AdmissionState;
 use self::contender::{Contender, Start};
 pub use self::host::{Host, NodeStates, Observation};
 pub use self::retries::{Retries, Retry};
@@ -113,26 +112,19 @@ impl Request {
     /// Starts a request whose wait began at `started`.
     pub fn start(spec: Spec, started: Instant, host: &mut impl Host) -> Self {
         let now = host.now();
-        let entry = host.admission(|admission| Entry::new(&spec, started, admission, now));
-        Self::start_with(entry, spec, started, host)
+        let wait_end = spec.wait.deadline(started);
+        let admission =
+            host.admission(|admission| AdmissionState::enter(&spec, wait_end, false, admission, now));
+        Self::start_with(admission, spec, started, host)
     }
 
     /// The same, for a request that has asked for admission already. One in the backlog does nothing until it is admitted or
     /// its time is up, so a client may put this call off until then.
-    pub fn start_with(entry: Entry, spec: Spec, started: Instant, host: &mut impl Host) -> Self {
+    pub fn start_with(admission: AdmissionState, spec: Spec, started: Instant, host: &mut impl Host) -> Self {
         let keys = spec.target.leases();
         let parts = Vec::with_capacity(keys);
         let budget = ATTEMPTS_PER_KEY * keys;
-        let mut request = Self {
-            spec,
-            started,
-            parts,
-            held: 0,
-            budget,
-            phase: Phase::Acquiring,
-            admission: AdmissionState::None,
-        };
-        request.set_entry(entry);
+        let mut request = Self { spec, started, parts, held: 0, budget, phase: Phase::Acquiring, admission };
         request.advance(host);
         request
     }
