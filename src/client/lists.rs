@@ -9,7 +9,6 @@ use crate::node::Address;
 use crate::node::topology::Topology;
 use crate::protocol::message::has_tag;
 use crate::protocol::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
-use crate::protocol::small::sort_few_by;
 use crate::protocol::wait_queue::rank::NodeName;
 
 /// The distinct nodes of all lists, and the quorum over them.
@@ -36,7 +35,7 @@ impl Lists {
                 .filter_map(|node| self.addresses.get(node.index()))
                 .map(|address| address.name().to_ascii_lowercase())
                 .collect();
-            sort_few_by(&mut names, Ord::cmp);
+            names.sort();
             short(names.join(" ").as_bytes())
         };
         let lists = self.quorum.lists().map(name).collect::<Vec<_>>().join("+");

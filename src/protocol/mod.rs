@@ -30,7 +30,6 @@ pub mod request;
 pub mod restart;
 pub mod round;
 pub mod set_batching;
-pub(crate) mod small;
 pub mod time;
 pub mod timeout;
 pub mod validity;

@@ -6,8 +6,6 @@
 use std::fmt;
 use std::ops::{BitAnd, BitOr, Sub};
 
-use crate::protocol::small::sort_few_by;
-
 /// The most nodes of a client, so that a [`NodeSet`] fits a machine word. This is far above any sensible use.
 pub const MAX_NODES: usize = 64;
 
@@ -198,7 +196,7 @@ impl Quorum {
         mut nodes: NodeSet,
         moments: &mut [(T, NodeId)],
     ) -> Option<T> {
-        sort_few_by(moments, Ord::cmp);
+        moments.sort();
         let moment = moments.iter().copied().find(|(_, node)| {
             nodes.insert(*node);
             self.is_reached_by(nodes)

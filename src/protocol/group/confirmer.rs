@@ -8,7 +8,6 @@ use super::term::{Counters, Reading, Term, Verified};
 use super::{CONFIRMATION_VALIDITY, Confirmation, predecessor_wait};
 use crate::protocol::quorum::Quorum;
 use crate::protocol::restart::{Id, RestartDelay};
-use crate::protocol::small::sort_few_by;
 use crate::protocol::validity::Drift;
 
 /// How often one confirmation repeats a round trip because too few replicas acknowledged. A replica that has just loaded
@@ -181,7 +180,7 @@ impl Confirmer {
     /// replica that has the primary's replication ID.
     pub fn handle_uptimes(&mut self, mut uptimes: Vec<Duration>) {
         if let Step::Verify { uptime, .. } = &mut self.step {
-            sort_few_by(&mut uptimes, Ord::cmp);
+            uptimes.sort();
             *uptime = uptimes.iter().rev().nth(self.confirm.saturating_sub(1) as usize).copied();
         }
     }

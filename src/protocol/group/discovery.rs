@@ -5,8 +5,6 @@
 
 use std::time::Duration;
 
-use crate::protocol::small::sort_few_by;
-
 /// One seed's reply. `P` identifies a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vote<P> {
@@ -128,7 +126,7 @@ fn rank<'a, P: PartialEq>(votes: impl Iterator<Item = &'a Vote<P>>) -> Vec<Candi
             None => ranking.push(Candidate { primary: &vote.primary, votes: 1, epoch: vote.epoch }),
         }
     }
-    sort_few_by(&mut ranking, |a, b| (b.votes, b.epoch).cmp(&(a.votes, a.epoch)));
+    ranking.sort_by(|a, b| (b.votes, b.epoch).cmp(&(a.votes, a.epoch)));
     ranking
 }
 

@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use crate::protocol::restart::Id;
-use crate::protocol::small::sort_few_by;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Drift;
 
@@ -146,7 +145,7 @@ impl Reading {
     fn newest_link_after(&self, spare: u64) -> Option<Link> {
         let mut links = self.links.clone()?;
         links.retain(|link| !link.is_syncing);
-        sort_few_by(&mut links, |a, b| b.id.cmp(&a.id));
+        links.sort_by(|a, b| b.id.cmp(&a.id));
         links.into_iter().nth(spare as usize)
     }
 

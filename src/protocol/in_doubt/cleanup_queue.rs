@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::protocol::message::{ConnectionId, NotSent, Operation, Reply};
 use crate::protocol::quorum::NodeId;
-use crate::protocol::small::SmallMap;
 use crate::protocol::time::Instant;
 
 use super::Cleanup;
@@ -65,7 +64,7 @@ pub struct CleanupCounts {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct CleanupQueue {
     cleanups: BTreeMap<CleanupId, OpenCleanup>,
-    nodes: SmallMap<NodeId, NodeCleanups>,
+    nodes: BTreeMap<NodeId, NodeCleanups>,
     next: u64,
     settled: Settled,
 }
@@ -117,7 +116,7 @@ impl CleanupQueue {
         let mut cleanup = cleanup.taken_on(now);
         let id = CleanupId(self.next);
         self.next += 1;
-        let node = self.nodes.get_or_insert_with(cleanup.node, Default::default);
+        let node = self.nodes.entry(cleanup.node).or_default();
         let (before, since) = node.forgotten;
         cleanup.handle_connections_closed(before, since);
         node.gone.into_iter().for_each(|since| cleanup.handle_gone(since));
@@ -210,7 +209,7 @@ impl CleanupQueue {
     /// Handles the news that the server has closed this client's connections older than `before`. No write on them can
     /// arrive any more, so one more reply can complete each of the node's cleanups. They all become due at once.
     pub fn handle_connections_closed(&mut self, node: NodeId, before: ConnectionId, now: Instant) {
-        self.nodes.get_or_insert_with(node, Default::default).forgotten = (before, now);
+        self.nodes.entry(node).or_default().forgotten = (before, now);
         self.change_all(node, |entry| match entry.due {
             Some(_) => entry.cleanup.handle_connections_closed(before, now),
             // The server may have executed the attempt in flight before the last writes of the closed connections. So
@@ -223,7 +222,7 @@ impl CleanupQueue {
     /// Records that nothing listens at the node's address. The old server process is gone, so it can no longer execute
     /// any pending write.
     pub fn handle_gone(&mut self, node: NodeId, now: Instant) {
-        let since = *self.nodes.get_or_insert_with(node, Default::default).gone.get_or_insert(now);
+        let since = *self.nodes.entry(node).or_default().gone.get_or_insert(now);
         if since == now {
             self.change_all(node, |entry| entry.cleanup.handle_gone(now));
         }

@@ -21,7 +21,6 @@ use crate::protocol::message::{self, ClientId, Key, Operation, Owner};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::{NodeId, NodeSet};
-use crate::protocol::small::SmallMap;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::pacer::{EnqueuePacer, MAX_BURST, QueueRequest};
@@ -95,9 +94,9 @@ pub struct Cohorts {
     /// The non-empty cohorts, ordered so that the same events produce the same signals.
     cohorts: BTreeMap<CohortName, Cohort>,
     /// For each node on which this client has had a waiter: the rate limiter for entering that node's queues.
-    pacers: SmallMap<NodeId, EnqueuePacer>,
+    pacers: BTreeMap<NodeId, EnqueuePacer>,
     burst: u32,
-    clocks: SmallMap<NodeId, NodeClock>,
+    clocks: BTreeMap<NodeId, NodeClock>,
     /// No cohort's leader can be overdue before this time. It is a lower bound, so that the timer need not be
     /// recomputed on every poll.
     overdue_from: Instant,
@@ -105,7 +104,7 @@ pub struct Cohorts {
     retired: Retired,
     /// For each node: the start of the current one-second window of the wake-up rate limit, and the number of wake-ups
     /// accepted in that window.
-    wake_up_windows: SmallMap<NodeId, (Instant, u32)>,
+    wake_up_windows: BTreeMap<NodeId, (Instant, u32)>,
     dropped: u64,
     slowest_poll: Duration,
 }
@@ -142,7 +141,7 @@ struct Retired {
 struct Former {
     key: Key,
     /// For each node: when the client last passed on a reservation that the node had made for this owner.
-    passed_on: SmallMap<NodeId, Instant>,
+    passed_on: BTreeMap<NodeId, Instant>,
     /// See [`OwnerState::woken_early`].
     woken_early: bool,
     /// Whether the owner's lease ended without a release, as in a transfer. Its key is then still in use and must not
@@ -158,7 +157,7 @@ impl Retired {
         {
             self.owners.remove(&earliest);
         }
-        let former = Former { key, passed_on: SmallMap::default(), woken_early, keeps_key: false };
+        let former = Former { key, passed_on: BTreeMap::new(), woken_early, keeps_key: false };
         if self.owners.insert(owner, former).is_none() {
             self.ends.push_back((now.after(QUEUE_TTL), owner));
         }
@@ -237,13 +236,13 @@ impl Cohorts {
             client,
             owners,
             cohorts,
-            pacers: SmallMap::default(),
+            pacers: BTreeMap::new(),
             burst: MAX_BURST,
-            clocks: SmallMap::default(),
+            clocks: BTreeMap::new(),
             overdue_from: Instant::FAR_FUTURE,
             signals,
             retired: Retired::default(),
-            wake_up_windows: SmallMap::default(),
+            wake_up_windows: BTreeMap::new(),
             dropped: 0,
             slowest_poll: Duration::ZERO,
         }
@@ -256,7 +255,7 @@ impl Cohorts {
 
     fn pacer(&mut self, node: NodeId) -> &mut EnqueuePacer {
         let burst = self.burst;
-        self.pacers.get_or_insert_with(node, || EnqueuePacer::new(burst))
+        self.pacers.entry(node).or_insert_with(|| EnqueuePacer::new(burst))
     }
 
     /// Registers `owner` for wake-ups on `key`. Call it before the owner's first command is sent.
@@ -296,7 +295,7 @@ impl Cohorts {
     /// per node. Rejected ones are dropped and [counted](Cohorts::dropped).
     #[must_use = "this cleanup passes the reservation on"]
     pub fn handle_wake_up(&mut self, node: NodeId, owner: Owner, key: Key, now: Instant) -> Option<Cleanup> {
-        let (since, count) = self.wake_up_windows.get_or_insert_with(node, || (now, 0));
+        let (since, count) = self.wake_up_windows.entry(node).or_insert((now, 0));
         if now.since(*since) >= Duration::from_secs(1) {
             *since = now;
             *count = 0;
@@ -309,7 +308,7 @@ impl Cohorts {
             self.dropped += 1;
             return None;
         }
-        let count = &mut self.wake_up_windows.get_or_insert_with(node, Default::default).1;
+        let count = &mut self.wake_up_windows.entry(node).or_default().1;
         if let Some(state) = self.owners.get_mut(&owner)
             && let Some(awaited) = &state.listens
         {
@@ -448,7 +447,7 @@ impl Cohorts {
     /// Whether a node's clock has stopped, judging by the `time` in its reply to a poll sent at `asked`. Reservations
     /// never expire on such a node, so a hung client would block the queue.
     fn is_clock_stopped(&mut self, node: NodeId, time: u64, asked: Instant, now: Instant) -> bool {
-        let clock = self.clocks.get_or_insert_with(node, || NodeClock { time, read: now, is_stopped: false });
+        let clock = self.clocks.entry(node).or_insert(NodeClock { time, read: now, is_stopped: false });
         // Measure only up to the time at which the poll was sent. Measuring to the reply would make the node's clock
         // seem slow whenever the client reads a reply late.
         let passed = asked.since(clock.read);
@@ -484,7 +483,7 @@ impl Cohorts {
         let members = self.cohorts.get(name).into_iter().flat_map(|cohort| &cohort.members);
         let burst = self.burst;
         let (node, request) = request;
-        let pacer = self.pacers.get_or_insert_with(node, || EnqueuePacer::new(burst));
+        let pacer = self.pacers.entry(node).or_insert_with(|| EnqueuePacer::new(burst));
         for (_, owner) in members.filter(|(_, owner)| Some(*owner) != but) {
             pacer.push(&name.1, *owner, request);
         }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::protocol::message::ClientId;
 use crate::protocol::quorum::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
-use crate::protocol::small::sort_few_by;
 use crate::protocol::validity::Ttl;
 
 /// The TTL of the queue's keys, renewed by each poll.
@@ -87,7 +86,7 @@ pub fn rank(key: &[u8], names: &[Option<NodeName>], quorum: Quorum) -> Ranks {
             }
         }
         // Break ties by the configured order, which clients most likely share.
-        sort_few_by(&mut ranked[..known], |a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
+        ranked[..known].sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
         if let Some((_, best)) = ranked[..known].first() {
             ranks.best.insert(NodeId::new(*best));
         }

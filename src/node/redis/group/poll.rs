@@ -10,7 +10,6 @@ use crate::node::redis::connect::dns::Resolver;
 use crate::node::redis::failure::Failed;
 use crate::node::redis::sanitize::shown;
 use crate::node::topology::{Endpoint, MAX_SEEDS};
-use crate::protocol::small::sort_few_by;
 
 /// A seed's host and port before DNS resolution. Its lookup may continue after the poll ends.
 #[derive(Debug)]
@@ -68,7 +67,7 @@ impl<'a> Poll<'a> {
     /// and is logged once.
     pub(super) fn finish(self) -> Vec<Seed> {
         let mut seeds: Vec<_> = self.seeds.into_iter().flatten().collect();
-        sort_few_by(&mut seeds, |a, b| a.server.to_string().cmp(&b.server.to_string()));
+        seeds.sort_by(|a, b| a.server.to_string().cmp(&b.server.to_string()));
         seeds
     }
 
@@ -118,7 +117,7 @@ async fn resolve(name: &mut Name, asker: Asker<'_>) -> Result<Vec<Server>, Faile
         Err(_) => return Err(Failed::away(format!("the name was not resolved within {:?}", asker.timeout))),
     };
     // Name servers rotate their records, and all clients should ask the same seeds.
-    sort_few_by(&mut addresses, Ord::cmp);
+    addresses.sort();
     addresses.dedup();
     addresses.truncate(MAX_SEEDS);
     Ok(Server::behind(&name.endpoint, addresses))

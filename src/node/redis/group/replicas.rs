@@ -2,6 +2,7 @@
 //!
 //! Missing evidence is safe: the term is then assumed to have begun later.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -19,7 +20,6 @@ use crate::node::redis::settings::Settings;
 use crate::node::topology::Endpoint;
 use crate::protocol::group::{ACK_TIMEOUT, Link};
 use crate::protocol::restart::{Role, UPTIME_ROUNDING};
-use crate::protocol::small::SmallMap;
 
 pub(super) fn list() -> Cmd {
     command!("CLIENT", "LIST", "TYPE", "replica")
@@ -72,7 +72,7 @@ pub(super) async fn uptimes(
     let queries = servers.map(|server| tokio::time::timeout(limit, info(asker, server)));
     let replies = join_all(queries).await.into_iter().flatten().flatten();
     // Deduplicate by run ID, because two addresses may lead to one server.
-    let mut by_server = SmallMap::default();
+    let mut by_server = BTreeMap::new();
     for info in replies {
         if info.role == Some(Role::Replica)
             && info.replication.as_deref() == Some(history)

@@ -5,6 +5,7 @@
 //! missing, a record counts only if a majority still follows the primary after a *settling time*. A failover would have
 //! taken that majority away by then.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,6 @@ use super::{Call, Context, is_recorded};
 use crate::protocol::message::{Auxiliary, Data, Key, Reply};
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::quorum::{NodeId, NodeSet};
-use crate::protocol::small::SmallMap;
 use crate::protocol::time::Instant;
 
 /// How long a majority must keep following the primary if one replica is missing. Sentinel reconfigures the next
@@ -90,7 +90,7 @@ pub(super) struct Replication {
     /// The replicated groups whose replicas are not yet known to have the value.
     pending: NodeSet,
     /// For each group with a missing replica: since when a majority of the group has had the value.
-    settling_since: SmallMap<usize, Instant>,
+    settling_since: BTreeMap<usize, Instant>,
     /// Each node's latest reply. A grant means that the value would survive a failover of that node.
     pub(super) replies: Vec<Reply>,
 }
@@ -104,7 +104,7 @@ impl Replication {
             key: key.clone(),
             value: value.into(),
             pending: context.groups,
-            settling_since: SmallMap::default(),
+            settling_since: BTreeMap::new(),
             replies: replies.to_vec(),
         })
     }
