@@ -93,13 +93,9 @@ pub(super) async fn connected(shared: &Shared, limit: Duration) -> Result<(), Bu
 
 /// Waits for every node's first connection attempt, but not beyond `until`.
 async fn all_first_attempts(shared: &Shared, until: Instant) {
-    // The result of `wait_for` holds a lock and is not `Send`, so it is dropped inside the block.
-    let attempts = shared.nodes.iter().map(Node::state).map(|mut state| async move {
-        let _ = state.wait_for(|state| *state != State::Connecting).await;
-    });
     tokio::select! {
         biased;
-        _ = futures::future::join_all(attempts) => {}
+        () = shared.first_connections() => {}
         () = shared.clock.sleep_until(until) => {}
     }
 }

@@ -22,6 +22,7 @@ pub(crate) struct Backlog {
 struct State {
     admission: Admission,
     sleepers: BTreeMap<Ticket, Sleeper>,
+    /// The sleepers share one timer. With one each, an overloaded client serves markedly less.
     deadlines: BTreeSet<(Instant, Ticket)>,
     /// The deadlines up to this one have passed.
     passed: Instant,
@@ -67,14 +68,8 @@ impl Backlog {
     pub(crate) fn change<T>(&self, leaving: Option<Ticket>, change: impl FnOnce(&mut Admission) -> T) -> T {
         let mut state = self.lock();
         let own_waker = leaving.and_then(|ticket| state.take_waker(ticket));
-        let backlog = state.admission.backlog();
+        let earlier_backlog = state.admission.backlog();
         let result = change(&mut state.admission);
-        self.publish(state, backlog);
-        drop(own_waker);
-        result
-    }
-
-    fn publish(&self, mut state: MutexGuard<'_, State>, earlier_backlog: usize) {
         let mut admitted = SmallVec::<[Waker; 2]>::new();
         while let Some(ticket) = state.admission.poll_admitted() {
             admitted.extend(state.take_waker(ticket));
@@ -89,6 +84,8 @@ impl Backlog {
             metrics::backlog(earlier_backlog, backlog);
         }
         admitted.into_iter().for_each(Waker::wake);
+        drop(own_waker);
+        result
     }
 
     /// Ready once the ticket's pass has come, or its deadline has [passed](Backlog::pass_deadlines).

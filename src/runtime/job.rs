@@ -7,7 +7,6 @@ use futures::future::join_all;
 use super::broadcast::Broadcast;
 use super::query::{admitted_by, unasked};
 use super::shared::Shared;
-use crate::node::State;
 use crate::protocol::message::Reply;
 use crate::protocol::primitives::once::{Batch, Context, Job, Step, Until, is_recorded};
 use crate::protocol::quorum::NodeId;
@@ -37,7 +36,7 @@ pub(crate) fn has_volatile_records(shared: &Shared) -> bool {
 /// Carries out [`Step::Connect`], and the read that may save the job its lock. The job does without that read if it gets
 /// no admission by `deadline`, or the client is overloaded with attempts.
 pub(crate) async fn begin(shared: &Shared, job: &mut Job, deadline: Instant) -> Step {
-    first_connections(shared).await;
+    shared.stop_waiting.run_until_cancelled(shared.first_connections()).await;
     let step = job.handle_connected(context(shared, Duration::ZERO));
     let Step::Send(batch) = step else { return step };
     let calls = batch.calls.len();
@@ -49,14 +48,6 @@ pub(crate) async fn begin(shared: &Shared, job: &mut Job, deadline: Instant) -> 
     };
     let replies = read.unwrap_or_else(|unasked| vec![unasked; calls]);
     job.handle_replies(&replies, context(shared, Duration::ZERO))
-}
-
-/// Waits until each node's first connection attempt has ended. Each attempt has its own timeout.
-async fn first_connections(shared: &Shared) {
-    let attempts = shared.nodes.iter().map(async |node| {
-        let _ = node.state().wait_for(|state| *state != State::Connecting).await;
-    });
-    shared.stop_waiting.run_until_cancelled(join_all(attempts)).await;
 }
 
 /// Sends a batch, and returns the replies to each of its calls.

@@ -3,15 +3,11 @@
 //! leader can be replaced and no paced request is pending.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::clock::Clock;
 use crate::registry::Wakeups;
-
-/// The longest time between two checks of the cohorts while a timeout is pending.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs until the client shuts down. `_alive` is dropped with this task, which tells the waiters that the task has
 /// ended.
@@ -22,17 +18,12 @@ pub(crate) async fn run(wakeups: Arc<Wakeups>, clock: Clock, shutdown: Cancellat
                 wakeups.notified().await;
                 continue;
             };
-            let now = clock.now();
             tokio::select! {
                 biased;
-                () = clock.doze_until(due.max(now).min(now.after(CHECK_INTERVAL))) => wakeups.handle_timeout(),
+                () = clock.sleep_until(due) => wakeups.handle_timeout(),
                 () = wakeups.notified() => {}
             }
         }
     };
-    tokio::select! {
-        biased;
-        () = shutdown.cancelled() => {}
-        () = watch => {}
-    }
+    shutdown.run_until_cancelled(watch).await;
 }

@@ -54,11 +54,11 @@ pub(crate) async fn admitted_eventually<F: Future>(
 
 /// A client that stops ends all waits without a pass. The query itself then finds out whether the nodes still reply.
 async fn run<F: Future>(shared: &Shared, pass: Option<Pass>, query: impl FnOnce() -> F) -> F::Output {
-    let mut held = pass.map(|pass| HeldPass { shared, pass, is_finished: false });
+    let mut held = pass.map(|pass| HeldPass { shared, pass, used: Use::Wasted });
     // Boxed, so that a call in the backlog needs no room for it.
     let output = Box::pin(query()).await;
     if let Some(held) = &mut held {
-        held.is_finished = true;
+        held.used = Use::Served;
     }
     output
 }
@@ -81,14 +81,15 @@ async fn wait_for_pass(shared: &Shared, attempts: u32, until: Instant) -> Option
 struct HeldPass<'a> {
     shared: &'a Shared,
     pass: Pass,
-    is_finished: bool,
+    used: Use,
 }
 
 impl Drop for HeldPass<'_> {
     fn drop(&mut self) {
         let delay = self.shared.quorum_delay();
-        let used = if self.is_finished { Use::Served } else { Use::Wasted };
         let now = self.shared.clock.now();
-        self.shared.query_backlog.change(None, |admission| admission.finish(self.pass, used, delay, now));
+        self.shared
+            .query_backlog
+            .change(None, |admission| admission.finish(self.pass, self.used, delay, now));
     }
 }

@@ -24,7 +24,7 @@ impl Running {
         started: Instant,
     ) -> Box<Self> {
         let mut host = RequestHost::new(shared, metrics_kind);
-        Box::new(Self { request: Request::start_with(admission, spec, started, &mut host), host })
+        Box::new(Self { request: Request::start(admission, spec, started, &mut host), host })
     }
 
     /// Repeats the checks of a grant, for a request that may have won some time ago.

@@ -102,6 +102,13 @@ impl Shared {
         self.shutdown.is_cancelled() || self.has_ended()
     }
 
+    /// Waits until each node's first connection attempt has ended. Each attempt has its own timeout.
+    pub(crate) async fn first_connections(&self) {
+        for node in self.nodes.iter() {
+            let _ = node.state().wait_for(|state| *state != State::Connecting).await;
+        }
+    }
+
     /// The round-trip estimate of the slowest node that takes requests.
     pub(crate) fn slowest(&self) -> RoundTrip {
         let usable = self.quorum.all().filter(|node| self.is_usable(*node));

@@ -126,7 +126,7 @@ fn rank<'a, P: PartialEq>(votes: impl Iterator<Item = &'a Vote<P>>) -> Vec<Candi
             None => ranking.push(Candidate { primary: &vote.primary, votes: 1, epoch: vote.epoch }),
         }
     }
-    ranking.sort_by(|a, b| (b.votes, b.epoch).cmp(&(a.votes, a.epoch)));
+    ranking.sort_by_key(|it| std::cmp::Reverse((it.votes, it.epoch)));
     ranking
 }
 

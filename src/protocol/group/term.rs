@@ -145,7 +145,7 @@ impl Reading {
     fn newest_link_after(&self, spare: u64) -> Option<Link> {
         let mut links = self.links.clone()?;
         links.retain(|link| !link.is_syncing);
-        links.sort_by(|a, b| b.id.cmp(&a.id));
+        links.sort_by_key(|link| std::cmp::Reverse(link.id));
         links.into_iter().nth(spare as usize)
     }
 

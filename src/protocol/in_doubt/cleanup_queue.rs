@@ -286,11 +286,6 @@ impl CleanupQueue {
         self.nodes.get(&node).map_or(0, |node| node.ends.len())
     }
 
-    /// Counts of finished cleanups, by outcome.
-    pub fn settled(&self) -> Settled {
-        self.settled
-    }
-
     pub fn balance(&self) -> CleanupCounts {
         let with_cleanups = self.nodes.values().filter(|node| !node.ends.is_empty());
         let give_up_at = |node: &NodeCleanups| node.last_activity.after(node.longest_key_lifetime);

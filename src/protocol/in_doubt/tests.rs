@@ -165,7 +165,7 @@ fn an_unanswered_set_stays_pending_while_its_node_is_silent() {
     let settlement = queue.poll_send(at(300_000)).expect("due at once");
     queue.handle_reply(settlement.cleanup, C2, &Reply::Granted, at(300_001));
 
-    assert_eq!(queue.settled(), Settled { answered: 1, ..Settled::default() });
+    assert_eq!(queue.balance().settled, Settled { answered: 1, ..Settled::default() });
 }
 
 /// Rule 4: the first reply to a release determines when the cleanup ends, and later replies do not postpone that.
@@ -183,7 +183,7 @@ fn only_the_first_release_reply_moves_a_cleanups_deadline() {
     queue.handle_reply(id, C2, &Reply::Absent, at(75_000));
 
     assert_eq!(queue.ends(id), Some(at(70_000 + 10_000 + 102 + 1_000)));
-    assert_eq!((queue.balance().open, queue.settled()), (1, Settled::default()));
+    assert_eq!((queue.balance().open, queue.balance().settled), (1, Settled::default()));
     assert_eq!(queue.poll_send(at(81_102)), None);
     let settled = Settled { expired: 1, ..Settled::default() };
     assert_eq!(queue.balance(), CleanupCounts { settled, ..CleanupCounts::default() });
@@ -219,7 +219,7 @@ fn once_the_server_closes_the_old_connection_any_reply_ends_the_cleanup() {
     assert_eq!(queue.poll_send(at(60_020)).map(|settlement| settlement.cleanup), Some(id), "due at once");
     queue.handle_reply(id, C2, &Reply::Absent, at(60_030));
 
-    assert_eq!(queue.settled(), Settled { answered: 1, ..Settled::default() });
+    assert_eq!(queue.balance().settled, Settled { answered: 1, ..Settled::default() });
 }
 
 /// The client learns that a set's connection is closed while a release is in flight. The server may have executed that
@@ -408,7 +408,7 @@ fn a_cleanup_is_retried_with_backoff_until_its_deadline() {
     assert_eq!(sends[..4], [at(0), at(50), at(150), at(350)]);
     assert!(sends.len() > 10 && sends.last().is_some_and(|last| *last < ends));
     assert_eq!(now, ends);
-    assert_eq!(queue.settled(), Settled { expired: 1, ..Settled::default() });
+    assert_eq!(queue.balance().settled, Settled { expired: 1, ..Settled::default() });
 }
 
 /// An unavailable node is tried with one cleanup at a time, and gets all of them once it is back.
@@ -433,7 +433,7 @@ fn an_unavailable_node_gets_one_cleanup_at_a_time() {
         settled += 1;
     }
     assert_eq!((settled, queue.open()), (9, 1), "the probe itself is still in flight");
-    assert_eq!(queue.settled(), Settled { answered: 9, ..Settled::default() });
+    assert_eq!(queue.balance().settled, Settled { answered: 9, ..Settled::default() });
 }
 
 /// An overloaded node is retried soon, because a key left there blocks all clients.
@@ -459,7 +459,7 @@ fn pending_and_in_flight_cleanups_are_bounded() {
         queue.push(cleanup(doubt, 0), at(extra));
     }
     assert_eq!(queue.open_on(NodeId::new(0)), MAX_CLEANUPS_PER_NODE);
-    assert_eq!(queue.settled().dropped, 3);
+    assert_eq!(queue.balance().settled.dropped, 3);
 
     let now = at(MAX_CLEANUPS_PER_NODE as u64 + 3).min(at(9_000));
     let mut in_flight = Vec::new();

@@ -34,7 +34,7 @@ use crate::protocol::message::{CallId, ConnectionId, Key, NotSent, Operation, Ow
 use crate::protocol::per_node::PerNode;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::restart::Eligibility;
-use crate::protocol::round::{Round, Verdict, Vote};
+use crate::protocol::round::{Round, Verdict};
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::validity::{Drift, Ttl, Validity};
@@ -674,11 +674,6 @@ impl Lease {
 
     pub fn owner(&self) -> Owner {
         self.owner
-    }
-
-    /// The votes of the current round, in the order of the nodes.
-    pub fn votes(&self) -> impl Iterator<Item = Vote<'_>> {
-        self.round.votes()
     }
 
     /// The ID that the current round's calls carry.

@@ -169,7 +169,7 @@ fn release_replies_of_a_failed_acquire_are_not_counted_as_votes() {
     for undo in drain(&mut lease, at(200)) {
         answer(&mut lease, &undo, Reply::Granted, at(201));
     }
-    let first = |lease: &Lease| lease.votes().next().and_then(|vote| vote.reply.cloned());
+    let first = |lease: &Lease| lease.round().votes().next().and_then(|vote| vote.reply.cloned());
     assert!(matches!(first(&lease), Some(Reply::Unknown(Unknown::Timeout(_)))));
 
     answer(&mut lease, &sends[0], Reply::Granted, at(202));

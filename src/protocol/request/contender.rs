@@ -401,7 +401,7 @@ impl Contender {
             return false;
         }
         let has_time = host.now().after(spec.params.timeouts.reply) < self.acquisition.deadline();
-        match (queued.poll_event(), role) {
+        match (queued.waiter.poll_event(), role) {
             (None, _) => return false,
             (Some(WaiterEvent::Claim(reservation)), _) => {
                 match queued.claim(reservation, has_time, spec, role, host) {

@@ -109,22 +109,16 @@ enum Phase {
 }
 
 impl Request {
-    /// Starts a request whose wait began at `started`.
-    pub fn start(spec: Spec, started: Instant, host: &mut impl Host) -> Self {
-        let now = host.now();
-        let wait_end = spec.wait.deadline(started);
-        let admission =
-            host.admission(|admission| AdmissionState::enter(&spec, wait_end, false, admission, now));
-        Self::start_with(admission, spec, started, host)
-    }
-
-    /// The same, for a request that has asked for admission already. One in the backlog does nothing until it is admitted or
-    /// its time is up, so a client may put this call off until then.
-    pub fn start_with(admission: AdmissionState, spec: Spec, started: Instant, host: &mut impl Host) -> Self {
+    /// Starts a request whose wait began at `started`. It asks for its `admission` unless the client has done so. One in the
+    /// backlog does nothing until it is admitted or its time is up, so a client may put this call off until then.
+    pub fn start(admission: AdmissionState, spec: Spec, started: Instant, host: &mut impl Host) -> Self {
         let keys = spec.target.leases();
         let parts = Vec::with_capacity(keys);
         let budget = ATTEMPTS_PER_KEY * keys;
         let mut request = Self { spec, started, parts, held: 0, budget, phase: Phase::Acquiring, admission };
+        if admission == AdmissionState::None {
+            request.request_admission(host);
+        }
         request.advance(host);
         request
     }

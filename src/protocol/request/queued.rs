@@ -14,7 +14,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::cohort::PollResult;
 use crate::protocol::wait_queue::rank::{self, Ranks};
 use crate::protocol::wait_queue::signal::Signals;
-use crate::protocol::wait_queue::waiter::{Event, Reservation, Waiter, WaiterSettings};
+use crate::protocol::wait_queue::waiter::{Reservation, Waiter, WaiterSettings};
 
 /// A semaphore's waiter sometimes has to wait in the queue of a single slot. It returns to the semaphore's shared queue
 /// after this long.
@@ -110,10 +110,6 @@ impl Queued {
             self.waiter.handle_sent(call, accepted, now);
         }
         has_left
-    }
-
-    pub(super) fn poll_event(&mut self) -> Option<Event> {
-        self.waiter.poll_event()
     }
 
     /// Updates the waiter's ranking, reply timeout and wake-up mode, which may change during a long wait.

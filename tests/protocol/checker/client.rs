@@ -576,7 +576,7 @@ impl Client {
     /// Sends the cleanups that are due.
     fn settle(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         let now = scope.cleanup_now(now);
-        let before = self.cleanup_queue.settled();
+        let before = self.cleanup_queue.balance().settled;
         while let Some(settlement) = self.cleanup_queue.poll_send(now) {
             let call = Call {
                 connection: ConnectionId::default(),
@@ -592,7 +592,7 @@ impl Client {
                 }
             }
         }
-        let after = self.cleanup_queue.settled();
+        let after = self.cleanup_queue.balance().settled;
         if after.expired > before.expired {
             effects.sights.add(Seen::CleanupLeftToTtl);
         }

@@ -15,7 +15,7 @@ use redquorum::protocol::message::{
 };
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::quorum::{NodeId, NodeSet};
-use redquorum::protocol::request::{Host, NodeStates, Observation, Request, Spec};
+use redquorum::protocol::request::{AdmissionState, Host, NodeStates, Observation, Request, Spec};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::timeout::{RoundTrip, Timeouts};
@@ -312,8 +312,12 @@ impl Client {
             contended: queues,
             is_job: false,
         };
-        self.requester.request =
-            Some(Request::start(spec, now, &mut Actor { client: self, scope, now, effects }));
+        self.requester.request = Some(Request::start(
+            AdmissionState::None,
+            spec,
+            now,
+            &mut Actor { client: self, scope, now, effects },
+        ));
     }
 
     fn tell_request(

@@ -67,7 +67,7 @@ impl<'a> Poll<'a> {
     /// and is logged once.
     pub(super) fn finish(self) -> Vec<Seed> {
         let mut seeds: Vec<_> = self.seeds.into_iter().flatten().collect();
-        seeds.sort_by(|a, b| a.server.to_string().cmp(&b.server.to_string()));
+        seeds.sort_by_key(|seed| seed.server.to_string());
         seeds
     }
 

@@ -118,7 +118,7 @@ fn a_woken_waiter_retries_refusing_nodes_within_the_round() {
     assert!(matches!(lease.poll_event(), Some(Event::Held(_))));
 
     answer(&mut lease, &sends[3], other(), at(2));
-    let straggler = lease.votes().nth(sends[3].node.index()).and_then(|vote| vote.reply.cloned());
+    let straggler = lease.round().votes().nth(sends[3].node.index()).and_then(|vote| vote.reply.cloned());
     assert_eq!(straggler, Some(other()));
 }
 

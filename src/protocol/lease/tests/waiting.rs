@@ -72,7 +72,10 @@ fn the_latency_of_a_buffered_grant_ends_when_it_was_read() {
                 Answer { node, call, connection: C1, creates: true, reply, eligibility, read: at(1) };
             lease.handle_answer(answer, at(9));
         }
-        assert_eq!(lease.votes().take(2).map(|vote| vote.elapsed).collect::<Vec<_>>(), latencies.map(ms));
+        assert_eq!(
+            lease.round().votes().take(2).map(|vote| vote.elapsed).collect::<Vec<_>>(),
+            latencies.map(ms)
+        );
     }
 }
 

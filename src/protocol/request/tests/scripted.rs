@@ -73,7 +73,7 @@ impl Client {
     }
 
     pub fn start(mut self, spec: Spec) -> Run {
-        Run { request: Request::start(spec, self.now, &mut self), client: self }
+        Run { request: Request::start(AdmissionState::None, spec, self.now, &mut self), client: self }
     }
 
     fn usual_reply(&self, operation: &Operation) -> Reply {

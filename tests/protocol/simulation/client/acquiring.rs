@@ -8,7 +8,7 @@ use redquorum::protocol::backoff::Backoff;
 use redquorum::protocol::lease::{Event as LeaseEvent, Failure};
 use redquorum::protocol::message::{Auxiliary, HolderValue, Key, NotSent, Operation, Reply, Unknown};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
-use redquorum::protocol::request::{Outcome, Request, Spec, Target};
+use redquorum::protocol::request::{AdmissionState, Outcome, Request, Spec, Target};
 use redquorum::protocol::restart::Eligibility;
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
@@ -150,7 +150,7 @@ impl World {
         let actor = &mut self.tasks[task];
         (actor.state, actor.acquiring, actor.reads, actor.polled_from) =
             (State::Acquiring, acquiring, reads, 0);
-        let request = Request::start(spec, now, &mut self.actor(task));
+        let request = Request::start(AdmissionState::None, spec, now, &mut self.actor(task));
         self.drain_request(task, request);
     }
 
@@ -381,7 +381,8 @@ impl World {
         });
         if is_final && self.broken == Some(Bug::GoesOnAfterTheEnd) {
             let now = self.client_now(self.tasks[task].client);
-            Request::start(request.spec().clone(), now, &mut self.actor(task)).abandon(&mut self.actor(task));
+            Request::start(AdmissionState::None, request.spec().clone(), now, &mut self.actor(task))
+                .abandon(&mut self.actor(task));
         }
         if self.tasks[task].job.is_some() {
             return self.job_not_locked(task, &last);

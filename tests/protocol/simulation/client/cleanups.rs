@@ -59,7 +59,7 @@ impl World {
         let reply = if self.settles_falsely(&reply) { Reply::Granted } else { reply };
         let now = self.cleanup_now(client);
         let actor = &mut self.clients[client];
-        let before = actor.cleanup_queue.settled().answered;
+        let before = actor.cleanup_queue.balance().settled.answered;
         actor.cleanup_queue.handle_reply(cleanup, connection, &reply, now);
         let (left, witness) = (actor.cleanup_queue.ends(cleanup), &mut actor.cleanups[number]);
         witness.ends = left.unwrap_or(witness.ends);
@@ -70,7 +70,7 @@ impl World {
         }
         let actor = &mut self.clients[client];
         let open = actor.pending_cleanups.contains(&number);
-        if actor.cleanup_queue.settled().answered > before {
+        if actor.cleanup_queue.balance().settled.answered > before {
             actor.pending_cleanups.retain(|other| *other != number);
             self.counters.add(Seen::CleanupSettledByRepetition);
             // A cleanup from a wake-up says nothing about other open requests.

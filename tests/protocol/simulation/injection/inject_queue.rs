@@ -95,6 +95,7 @@ impl World {
         let (now, holder) = (self.lease_now(driver), &mut self.drivers[driver]);
         let refusal = holder
             .lease
+            .round()
             .votes()
             .find_map(|vote| vote.reply.filter(|reply| matches!(reply, Reply::Held(_))).cloned());
         for (node, reply) in self.plan.quorums[holder.client].all().zip(refusal.into_iter().cycle()) {
