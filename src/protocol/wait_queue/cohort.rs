@@ -254,8 +254,7 @@ impl Cohorts {
     }
 
     fn pacer(&mut self, node: NodeId) -> &mut EnqueuePacer {
-        let burst = self.burst;
-        self.pacers.entry(node).or_insert_with(|| EnqueuePacer::new(burst))
+        self.pacers.entry(node).or_insert_with(|| EnqueuePacer::new(self.burst))
     }
 
     /// Registers `owner` for wake-ups on `key`. Call it before the owner's first command is sent.
@@ -481,9 +480,8 @@ impl Cohorts {
     /// Queues a rate-limited request for each member of a cohort, except `but`.
     fn send(&mut self, name: &CohortName, but: Option<Owner>, request: (NodeId, QueueRequest), now: Instant) {
         let members = self.cohorts.get(name).into_iter().flat_map(|cohort| &cohort.members);
-        let burst = self.burst;
         let (node, request) = request;
-        let pacer = self.pacers.entry(node).or_insert_with(|| EnqueuePacer::new(burst));
+        let pacer = self.pacers.entry(node).or_insert_with(|| EnqueuePacer::new(self.burst));
         for (_, owner) in members.filter(|(_, owner)| Some(*owner) != but) {
             pacer.push(&name.1, *owner, request);
         }

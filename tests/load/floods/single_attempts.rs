@@ -237,3 +237,20 @@ async fn a_holder_is_no_split_vote_if_one_of_its_nodes_fails_after_its_reply() {
         assert_eq!(took, 2 * ROUND_TRIP, "{key}: one attempt and its undo");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_short_wait_that_comes_from_the_queue_settles_a_split_vote_too() {
+    for key in ["a", "b", "c", "d", "e", "f"] {
+        let (cluster, clients) = zones(3, 2).await;
+        cluster.node(1).crash();
+        let guard = clients[1].lock(key).await.unwrap();
+        // This tells the client of a queue.
+        clients[0].lock(key).wait(5 * ROUND_TRIP).await.unwrap_err();
+        drop(guard);
+        sleep(2 * SECOND).await;
+
+        let (short, single) = tokio::join!(clients[0].lock(key).wait(ms(1)), clients[1].try_acquire(key));
+
+        assert_ne!(short.is_ok(), single.is_ok(), "{key}: {short:?}, {single:?}");
+    }
+}

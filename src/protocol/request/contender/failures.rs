@@ -17,12 +17,13 @@ use crate::protocol::wait_strategy::Failed;
 const SEARCH_ROUND_TRIPS: u32 = 3;
 
 impl Contender {
-    /// A single attempt goes on without the queue unless its claim has shown a holder. Another slot may be free, and a claim
-    /// neither settles a split vote nor survives a broken connection.
+    /// A wait that is too short for a reply ends with an attempt, unless its claim has shown a holder. Another slot may be free,
+    /// and a claim neither settles a split vote nor survives a broken connection.
     pub(super) fn handle_failed_claim(&mut self, failed: Failed, spec: &Spec, host: &impl Host) {
         let is_held = !matches!(spec.target, Target::Permit(_))
             && split_vote::is_plainly_held(&failed.round, voters(&failed.round, host));
-        if self.acquisition.is_single() && !is_held && !failed.is_final() {
+        let is_short = self.deadline().since(self.acquisition.started()) <= host.slowest().timeout();
+        if (is_short || self.acquisition.is_single()) && !is_held && !failed.is_final() {
             self.acquisition.end_with_attempt(host.now());
         }
         self.acquisition.handle_claim_failed(failed, host.now());
