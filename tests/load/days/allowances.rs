@@ -27,6 +27,9 @@ pub const ENTRY_ROUND_TRIPS: u32 = 6;
 /// How often each client may overtake one waiter. A client learns of a queue from its own release.
 pub const OVERTAKES_PER_CLIENT: usize = 3;
 
+/// The round trips for an attempt, a poll and a claim.
+const PERMIT_ROUND_TRIPS: u32 = 3;
+
 /// The longest pause of a queue after a fault.
 pub const PAUSE_AFTER_FAULT: Duration = ms(2_500);
 
@@ -41,6 +44,9 @@ const REPLY_TIMEOUT: Duration = ms(200);
 
 /// After a longer step in the round trip, the first node that shows it gets no new work until the others do.
 const LAG: Duration = ms(400);
+
+/// The round trips after such a step in which all nodes have shown it.
+const LAG_ROUND_TRIPS: u32 = 2;
 
 pub fn overlap(one: &Range<Time>, other: &Range<Time>) -> bool {
     one.start <= other.end && other.start <= one.end
@@ -73,16 +79,48 @@ impl History {
 
     /// Whether a node may have seemed to lag, while the others were too few for a quorum.
     pub fn may_lack_a_quorum(&self, call: &Call) -> bool {
-        self.round_trip_in(&call.span()) > LAG && self.lacks_a_minority(&call.span())
+        let Some((spell, _)) = &self.slow_spell else { return false };
+        let round_trip = self.round_trip_in(&call.span());
+        let follows = |step: Time| overlap(&call.span(), &(step..step + LAG_ROUND_TRIPS * round_trip));
+        round_trip > LAG
+            && (follows(spell.start) || follows(spell.end))
+            && self.lacks_a_minority(&call.span())
+    }
+
+    /// Whether clients may disagree on a slow node, and so wait in two queues until they have met. A step in latency is enough,
+    /// since a waiter measures its queue's node first.
+    pub fn may_have_two_queues(&self, call: &Call) -> bool {
+        self.has_slow_node || self.slow_spell.as_ref().is_some_and(|(spell, _)| spell.start <= call.ended)
+    }
+
+    /// Whether a wait for a permit may have ended before it got to a free one, after it had chosen one that was taken.
+    pub fn may_miss_a_permit(&self, call: &Call) -> bool {
+        let is_short = call.ended - call.started <= PERMIT_ROUND_TRIPS * self.round_trip_in(&call.span());
+        let shares_its_place = |it: &Call| {
+            it.client == call.client
+                && it.target == call.target
+                && it.started > call.started
+                && it.started <= call.ended
+        };
+        call.waits()
+            && (self.has_timeouts(&call.span()) || is_short && self.calls.iter().any(shares_its_place))
     }
 
     /// Whether the call's client may have taken a slow spell for an overload.
     pub fn may_be_held_back(&self, call: &Call) -> bool {
+        let Some((spell, _)) = &self.slow_spell else { return false };
         let round_trip = self.round_trip_in(&call.span());
         let recently = call.started.saturating_sub(RELEASE_ROUND_TRIPS * round_trip)..call.ended;
-        let own = self.calls.iter().filter(|it| it.client == call.client && recently.contains(&it.started));
+        // Earlier calls may still be in the backlog, or have returned to it after their polls timed out.
+        let is_attempting = |it: &&Call| {
+            recently.contains(&it.started)
+                || self.has_timeouts(&recently) && overlap(&it.span(), &call.span())
+        };
+        let own = self.calls.iter().filter(|it| it.client == call.client).filter(is_attempting);
         let is_wasted = |it: &&Call| {
-            it.client == call.client && it.outcome == Outcome::Cancelled && it.ended <= call.ended
+            it.client == call.client
+                && it.outcome == Outcome::Cancelled
+                && (spell.start..=call.ended).contains(&it.ended)
         };
         // Each caller that leaves before the reply lowers the limit.
         let wasted =

@@ -164,8 +164,7 @@ impl Case<'_> {
         };
         let is_in_a_stream =
             rivals.iter().filter(is_apart).count() >= STREAM_OF_ATTEMPTS * call.target.capacity();
-        // Two requests may choose the same permit, and the loser's queue may not answer in time.
-        let has_lost_a_permit = causes > 0 && call.waits() && history.has_timeouts(&call.span());
+        let has_lost_a_permit = causes > 0 && history.may_miss_a_permit(call);
         require(causes >= call.target.capacity() || is_in_a_stream || has_lost_a_permit, || {
             format!("{causes} others held it or waited for it")
         })
@@ -177,13 +176,21 @@ impl Case<'_> {
             return Ok(());
         }
         let entered = self.entered();
-        let mut overtakes = BTreeMap::<usize, usize>::new();
-        for rival in
-            rivals.iter().filter(|it| it.hold().is_some() && it.started > entered && it.ended < call.ended)
-        {
+        let is_later = |rival: &&&Call| {
             // Readers may join those whose turn has come, and a request for several keys waits for one at a time.
             let is_comparable = call.target.names().len() == 1 || rival.target == call.target;
-            if is_comparable && !matches!(rival.target, Target::Read(_)) {
+            let is_served_first = rival.hold().is_some() && rival.ended < call.ended;
+            is_comparable
+                && !matches!(rival.target, Target::Read(_))
+                && is_served_first
+                && rival.started > entered
+        };
+        let later: Vec<_> = rivals.iter().filter(is_later).collect();
+        // Clients in two queues meet at the first hand-over. Those who wait in the other one by then may stay there.
+        let met = later.iter().map(|rival| rival.ended).min().filter(|_| history.may_have_two_queues(call));
+        let mut overtakes = BTreeMap::<usize, usize>::new();
+        for rival in later {
+            if rival.client == call.client || met.is_none_or(|met| rival.started > met) {
                 *overtakes.entry(rival.client).or_default() += 1;
             }
         }

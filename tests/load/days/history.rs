@@ -96,6 +96,8 @@ pub struct History {
     pub calls: Vec<Call>,
     /// The longest round trip between any client and any node, outside the slow spell.
     pub round_trip: Duration,
+    /// Whether some client is much further from one node than from a majority.
+    pub has_slow_node: bool,
     /// When round trips took longer, and by how much at most.
     pub slow_spell: Option<(Range<Time>, Duration)>,
     pub restarts: Vec<Restart>,

@@ -46,6 +46,7 @@ async fn play(plan: Plan) -> History {
     let day = Day { began: Instant::now(), calls: Arc::default() };
     let mut history = History {
         round_trip: 2 * routes.iter().map(|(_, distance)| *distance).max().unwrap(),
+        has_slow_node: plan.distances.iter().any(|distances| has_slow_node(distances)),
         slow_spell: plan.slow_spell.clone().map(|spell| (spell.during, 2 * spell.extra)),
         restarts: plan.restarts.iter().map(|(restart, _)| restart.clone()).collect(),
         closes: plan.closes.clone(),
@@ -87,6 +88,14 @@ async fn play(plan: Plan) -> History {
     }
     history.calls = std::mem::take(&mut day.calls.lock().unwrap());
     history
+}
+
+/// By the rule of `docs/design/waiting.md`, for one client's distances.
+fn has_slow_node(distances: &[Duration]) -> bool {
+    let mut round_trips: Vec<_> = distances.iter().map(|distance| 2 * *distance).collect();
+    round_trips.sort();
+    let of_majority = round_trips[round_trips.len() / 2];
+    round_trips.iter().any(|round_trip| *round_trip > of_majority * 3 / 2 + ms(15))
 }
 
 /// A client with the default settings. Like a real one after its handshake, it has measured each node once.
