@@ -61,8 +61,7 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
     }
     let (ignored, findings): (Vec<_>, Vec<_>) =
         findings.into_iter().partition(|(check, _)| is_named(ignore, check));
-    let concerns_clients = survey.is_changing_nodes;
-    Diagnosis { findings, completed, not_checked, ignored: ignored.len(), concerns_clients }
+    Diagnosis { findings, completed, not_checked, ignored: ignored.len() }
 }
 
 /// The nodes that did not provide the information that a check needs.

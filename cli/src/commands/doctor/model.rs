@@ -175,6 +175,4 @@ pub struct Diagnosis {
     pub not_checked: Vec<&'static str>,
     /// Findings that `--ignore` left out.
     pub ignored: usize,
-    /// Whether a step of a change of nodes was checked, so that it matters which clients were seen.
-    pub concerns_clients: bool,
 }

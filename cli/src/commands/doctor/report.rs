@@ -11,7 +11,7 @@ use crate::output::table::{Table, plain};
 use crate::output::{Output, json};
 
 pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(), Failure> {
-    let &Diagnosis { ref findings, completed, ref not_checked, ignored, concerns_clients } = diagnosis;
+    let &Diagnosis { ref findings, completed, ref not_checked, ignored } = diagnosis;
     let width = usize::from(width()).clamp(40, 100);
     let mut explained = "";
     let mut last_advice = "";
@@ -57,7 +57,7 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
         }
         output.line("")?;
     }
-    if concerns_clients {
+    if survey.is_changing_nodes {
         show_clients(output, survey, width)?;
     }
     survey.ages.show(output)?;
