@@ -60,6 +60,14 @@ pub async fn connected(builder: RedlockBuilder) -> Redlock {
     redlock
 }
 
+/// Builds the client, and waits until each node is connected or has failed to. For nodes that may be down or may not vote.
+pub async fn settled(builder: RedlockBuilder) -> Redlock {
+    let redlock = builder.build().await.expect("a quorum of nodes");
+    let have_tried = || redlock.nodes().iter().all(|node| node.health != redquorum::Health::Connecting);
+    eventually(SOON, "each node's first connection attempt has ended", have_tried).await;
+    redlock
+}
+
 /// Clients without a restart delay, for tests that make a node lose data for another purpose.
 pub mod undelayed {
     use super::{IntoNode, Redlock, RedlockBuilder, connected};

@@ -230,7 +230,7 @@ const YOUNG: Duration = Duration::from_secs(1);
 
 /// A client with the restart delay on.
 async fn delayed<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
-    Redlock::builder().nodes(nodes).ttl(YOUNG).max_ttl(YOUNG).build().await.expect("a quorum of nodes")
+    clients::settled(Redlock::builder().nodes(nodes).ttl(YOUNG).max_ttl(YOUNG)).await
 }
 
 /// Bytes of a line in the file of tokens.

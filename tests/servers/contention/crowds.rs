@@ -213,7 +213,7 @@ async fn crowd(waiters: usize, clients: usize, slack: u64) {
     let holder = Holder::start(cluster.urls());
     let mut redlocks = Vec::new();
     for _ in 0..clients {
-        redlocks.push(builder(cluster.urls()).build().await.expect("a quorum"));
+        redlocks.push(clients::client(cluster.urls()).await);
     }
     let turns = Turns::default();
     // On a busy machine replies are late, and the client asks again.
@@ -314,7 +314,7 @@ async fn endless_lock(at_the_queue: bool) {
     let holder = held_on_all(&client(cluster.urls()).await, KEY).await;
     let (turns, mut waiters) = (Turns::default(), Vec::new());
     for number in 0..5 {
-        let redlock = builder(cluster.urls()).build().await.expect("a quorum");
+        let redlock = clients::client(cluster.urls()).await;
         waiters.push(wait(&redlock, number, &turns));
     }
     eventually(SOON, "all wait in one queue", || lines(&cluster).iter().max() == Some(&5)).await;

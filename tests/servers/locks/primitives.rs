@@ -18,7 +18,7 @@ async fn restricted(cluster: &ServerSet, more: &[&str]) -> Redlock {
         .collect();
     cluster.command(&command);
     let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("secret"), 0));
-    builder(urls).prefix("app:").reply_timeout(ms(2_000)).build().await.unwrap()
+    clients::settled(builder(urls).prefix("app:").reply_timeout(ms(2_000))).await
 }
 
 #[tokio::test]

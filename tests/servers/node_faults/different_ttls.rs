@@ -11,7 +11,7 @@ const TTLS: [(u64, u64); 2] = [(10, 1), (55, 10)];
 
 async fn client(urls: Vec<String>, ttl: u64) -> Redlock {
     let builder = Redlock::builder().nodes(urls).ttl(Duration::from_secs(ttl)).wait(6 * SOON);
-    builder.build().await.expect("a quorum")
+    clients::settled(builder).await
 }
 
 /// A lock that is renewed, and one that is not.

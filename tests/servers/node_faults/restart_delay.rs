@@ -22,7 +22,7 @@ fn delayed<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
 }
 
 async fn client(cluster: &ServerSet) -> Redlock {
-    delayed(cluster.urls()).build().await.expect("a quorum of nodes")
+    clients::settled(delayed(cluster.urls())).await
 }
 
 /// Waits until every server has been up for long enough to vote.

@@ -15,12 +15,12 @@ fn urls(cluster: &ServerSet, list: [usize; 3]) -> Vec<String> {
 }
 
 async fn only(cluster: &ServerSet, list: [usize; 3]) -> Redlock {
-    builder(urls(cluster, list)).build().await.expect("a quorum of one list")
+    clients::settled(builder(urls(cluster, list))).await
 }
 
 async fn both(cluster: &ServerSet) -> Redlock {
     let joint = builder(urls(cluster, OLD)).next_nodes(urls(cluster, NEW));
-    joint.build().await.expect("a quorum of each list")
+    clients::settled(joint).await
 }
 
 /// A client with both lists excludes clients with either list, in any order. Clients that are two steps apart

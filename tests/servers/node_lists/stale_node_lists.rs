@@ -38,7 +38,7 @@ fn last_start(server: &Server) -> Option<String> {
 /// start.
 async fn working(cluster: &ServerSet, list: [usize; 3], builder: RedlockBuilder) -> Redlock {
     let before = list.map(|node| last_start(&cluster[node]));
-    let redlock = builder.build().await.expect("nodes");
+    let redlock = clients::settled(builder).await;
     redlock.try_acquire("work").await.expect("free").release().await.expect("released");
     let began = || {
         let mut nodes = list.iter().zip(&before);

@@ -21,7 +21,7 @@ struct Supports {
 const ALL: Supports = Supports { uptime: true, fencing: true };
 
 async fn suite(urls: &[String], supports: Supports) {
-    let connect = async || Redlock::builder().nodes(urls).ttl(TTL).build().await.expect("connected");
+    let connect = async || clients::settled(Redlock::builder().nodes(urls).ttl(TTL)).await;
     let first = connect().await;
     let mut held = first.lock("k").keep_alive().await.expect("granted after the restart delay");
     held.extend(TTL).await.expect("extended");
