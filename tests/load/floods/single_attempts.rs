@@ -254,3 +254,27 @@ async fn a_short_wait_that_comes_from_the_queue_settles_a_split_vote_too() {
         assert_ne!(short.is_ok(), single.is_ok(), "{key}: {short:?}, {single:?}");
     }
 }
+
+/// The clients' timeouts still fit the earlier latency.
+#[tokio::test(start_paused = true)]
+async fn somebody_wins_the_first_tick_after_a_step_in_latency() {
+    for number in 0..1_000 {
+        let cluster = MemoryCluster::with_seed(5, 1);
+        cluster.nodes().iter().for_each(|node| node.set_age(10 * TTL));
+        let mut clients = Vec::new();
+        for client in 0..5 {
+            let routes: Vec<_> = cluster.nodes().iter().map(MemoryNode::route).collect();
+            let redlock = Redlock::builder().nodes(&routes).build().await.unwrap();
+            redlock.inspect("first").await.unwrap();
+            for (node, route) in routes.iter().enumerate() {
+                route.set_distance(ms(125 + scatter(number * 25 + client * 5 + node) as u64 % 50));
+            }
+            clients.push(redlock);
+        }
+        let attempts = clients.iter().map(|client| client.try_acquire(format!("k{number}")));
+
+        let results = join_all(attempts).await;
+
+        assert_eq!(results.iter().flatten().count(), 1, "k{number}");
+    }
+}

@@ -32,7 +32,9 @@ impl Contender {
     /// Handles a failed attempt, also again with each late vote. Without time to queue, it first settles a split vote.
     pub(super) fn handle_failed_attempt(&mut self, mut failed: Failed, spec: &Spec, host: &mut impl Host) {
         let now = host.now();
-        let until = failed.round.started().after(spec.params.timeouts.adapted(host.slowest()).reply);
+        let began = failed.round.started();
+        let until =
+            began.after(spec.params.timeouts.adapted(host.slowest()).of_round(Some(failed.at.since(began))));
         let is_last = spec.wait.deadline(self.acquisition.started()) <= until;
         let may_retry =
             is_last && self.start != Start::Following && self.split_retries < host.max_split_retries();
