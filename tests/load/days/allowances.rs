@@ -12,6 +12,9 @@ pub const IDLE_ROUND_TRIPS: u32 = 12;
 pub const PAUSE_AFTER_CLAIM: Duration = ms(250);
 pub const PAUSES_AFTER_CLAIMS: u32 = 2;
 
+/// A waiter whose entry a node has lost may notice that only at its next poll.
+pub const POLL_INTERVAL: Duration = ms(1_050);
+
 /// So many attempts that arrive while a split vote is being settled may defeat its retries.
 pub const STREAM_OF_ATTEMPTS: usize = 3;
 
@@ -24,8 +27,9 @@ pub const RELEASE_ROUND_TRIPS: u32 = 3;
 /// The round trips in which a call reaches its queue. Calls that start within them have no order.
 pub const ENTRY_ROUND_TRIPS: u32 = 6;
 
-/// How often each client may overtake one waiter. A client learns of a queue from its own release.
-pub const OVERTAKES_PER_CLIENT: usize = 3;
+/// How often each client may overtake one waiter. A client learns of a queue from its own release, after at most three
+/// grants in a row. Another newcomer's grant can interrupt that row.
+pub const OVERTAKES_PER_CLIENT: usize = 4;
 
 /// The round trips for an attempt, a poll and a claim.
 const PERMIT_ROUND_TRIPS: u32 = 3;
@@ -75,6 +79,11 @@ impl History {
     /// Whether a minority was down or in its restart delay in this time.
     fn lacks_a_minority(&self, span: &Range<Time>) -> bool {
         self.restarts.iter().any(|it| overlap(span, &(it.down.start..it.down.end + TTL + SECOND)))
+    }
+
+    /// Whether a node lost its data while the call waited.
+    pub fn may_have_lost_its_entry(&self, call: &Call) -> bool {
+        self.restarts.iter().any(|it| it.loses_data && overlap(&it.down, &call.span()))
     }
 
     /// Whether a node may have seemed to lag, while the others were too few for a quorum.

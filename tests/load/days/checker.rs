@@ -101,6 +101,7 @@ impl Case<'_> {
         let mut turns_left =
             if call.target.names().len() > 1 { usize::MAX } else { self.ahead().count() + 3 };
         let mut pauses_left = PAUSES_AFTER_CLAIMS;
+        let mut may_lack_an_entry = history.may_have_lost_its_entry(call);
         let mut now = call.started;
         loop {
             let allowed = self.allowed_idle_time(now);
@@ -119,6 +120,9 @@ impl Case<'_> {
             } else if pauses_left > 0 {
                 pauses_left -= 1;
                 now += PAUSE_AFTER_CLAIM;
+            } else if may_lack_an_entry {
+                may_lack_an_entry = false;
+                now += POLL_INTERVAL;
             } else {
                 let is_disturbed = history.is_disturbed(&(now..now + allowed));
                 return Err(format!("free from {now:?} for over {allowed:?}; disturbed: {is_disturbed}"));
