@@ -300,7 +300,11 @@ impl World {
             self.counters.add(Seen::PollerHandedTo);
         }
         let mut waiting = self.queue_record(key, node).waiting.clone();
-        waiting.retain(|other| *other == waiter || !self.are_tied(waiter, *other));
+        // A donated position lasts for one turn. After a failed claim, the waiter may return to its own.
+        let has_used_a_donation = |other: &Queued| !other.donations.is_empty() && other.owners.len() > 1;
+        let may_be_behind =
+            |other: usize| self.are_tied(waiter, other) || has_used_a_donation(&self.waiters[other]);
+        waiting.retain(|other| *other == waiter || !may_be_behind(*other));
         for skipped in waiting.iter().take_while(|other| **other != waiter && waiting.contains(&waiter)) {
             self.see_skipped(key, node, *skipped);
         }
@@ -348,8 +352,15 @@ impl World {
     pub fn grant_in_queue(&mut self, waiter: usize) {
         let Queued { key, node, takes_turns, arrival, .. } = self.waiters[waiter];
         self.counters.add(Seen::HandOverClaimed);
-        if self.plan.calm && !takes_turns {
-            let finding = queue_invariants::grants_follow_votes(&self.queue_record(key, node).voted, waiter);
+        let voted = self.queue_record(key, node).voted.clone();
+        // After a release by its own client, the next waiter claims without a reservation. It cannot know that the node has
+        // made one for another waiter since its last poll, or for one that is first again after a failed claim.
+        let was_first = self.waiters[waiter].place.is_some_and(|(_, _, position)| position == 0);
+        let has_failed = |first: &usize| self.waiters[*first].owners.len() > 1;
+        let has_claimed_early =
+            !voted.contains(&waiter) && (was_first || voted.first().is_some_and(has_failed));
+        if self.plan.calm && !takes_turns && !has_claimed_early {
+            let finding = queue_invariants::grants_follow_votes(&voted, waiter);
             self.demand(Invariant::FirstComeFirstServed, finding);
         }
         let holders = match self.plan.primitive {

@@ -571,7 +571,8 @@ impl World {
                 let finding = queue_invariants::not_held_when_released(&self.owners[owner], owner);
                 self.demand(Invariant::OwnerIsRetired, finding);
                 self.judge_token(driver);
-                if !self.is_excused(self.drivers[driver].client) {
+                self.owners[owner].is_from_a_pause = self.is_excused(self.drivers[driver].client);
+                if !self.owners[owner].is_from_a_pause {
                     self.last_holders[self.owners[owner].key] = Some(owner);
                 }
             }
@@ -583,10 +584,10 @@ impl World {
                 self.see_not_revoked(driver);
                 self.judge_carried_token(driver);
                 self.demand(Invariant::StillHeldByQuorum, invariants::still_held_by_quorum(&round, quorum));
-                self.demand(
-                    Invariant::ForgottenVotesEnd,
-                    invariants::forgotten_votes_end(self, &round, quorum),
-                );
+                if !self.owners[self.drivers[driver].owner].is_from_a_pause {
+                    let finding = invariants::forgotten_votes_end(self, &round, quorum);
+                    self.demand(Invariant::ForgottenVotesEnd, finding);
+                }
             }
             _ => {}
         }

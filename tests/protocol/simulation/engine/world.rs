@@ -146,8 +146,8 @@ impl Events {
 /// The latest end of all faults.
 const LONGEST_SAFETY_PHASE: TrueTime = 30_000 * MILLI;
 
-/// A history with more events than this is stuck in a loop. Regular probes do not count: their number depends only on the
-/// history's length, which [`Event::Deadline`] bounds.
+/// A history with more events than this is stuck in a loop. Regular probes before [`Event::Deadline`] do not count, since
+/// their number depends only on the history's length.
 const MOST_EVENTS: u64 = 200_000;
 
 /// A probe is sent, arrives and is answered.
@@ -377,10 +377,15 @@ impl World {
     pub fn run(&mut self) -> Option<Violation> {
         let mut events = 0;
         let mut regular_probes = 0;
+        let mut is_overdue = false;
         while let Some((at, event)) = self.queue.pop() {
             self.now = at;
             events += 1;
-            regular_probes += u64::from(matches!(event, Event::Probe(_)));
+            match event {
+                Event::Probe(_) if !is_overdue => regular_probes += 1,
+                Event::Deadline => is_overdue = true,
+                _ => {}
+            }
             if events > MOST_EVENTS + EVENTS_PER_PROBE * regular_probes {
                 let detail = format!("no end after {MOST_EVENTS} events; the next is {event:?}");
                 self.demand(Invariant::Progress, Err(detail));
