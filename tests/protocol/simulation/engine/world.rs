@@ -401,8 +401,9 @@ impl World {
             if enough && !self.healed {
                 self.heal();
                 let crowd = if self.plan.in_queue > 0 { QUEUE_ALLOWANCE } else { RETRY_ALLOWANCE };
-                let still = self.clients.iter().filter_map(|client| client.stood).map(|(until, _)| until);
-                let all_there = still.fold(self.now, TrueTime::max);
+                // A pause outlasts the healing, and its client meets the other faults' effects only afterwards.
+                let all_there =
+                    self.clients.iter().map(|client| client.paused_until).fold(self.now, TrueTime::max);
                 self.schedule(all_there + self.settling_time() + crowd, Event::Deadline);
             }
         }
