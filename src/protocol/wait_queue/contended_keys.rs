@@ -19,12 +19,11 @@ pub const MAX_DIRECT_ATTEMPTS: u32 = 16;
 
 /// Interprets a queue node's reply to a release as a hint for [`ContendedKeys::released`].
 ///
-/// If the key had another owner on the queue node, this client has probably overtaken a waiter with a reservation
-/// there. The reply then counts as "has waiters", so that the client queues next time. The release of a failed attempt
-/// is exempt, since it is expected to find another owner.
+/// If the queue node lacked the holder's key, this client has probably overtaken a waiter with a reservation there, which
+/// that waiter may have yielded since. The client then queues next time. The release of a failed attempt is exempt.
 pub fn as_hint(call: CallId, reply: &Reply) -> &Reply {
     match reply {
-        Reply::Held(_) | Reply::NotOurs if call != UNDO => &Reply::Awaited,
+        Reply::Held(_) | Reply::NotOurs | Reply::Absent if call != UNDO => &Reply::Awaited,
         _ => reply,
     }
 }
@@ -113,7 +112,7 @@ mod tests {
     fn a_not_ours_reply_hints_at_waiters_unless_it_answers_an_undo() {
         assert_eq!(as_hint(CallId(1), &Reply::NotOurs), &Reply::Awaited);
         assert_eq!(as_hint(UNDO, &Reply::NotOurs), &Reply::NotOurs);
-        assert_eq!(as_hint(CallId(1), &Reply::Absent), &Reply::Absent);
+        assert_eq!(as_hint(CallId(1), &Reply::Absent), &Reply::Awaited);
     }
 
     /// If a key's waiters have moved to another node, only that node's "no waiters" reply clears the hint.
