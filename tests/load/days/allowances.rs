@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::history::{Call, History, Outcome, SECOND, TTL, Time, ms};
+use super::history::{Call, History, Outcome, Patience, SECOND, TTL, Time, ms};
 
 /// The round trips for which a lock may stay free while a call waits for it.
 pub const IDLE_ROUND_TRIPS: u32 = 12;
@@ -31,8 +31,8 @@ pub const ENTRY_ROUND_TRIPS: u32 = 6;
 /// grants in a row. Another newcomer's grant can interrupt that row.
 pub const OVERTAKES_PER_CLIENT: usize = 4;
 
-/// The round trips for an attempt, a poll and a claim.
-const PERMIT_ROUND_TRIPS: u32 = 3;
+/// The round trips for an attempt, a poll, and a claim with its two retries.
+const PERMIT_ROUND_TRIPS: u32 = 5;
 
 /// The longest pause of a queue after a fault.
 pub const PAUSE_AFTER_FAULT: Duration = ms(2_500);
@@ -104,15 +104,10 @@ impl History {
 
     /// Whether a wait for a permit may have ended before it got to a free one, after it had chosen one that was taken.
     pub fn may_miss_a_permit(&self, call: &Call) -> bool {
-        let is_short = call.ended - call.started <= PERMIT_ROUND_TRIPS * self.round_trip_in(&call.span());
-        let shares_its_place = |it: &Call| {
-            it.client == call.client
-                && it.target == call.target
-                && it.started > call.started
-                && it.started <= call.ended
-        };
-        call.waits()
-            && (self.has_timeouts(&call.span()) || is_short && self.calls.iter().any(shares_its_place))
+        // The very shortest waits search like single attempts.
+        let short = SHORTEST_ROUND_TRIP..=PERMIT_ROUND_TRIPS * self.round_trip_in(&call.span());
+        let is_short = matches!(call.patience, Patience::Waits(limit) if short.contains(&limit));
+        is_short || call.waits() && self.has_timeouts(&call.span())
     }
 
     /// Whether the call's client may have taken a slow spell for an overload.
@@ -126,14 +121,16 @@ impl History {
                 || self.has_timeouts(&recently) && overlap(&it.span(), &call.span())
         };
         let own = self.calls.iter().filter(|it| it.client == call.client).filter(is_attempting);
+        // Each caller that leaves before the reply lowers the limit.
         let is_wasted = |it: &&Call| {
+            let has_left = matches!(it.patience, Patience::Cancels(limit) | Patience::Waits(limit)
+                if limit < round_trip && it.ended == it.started + limit);
             it.client == call.client
-                && it.outcome == Outcome::Cancelled
+                && has_left
+                && it.outcome != Outcome::Overloaded
                 && (spell.start..=call.ended).contains(&it.ended)
         };
-        // Each caller that leaves before the reply lowers the limit.
-        let wasted =
-            self.calls.iter().filter(is_wasted).filter(|it| it.ended - it.started < round_trip).count();
+        let wasted = self.calls.iter().filter(is_wasted).count();
         round_trip > self.round_trip.max(SHORTEST_ROUND_TRIP)
             && own.map(Call::attempts).sum::<usize>() + wasted > ATTEMPTS_IN_FLIGHT
     }
