@@ -280,7 +280,7 @@ impl RedlockBuilder {
     ///
     /// Choose your peak rate times the slowest round trip that you want to ride out. A higher limit keeps that rate on slower
     /// nodes. But a fixed limit does not yield under overload: if the nodes need seconds for the attempts of all clients,
-    /// renewals wait behind those, and held locks are lost.
+    /// held locks are lost, and callers that cancel sooner get no lock at all.
     pub fn max_in_flight(mut self, attempts: u32) -> Self {
         self.config.max_in_flight = Some(attempts);
         self
