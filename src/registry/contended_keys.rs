@@ -79,7 +79,7 @@ impl ContendedKeys {
     fn change(&self, change: impl FnOnce(&mut contended_keys::ContendedKeys)) {
         let mut keys = self.lock();
         change(&mut keys);
-        self.count.store(keys.len(), Ordering::Relaxed);
+        self.count.store(keys.count(), Ordering::Relaxed);
     }
 
     fn lock(&self) -> MutexGuard<'_, contended_keys::ContendedKeys> {

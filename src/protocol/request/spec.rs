@@ -126,6 +126,11 @@ impl<'a> Role<'a> {
         }
     }
 
+    /// The same for the key that is locked, which for a reader is not the one that it queues under.
+    pub(super) fn ranks_of_lock(self, host: &impl Host) -> Option<Ranks> {
+        if let Self::Reader { key, .. } = self { host.ranks(key) } else { self.ranks(host) }
+    }
+
     /// The kind of owner that waits in the queue.
     pub(super) fn waiter_kind(self) -> OwnerKind {
         match self {
@@ -161,11 +166,7 @@ impl Spec {
 
     /// The options of a lease that starts now.
     pub(super) fn options(&self, role: Role<'_>, host: &mut impl Host) -> Options {
-        let queues = match role {
-            Role::Reader { key, .. } => host.ranks(key),
-            _ => role.ranks(host),
-        };
-        let queues = queues.map(|ranks| ranks.queues(host.client(), self.params.quorum));
+        let queues = role.ranks_of_lock(host).map(|ranks| ranks.queues(host.client(), self.params.quorum));
         let (queues, contended) = match role {
             // Release a permit with the hand-over script on every node. Only that script checks both the semaphore's
             // shared queue and the slot's own queue, and the latter may be on any node.

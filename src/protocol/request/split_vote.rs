@@ -26,12 +26,14 @@ pub(super) enum Verdict {
     AwaitVotes,
 }
 
-/// Judges a failed round. `ranked` lists the nodes, the best first, and `voters` are those whose grants count.
+/// Judges a failed round. `ranked` lists the nodes, the best first, and `voters` are those whose grants count. A client
+/// that `is_chosen` already stays so, since its undo may have handed the best node to a waiter that is about to give up.
 pub(super) fn judge(
     round: &Round,
     ranked: impl IntoIterator<Item = NodeId>,
     voters: NodeSet,
     awaits_votes: bool,
+    is_chosen: bool,
 ) -> Verdict {
     if is_plainly_held(round, voters) {
         return Verdict::GiveUp;
@@ -39,13 +41,13 @@ pub(super) fn judge(
     let awaits_votes = awaits_votes && !round.pending().is_empty();
     for node in ranked {
         match round.vote(node).and_then(|vote| vote.reply) {
+            Some(Reply::Held(holder)) if may_try_again(holder) && !is_chosen => return Verdict::GiveUp,
             None | Some(Reply::Granted | Reply::Uncounted(_)) if awaits_votes => return Verdict::AwaitVotes,
             Some(Reply::Granted | Reply::Uncounted(_)) => return Verdict::TryAgain,
-            Some(Reply::Held(holder)) if may_try_again(holder) => return Verdict::GiveUp,
             _ => {}
         }
     }
-    Verdict::GiveUp
+    if is_chosen { Verdict::TryAgain } else { Verdict::GiveUp }
 }
 
 /// Whether one owner has the key on a majority of the `voters`. Readers need only seem to, since one that is refused tries
@@ -83,6 +85,10 @@ mod tests {
 
     /// One vote for each node, the best first: `+` grants, a digit is that rival, `x` a foreign value, and `?` is pending.
     fn verdict(votes: &str, awaits_votes: bool) -> Verdict {
+        judged(votes, awaits_votes, false)
+    }
+
+    fn judged(votes: &str, awaits_votes: bool, is_chosen: bool) -> Verdict {
         let quorum = Quorum::of(votes.len()).unwrap();
         let mut round = Round::new(quorum, at(0));
         let held = |value| Reply::Held(Holder { value, remaining: None });
@@ -95,7 +101,7 @@ mod tests {
             };
             round.record(node, reply, at(1));
         }
-        judge(&round, quorum.all(), quorum.all(), awaits_votes)
+        judge(&round, quorum.all(), quorum.all(), awaits_votes, is_chosen)
     }
 
     #[test]
@@ -112,6 +118,12 @@ mod tests {
         ] {
             assert_eq!(verdict(votes, true), expected, "{votes}");
         }
+    }
+
+    #[test]
+    fn the_chosen_client_tries_again_until_somebody_has_a_majority() {
+        let verdicts = ["1+2", "123", "12?", "1+1"].map(|votes| judged(votes, true, true));
+        assert_eq!(verdicts, [Verdict::TryAgain, Verdict::TryAgain, Verdict::AwaitVotes, Verdict::GiveUp]);
     }
 
     #[test]

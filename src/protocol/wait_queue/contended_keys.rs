@@ -70,12 +70,8 @@ impl ContendedKeys {
         }
     }
 
-    pub fn len(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.0.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
     }
 }
 
@@ -96,7 +92,7 @@ mod tests {
         contended_keys.released(&key(1), here, &Reply::HandedOver);
         contended_keys.released(&key(2), here, &Reply::Granted);
         assert!(contended_keys.contains(&key(1)) && !contended_keys.contains(&key(2)));
-        assert!(!contended_keys.is_empty());
+        assert_ne!(contended_keys.count(), 0);
         contended_keys.released(&key(3), here, &Reply::Awaited);
         assert!(contended_keys.contains(&key(3)));
         contended_keys.released(&key(3), here, &Reply::Granted);
@@ -105,7 +101,7 @@ mod tests {
         contended_keys.released(&key(1), elsewhere, &Reply::Granted);
         assert!(contended_keys.contains(&key(1)));
         contended_keys.released(&key(1), here, &Reply::Granted);
-        assert!(!contended_keys.contains(&key(1)) && contended_keys.is_empty());
+        assert!(!contended_keys.contains(&key(1)) && contended_keys.count() == 0);
     }
 
     #[test]
@@ -124,7 +120,7 @@ mod tests {
         contended_keys.released(&key(1), NodeId::new(0), &Reply::Granted);
         assert!(contended_keys.contains(&key(1)));
         contended_keys.released(&key(1), NodeId::new(1), &Reply::Granted);
-        assert_eq!(contended_keys.len(), 0);
+        assert_eq!(contended_keys.count(), 0);
     }
 
     /// Rule 10: the number of remembered keys is bounded.
@@ -132,9 +128,9 @@ mod tests {
     fn the_number_of_contended_keys_is_bounded() {
         let mut contended_keys = ContendedKeys::default();
         (0..MAX_KEYS).for_each(|number| contended_keys.note(&key(number), NodeId::new(0)));
-        assert_eq!(contended_keys.len(), 4_096);
+        assert_eq!(contended_keys.count(), 4_096);
         (MAX_KEYS..3 * MAX_KEYS).for_each(|number| contended_keys.note(&key(number), NodeId::new(0)));
-        assert_eq!(contended_keys.len(), MAX_KEYS);
+        assert_eq!(contended_keys.count(), MAX_KEYS);
         assert!(contended_keys.contains(&key(3 * MAX_KEYS - 1)));
     }
 }

@@ -1,5 +1,6 @@
 //! A request without waiting behaves like `try_lock` on a fair mutex, also if the nodes are in three zones.
 
+use futures::FutureExt;
 use futures::future::join_all;
 use redquorum::testing::MemoryNode;
 use tokio::task::JoinSet;
@@ -276,5 +277,32 @@ async fn somebody_wins_the_first_tick_after_a_step_in_latency() {
         let results = join_all(attempts).await;
 
         assert_eq!(results.iter().flatten().count(), 1, "k{number}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn somebody_wins_a_tick_of_short_waits_after_all_have_queued() {
+    for (number, wait) in (0..600).zip([1, 20, 60].into_iter().cycle()) {
+        let key = format!("k{number}");
+        let (cluster, clients) = zones(3, 3 + number % 4).await;
+        cluster.node(2).crash();
+        let guard = clients[number % 3].lock(&key).await.unwrap();
+        let mut turns = JoinSet::new();
+        for client in &clients {
+            let request = client.lock(&key).wait_forever();
+            turns.spawn(async { request.await.unwrap().release().await.unwrap() });
+        }
+        sleep(5 * ROUND_TRIP).await;
+        drop(guard);
+        turns.join_all().await;
+        sleep(2 * SECOND).await;
+
+        let attempts = clients.iter().enumerate().map(|(index, client)| {
+            let request = client.lock(&key).wait(ms(wait));
+            sleep(ms(scatter(number * 64 + index) as u64 % 3)).then(|()| request.into_future())
+        });
+        let results = join_all(attempts).await;
+
+        assert_eq!(results.iter().flatten().count(), 1, "{key} with a wait of {wait} ms: {results:?}");
     }
 }

@@ -20,11 +20,13 @@ impl Contender {
     /// A wait that is too short for a reply ends with an attempt, unless its claim has shown a holder. Another slot may be free,
     /// and a claim neither settles a split vote nor survives a broken connection.
     pub(super) fn handle_failed_claim(&mut self, failed: Failed, spec: &Spec, host: &impl Host) {
-        let is_held = !matches!(spec.target, Target::Permit(_))
-            && split_vote::is_plainly_held(&failed.round, voters(&failed.round, host));
+        let is_permit = matches!(spec.target, Target::Permit(_));
+        let is_held = !is_permit && split_vote::is_plainly_held(&failed.round, voters(&failed.round, host));
         let is_short = self.deadline().since(self.acquisition.started()) <= host.slowest().timeout();
         if (is_short || self.acquisition.is_single()) && !is_held && !failed.is_final() {
             self.acquisition.end_with_attempt(host.now());
+            // It had the key on the queue's node, so it is the one to try again.
+            self.split_retries = u8::from(!is_permit);
         }
         self.acquisition.handle_claim_failed(failed, host.now());
     }
@@ -44,13 +46,10 @@ impl Contender {
         };
         failed.round = lease.round().clone();
         let key = lease.key().clone();
-        let ranks = match spec.target.role(self.index) {
-            Role::Reader { key, .. } => host.ranks(key),
-            role => role.ranks(host),
-        };
-        let ranks = ranks.unwrap_or_default();
+        let ranks = spec.target.role(self.index).ranks_of_lock(host).unwrap_or_default();
         let ranked = ranks.as_slice().iter().copied().chain(spec.params.quorum.all());
-        match split_vote::judge(&failed.round, ranked, voters(&failed.round, host), now < until) {
+        let voters = voters(&failed.round, host);
+        match split_vote::judge(&failed.round, ranked, voters, now < until, self.has_split_the_vote()) {
             Verdict::GiveUp => self.repeat_or_wait(failed, spec, host),
             Verdict::AwaitVotes => {
                 self.activity = Activity::AwaitingVotes { failed: Box::new(failed), until }
