@@ -82,7 +82,7 @@ impl History {
     }
 
     /// Whether a node lost its data while the call waited.
-    pub fn may_have_lost_its_entry(&self, call: &Call) -> bool {
+    pub fn loses_data_during(&self, call: &Call) -> bool {
         self.restarts.iter().any(|it| it.loses_data && overlap(&it.down, &call.span()))
     }
 
@@ -131,8 +131,10 @@ impl History {
                 && (spell.start..=call.ended).contains(&it.ended)
         };
         let wasted = self.calls.iter().filter(is_wasted).count();
+        // An attempt that times out still counts beside its repetition.
+        let rounds = if self.has_timeouts(&recently) { 2 } else { 1 };
         round_trip > self.round_trip.max(SHORTEST_ROUND_TRIP)
-            && own.map(Call::attempts).sum::<usize>() + wasted > ATTEMPTS_IN_FLIGHT
+            && rounds * own.map(Call::attempts).sum::<usize>() + wasted > ATTEMPTS_IN_FLIGHT
     }
 
     /// Whether the call's client had begun to close by this time.

@@ -101,7 +101,7 @@ impl Case<'_> {
         let mut turns_left =
             if call.target.names().len() > 1 { usize::MAX } else { self.ahead().count() + 3 };
         let mut pauses_left = PAUSES_AFTER_CLAIMS;
-        let mut may_lack_an_entry = history.may_have_lost_its_entry(call);
+        let mut may_lack_an_entry = history.loses_data_during(call);
         let mut now = call.started;
         loop {
             let allowed = self.allowed_idle_time(now);
@@ -140,6 +140,10 @@ impl Case<'_> {
         match &call.outcome {
             Outcome::Held => {}
             Outcome::NoQuorum(error) => return require(history.may_lack_a_quorum(call), || error.clone()),
+            Outcome::TooSlow(error) => {
+                let may_have_lost_a_key = call.target.is_taken_in_steps() && history.loses_data_during(call);
+                return require(may_have_lost_a_key, || error.clone());
+            }
             Outcome::Failed(error) => return Err(error.clone()),
             Outcome::Overloaded => {
                 return require(history.may_be_held_back(call), || "no overload".to_owned());

@@ -46,6 +46,8 @@ pub enum Outcome {
     Overloaded,
     /// Too few nodes voted, with the error's message.
     NoQuorum(String),
+    /// Too little validity was left, with the error's message.
+    TooSlow(String),
     Closed,
     Cancelled,
     /// Any other error, with its message.

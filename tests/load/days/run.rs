@@ -259,14 +259,16 @@ fn outcome_of(error: AcquireError) -> Outcome {
         AcquireError::Closed => Outcome::Closed,
         error if error.is_overload() => Outcome::Overloaded,
         error if error.is_contention() => Outcome::Held,
-        error if lacks_a_quorum(&error) => Outcome::NoQuorum(format!("{error:#}")),
-        error => Outcome::Failed(format!("{error:#}")),
+        error => match last_failure(&error) {
+            AcquireError::NoQuorum { .. } | AcquireError::NodesTooYoung { .. } => {
+                Outcome::NoQuorum(format!("{error:#}"))
+            }
+            AcquireError::TooSlow { .. } => Outcome::TooSlow(format!("{error:#}")),
+            _ => Outcome::Failed(format!("{error:#}")),
+        },
     }
 }
 
-fn lacks_a_quorum(error: &AcquireError) -> bool {
-    match error {
-        AcquireError::TimedOut { last, .. } => lacks_a_quorum(last),
-        _ => matches!(error, AcquireError::NoQuorum { .. } | AcquireError::NodesTooYoung { .. }),
-    }
+fn last_failure(error: &AcquireError) -> &AcquireError {
+    if let AcquireError::TimedOut { last, .. } = error { last } else { error }
 }
