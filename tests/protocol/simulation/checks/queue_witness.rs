@@ -300,14 +300,15 @@ impl World {
             self.counters.add(Seen::PollerHandedTo);
         }
         let mut waiting = self.queue_record(key, node).waiting.clone();
-        // A donated position lasts for one turn. After a failed claim, the waiter may return to its own.
-        let has_used_a_donation = |other: &Queued| !other.donations.is_empty() && other.owners.len() > 1;
-        let may_be_behind =
-            |other: usize| self.are_tied(waiter, other) || has_used_a_donation(&self.waiters[other]);
-        waiting.retain(|other| *other == waiter || !may_be_behind(*other));
+        waiting.retain(|other| {
+            *other == waiter || !self.are_tied(waiter, *other) && !self.waiters[*other].has_used_a_donation()
+        });
         for skipped in waiting.iter().take_while(|other| **other != waiter && waiting.contains(&waiter)) {
             self.see_skipped(key, node, *skipped);
         }
+        // A node skips a client that lets a reservation expire. One that crosses its waiter's own claim can do so.
+        let lapsed = self.queue_record(key, node).lapsed.map(|owner| self.owners[owner].client);
+        waiting.retain(|other| *other == waiter || Some(self.waiters[*other].client) != lapsed);
         if self.plan.calm {
             self.demand(
                 Invariant::FirstComeFirstServed,
@@ -374,6 +375,7 @@ impl World {
                 && earlier.key == key
                 && earlier.arrival.is_some_and(|first| arrival.is_none_or(|own| first < own))
                 && other != waiter
+                && !earlier.has_used_a_donation()
                 && (earlier.claim.is_none() || earlier.claim != earlier.overtaken_in)
             {
                 earlier.overtaken_in = earlier.claim;

@@ -83,6 +83,13 @@ pub struct Queued {
     pub since: Instant,
 }
 
+impl Queued {
+    /// A donated position lasts for one turn. After a failed claim, the waiter may return to its own.
+    pub fn has_used_a_donation(&self) -> bool {
+        !self.donations.is_empty() && self.owners.len() > 1
+    }
+}
+
 impl World {
     /// The index of a key.
     pub fn key_number(&self, key: &Key) -> usize {
