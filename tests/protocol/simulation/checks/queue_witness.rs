@@ -355,11 +355,15 @@ impl World {
         self.counters.add(Seen::HandOverClaimed);
         let voted = self.queue_record(key, node).voted.clone();
         // After a release by its own client, the next waiter claims without a reservation. It cannot know that the node has
-        // made one for another waiter since its last poll, or for one that is first again after a failed claim.
+        // made one for another waiter since its last poll, for one that is first again after a failed claim, or
+        // after skipping its client.
         let was_first = self.waiters[waiter].place.is_some_and(|(_, _, position)| position == 0);
+        let lapsed = self.queue_record(key, node).lapsed;
+        let was_skipped =
+            lapsed.is_some_and(|owner| self.owners[owner].client == self.waiters[waiter].client);
         let has_failed = |first: &usize| self.waiters[*first].owners.len() > 1;
         let has_claimed_early =
-            !voted.contains(&waiter) && (was_first || voted.first().is_some_and(has_failed));
+            !voted.contains(&waiter) && (was_first || was_skipped || voted.first().is_some_and(has_failed));
         if self.plan.calm && !takes_turns && !has_claimed_early {
             let finding = queue_invariants::grants_follow_votes(&voted, waiter);
             self.demand(Invariant::FirstComeFirstServed, finding);

@@ -401,6 +401,8 @@ impl World {
             if enough && !self.healed {
                 self.heal();
                 let crowd = if self.plan.in_queue > 0 { QUEUE_ALLOWANCE } else { RETRY_ALLOWANCE };
+                // With room for one call, a client's own renewals refuse most of its attempts.
+                let crowd = if self.plan.backlog == 1 { 4 * crowd } else { crowd };
                 // A pause outlasts the healing, and its client meets the other faults' effects only afterwards.
                 let all_there =
                     self.clients.iter().map(|client| client.paused_until).fold(self.now, TrueTime::max);

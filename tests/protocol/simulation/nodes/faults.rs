@@ -358,8 +358,6 @@ impl World {
         self.healed_at = self.now;
         self.plan.latency = (self.plan.latency / 4).max(1);
         self.plan.slow = 0;
-        // A client's own renewals could keep a narrower one full for any time.
-        self.plan.backlog = self.plan.backlog.max(6);
         self.poll_all();
         if !self.plan.calm && self.plan.faults.contains(&Fault::Unpolled) {
             self.stop_polling();
