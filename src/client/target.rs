@@ -92,7 +92,7 @@ impl Target {
                         admission => break 'start self.start(admission, spec, keeping, started, &epoch),
                     }
                 };
-                let backlogged = Backlogged::new(&shared.backlog, &shared.clock, ticket);
+                let backlogged = Backlogged { backlog: &shared.backlog, clock: &shared.clock, ticket };
                 backlogged.wait(until).await;
                 // Building it again costs less than keeping it for each call in the backlog.
                 let (spec, keeping) = self.check(shared)?;

@@ -27,16 +27,12 @@ pub(crate) fn enter(shared: &Shared, spec: &Spec, started: Instant) -> Admission
 
 /// A ticket that no request has yet. Dropping this gives it up.
 pub(crate) struct Backlogged<'a> {
-    backlog: &'a Backlog,
-    clock: &'a Clock,
-    ticket: Ticket,
+    pub(crate) backlog: &'a Backlog,
+    pub(crate) clock: &'a Clock,
+    pub(crate) ticket: Ticket,
 }
 
-impl<'a> Backlogged<'a> {
-    pub(crate) fn new(backlog: &'a Backlog, clock: &'a Clock, ticket: Ticket) -> Self {
-        Self { backlog, clock, ticket }
-    }
-
+impl Backlogged<'_> {
     /// Sleeps until the pass has come, `until` has passed, or the client stops. The request finds out which.
     pub(crate) fn wait(&self, until: Instant) -> impl Future<Output = ()> {
         poll_fn(move |cx| self.backlog.poll_admitted(self.ticket, Some(until), cx))

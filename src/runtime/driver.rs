@@ -20,7 +20,7 @@ use super::timer::Timer;
 use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
-use crate::protocol::lease::{End, Event, Lease, NotExtended};
+use crate::protocol::lease::{Event, Lease, NotExtended};
 use crate::protocol::message::Operation;
 use crate::protocol::obstacle::Obstacle;
 use crate::protocol::quorum::NodeId;
@@ -189,7 +189,7 @@ impl Driver {
         }
         self.mutate(|lease, clock| end(lease, clock.now()));
         let (Shared { contended_keys, wakeups, clock, .. }, lease) = (&*self.shared, &self.lease);
-        if was_held && lease.end() == Some(End::Released) && contended_keys.contains(lease.key()) {
+        if was_held && lease.makes_way_for_the_next() && contended_keys.contains(lease.key()) {
             wakeups.change(|cohorts| cohorts.handle_release(lease.owner(), lease.key(), clock.now()));
         }
         // Only now, so that a subscriber that panics cannot prevent the release.

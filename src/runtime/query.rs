@@ -72,7 +72,7 @@ async fn wait_for_pass(shared: &Shared, attempts: u32, until: Instant) -> Option
         Ok(pass) => return Some(pass),
         Err(ticket) => ticket,
     };
-    let backlogged = Backlogged::new(backlog, clock, ticket);
+    let backlogged = Backlogged { backlog, clock, ticket };
     backlogged.wait(until).await;
     backlog.change(None, |admission| admission.take(ticket))
 }

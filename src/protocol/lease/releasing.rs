@@ -48,6 +48,11 @@ impl Lease {
             && !matches!(self.request, Purpose::Release | Purpose::Undo)
     }
 
+    /// Whether the waiter behind this lease is next. One that won without its queue's node has passed another waiter.
+    pub fn makes_way_for_the_next(&self) -> bool {
+        self.end() == Some(End::Released) && self.reserved_by.is_none_or(|node| self.voters.contains(node))
+    }
+
     /// The operation for repeating a release. It only deletes the key; any hand-over is left to the pending cleanups.
     pub fn plain_release(&self) -> Operation {
         let release = Operation::Release { key: self.key.clone(), owner: self.owner, asks: false };

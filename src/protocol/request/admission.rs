@@ -145,9 +145,7 @@ impl Request {
         let now = host.now();
         match std::mem::replace(&mut self.admission, AdmissionState::None) {
             AdmissionState::None => {}
-            AdmissionState::Waiting { ticket, .. } => {
-                host.admission(|admission| admission.leave(ticket, now))
-            }
+            AdmissionState::Waiting { ticket, .. } => host.admission(|it| it.leave(ticket, now)),
             AdmissionState::Held { pass, .. } => {
                 let delay = host.quorum_delay();
                 host.admission(|admission| admission.finish(pass, Use::Wasted, delay, now));

@@ -104,3 +104,13 @@ fn the_same_seed_gives_the_same_day() {
         assert!(run(Plan::draw(seed)) == run(Plan::draw(seed)), "day {seed}");
     }
 }
+
+/// In the first, a newcomer's releases did not show it the queue. In the second, two callers of one client passed the lock
+/// between themselves. Another plan draws other days from these seeds.
+#[test]
+fn two_rare_days_starve_no_waiter() {
+    for seed in [51_139, 30_002_810] {
+        let violations = check(&run(Plan::draw(seed)));
+        assert!(violations.is_empty(), "day {seed}: {violations:?}");
+    }
+}

@@ -258,7 +258,7 @@ impl World {
     fn announce_release(&mut self, driver: usize) {
         let Driver { client, ref lease, ref mut announced, .. } = self.drivers[driver];
         let is_contended = self.clients[client].contended_keys.contains(lease.key());
-        if lease.end() == Some(End::Released) && !std::mem::replace(announced, true) && is_contended {
+        if lease.makes_way_for_the_next() && !std::mem::replace(announced, true) && is_contended {
             let (owner, key, now) = (lease.owner(), lease.key().clone(), self.client_now(client));
             self.clients[client].cohorts.handle_release(owner, &key, now);
             if self.deliver_signals(client, false) {
