@@ -442,7 +442,8 @@ impl World {
     pub fn witness_turn(&mut self, waiter: usize) {
         let Some(since) = self.waiters[waiter].enters.take() else { return };
         let client = self.waiters[waiter].client;
-        let resumed = self.clients[client].clock.at(self.clients[client].paused_until);
+        let polled_from = self.tasks[self.waiters[waiter].task].polled_from;
+        let resumed = self.clients[client].clock.at(self.clients[client].paused_until.max(polled_from));
         let waited = self.client_now(client).since(since.max(resumed));
         let finding = queue_invariants::turn_comes(waiter, waited);
         self.demand(Invariant::TurnComes, finding);
