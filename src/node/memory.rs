@@ -197,6 +197,7 @@ impl Server {
         let reply = state.store.execute(operation, self.clock.now());
         let woken = state.wake_ups();
         drop(state);
+        tracing::trace!(server = %self.name, ?operation, ?reply, "executed");
         for (listener, wake_up) in woken {
             let distance = Duration::from_nanos(listener.distance.load(Ordering::Relaxed));
             let deliver = move || listener.wakeups.heard(listener.node, wake_up.owner, wake_up.key);

@@ -13,10 +13,9 @@ mod run;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock};
+use std::sync::Mutex;
 use std::thread;
 
-use tokio::time::Instant;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
@@ -24,17 +23,16 @@ use tracing_subscriber::fmt::time::FormatTime;
 use self::checker::{Violation, check};
 use self::history::History;
 use self::plan::Plan;
-use self::run::run;
+use self::run::{DAY_BEGAN, run};
 
 const DAYS: u64 = 5_000;
 
-/// Stamps each log line with the time since the first one, which precedes the day by the clients' set-up.
-#[derive(Default)]
-struct PausedClock(OnceLock<Instant>);
+/// Stamps each log line with the time of the day, which is zero while the clients connect.
+struct TimeOfDay;
 
-impl FormatTime for PausedClock {
+impl FormatTime for TimeOfDay {
     fn format_time(&self, line: &mut Writer<'_>) -> std::fmt::Result {
-        write!(line, "{:?}", self.0.get_or_init(Instant::now).elapsed())
+        write!(line, "{:.3}", DAY_BEGAN.get().map_or(0.0, |began| began.elapsed().as_secs_f64()))
     }
 }
 
@@ -49,7 +47,7 @@ fn describe(seed: u64, history: &History, Violation { invariant, call, detail }:
 
 fn replay(seed: u64) {
     let logs = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
-    logs.with_timer(PausedClock::default()).init();
+    logs.with_timer(TimeOfDay).init();
     let plan = Plan::draw(seed);
     println!("{:?}\n{:?}\n{:?}\n{:?}", plan.distances, plan.slow_spell, plan.restarts, plan.closes);
     let history = run(plan);

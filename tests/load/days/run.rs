@@ -1,5 +1,6 @@
 //! Plays a plan through the public API, and records what each caller sees.
 
+use std::cell::Cell;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -19,6 +20,11 @@ use super::plan::{Caller, Form, Plan, Request, SlowSpell};
 const LONGEST_DAY: Duration = Duration::from_secs(1_800);
 
 const JITTER_INTERVAL: Duration = ms(50);
+
+thread_local! {
+    /// For the log of a replay, whose times must match those of the calls.
+    pub static DAY_BEGAN: Cell<Option<Instant>> = const { Cell::new(None) };
+}
 
 #[derive(Clone)]
 struct Day {
@@ -44,6 +50,7 @@ async fn play(plan: Plan) -> History {
         routes.extend(own);
     }
     let day = Day { began: Instant::now(), calls: Arc::default() };
+    DAY_BEGAN.set(Some(day.began));
     let mut history = History {
         round_trip: 2 * routes.iter().map(|(_, distance)| *distance).max().unwrap(),
         has_slow_node: plan.distances.iter().any(|distances| has_slow_node(distances)),
