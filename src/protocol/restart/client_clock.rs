@@ -55,10 +55,15 @@ impl Paused {
         self.jump.within
     }
 
+    /// Whether this time of the uncorrected clock was certainly before the pause.
+    pub fn began_after(self, moment: Instant) -> bool {
+        moment <= self.jump.after
+    }
+
     /// Converts a time that was read from the uncorrected clock to the corrected clock. `None` if it is unknown whether
     /// `moment` was before or after the pause.
     pub fn on_corrected(self, moment: Instant) -> Option<Instant> {
-        if moment <= self.jump.after {
+        if self.began_after(moment) {
             Some(moment)
         } else if moment >= self.jump.before {
             Some(moment.after(self.jump.by))

@@ -216,12 +216,21 @@ impl Memory {
     /// pause fully explains a jump that was attributed to this node.
     pub fn handle_pause(&mut self, pause: Paused) -> bool {
         if self.applied_pause.replace(pause) != Some(pause) {
-            // The length of the pause is an estimate, so the client's clock may have been advanced by up to
-            // `pause.within()` too much. Add that amount, so that a running restart delay does not end early.
-            self.votes_from = self.votes_from.after(pause.within());
-            self.step.delay_until = self.step.delay_until.after(pause.within());
-            self.step_before_jump.delay_until = self.step_before_jump.delay_until.after(pause.within());
-            if !self.unexplained_jump.is_some_and(|jump| pause.matches(jump)) {
+            // The clock may have been advanced by up to `pause.within()` too much, which must not end a restart delay early.
+            // A delay that may have begun after the pause gains nothing from it at all, even if this node showed no jump.
+            let showed_pause = self.unexplained_jump.is_some_and(|jump| pause.matches(jump));
+            let last_probe = self.last_probe_sent.max(self.clock.map(|sample| sample.probe.received));
+            let may_be_later = !showed_pause && last_probe.is_some_and(|probed| !pause.began_after(probed));
+            for end in
+                [&mut self.votes_from, &mut self.step.delay_until, &mut self.step_before_jump.delay_until]
+            {
+                *end = end.after(if may_be_later && !pause.began_after(*end) {
+                    pause.by()
+                } else {
+                    pause.within()
+                });
+            }
+            if !showed_pause {
                 self.clock = self.clock.and_then(|sample| sample.corrected_for(pause));
             }
         }

@@ -638,6 +638,21 @@ fn the_uncertainty_of_a_client_pause_prolongs_a_running_restart_delay_once() {
     }
 }
 
+/// The node shows no jump if it is new or hides its time, and another one if its own clock was stepped too.
+#[test]
+fn a_restart_delay_that_began_before_a_pause_was_noticed_keeps_its_length() {
+    let restarted = connect(5_000, b"other", Duration::ZERO, false);
+    for (mut memory, reading) in [
+        (Memory::new(Some(delay())), restarted),
+        (known(false), Reading { time: None, ..restarted }),
+        (known(false), Reading { time: probe(200_000).time, ..probe(5_000) }),
+    ] {
+        memory.handle_reading(&reading);
+        memory.handle_pause(pause_of_a_minute(3, 0));
+        assert_eq!(memory.eligibility(), Eligibility::CountsFrom(at(65_000).after(MIN_AGE)));
+    }
+}
+
 /// The node's only probe came before the pause, or after it and before the client's clock was corrected.
 #[test]
 fn after_a_client_pause_only_a_real_step_is_detected_on_a_node_that_showed_no_jump() {
