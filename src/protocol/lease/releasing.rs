@@ -48,9 +48,10 @@ impl Lease {
             && !matches!(self.request, Purpose::Release | Purpose::Undo)
     }
 
-    /// Whether the waiter behind this lease is next. One that won without its queue's node has passed another waiter.
+    /// Whether the waiter behind this lease is next. One that its queue's node has refused has passed another waiter.
     pub fn makes_way_for_the_next(&self) -> bool {
-        self.end() == Some(End::Released) && self.reserved_by.is_none_or(|node| self.voters.contains(node))
+        let refused = |node: NodeId| !self.voters.contains(node) && self.doubts[node.index()].is_answered();
+        self.end() == Some(End::Released) && !self.reserved_by.is_some_and(refused)
     }
 
     /// The operation for repeating a release. It only deletes the key; any hand-over is left to the pending cleanups.

@@ -74,6 +74,17 @@ async fn a_hand_over_within_a_client_takes_one_round_trip() {
     assert!(round_trips <= 1.05 && rotates(&order, 11), "{round_trips}, {order:?}");
 }
 
+/// Each node in turn is the late one, so in one case the lock is released before its queue's node has voted.
+#[tokio::test(start_paused = true)]
+async fn a_hand_over_within_a_client_does_not_wait_for_a_late_queue_node() {
+    for late in 0..5 {
+        let (cluster, [redlock]) = start().await;
+        cluster.node(late).delay(RTT + ms(1));
+        let (round_trips, order) = turns(&[&redlock; 12], Duration::ZERO, |_, it| it.lock("k")).await;
+        assert!(round_trips <= 1.05 && rotates(&order, 11), "node {late}: {round_trips}, {order:?}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn local_hand_overs_do_not_overtake_waiters_of_other_clients() {
     let (_cluster, [busy, other]) = start().await;
