@@ -184,6 +184,26 @@ async fn ten_times_the_capacity_costs_no_lock_and_little_of_the_rate() {
     }
 }
 
+/// All clients return at once, each with a backlog and with cleanups for the attempts that were in flight.
+#[tokio::test(start_paused = true)]
+async fn an_overloaded_fleet_keeps_its_locks_and_its_rate_through_an_outage() {
+    for fail in [redquorum::testing::MemoryNode::crash, redquorum::testing::MemoryNode::hang] {
+        let (cluster, clients) = nodes(20, ms(1), SUPPORTED_SPACING).await;
+        let held = clients[0].lock("held").keep_alive().await.unwrap();
+        let outage = async {
+            sleep(4 * SECOND).await;
+            cluster.nodes()[..2].iter().for_each(fail);
+            sleep(3 * SECOND).await;
+            cluster.heal();
+            cluster.nodes().iter().for_each(|node| node.space_requests(SUPPORTED_SPACING));
+        };
+        let call = |key: usize| cycle(clients[scatter(key) % 20].lock(format!("k{key}")).wait(SECOND), TTL);
+        let ((), served) = tokio::join!(outage, offer(8_000, 20, call));
+        assert!(served[9] >= 1_000, "no recovery within 3 s: {served:?}");
+        assert!(held.is_valid() && served[12..].iter().sum::<u32>() / 8 >= 1_600, "{served:?}");
+    }
+}
+
 /// A job that is done needs no lock, so only its first read can be limited.
 #[tokio::test(start_paused = true)]
 async fn a_job_that_is_done_does_not_flood_the_nodes() {
