@@ -28,7 +28,7 @@ const LASTING_FOR: Duration = Duration::from_secs(10);
 const MAX_LASTING_DISTANCE: Duration = Duration::from_millis(400);
 
 /// How long a node or a quorum takes to reply, to calls of any kind.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Delay {
     pub latest: Duration,
     /// See [`ShortestDelay`]. For a quorum, it also rises if a near node fails.
@@ -82,6 +82,11 @@ impl Delay {
         (self.shortest + self.shortest / 2 + CONGESTED_MARGIN).div_duration_f64(self.latest)
     }
 
+    /// The share of the calls in flight that wait at the node, and are not on their way.
+    pub fn share_that_waits(self) -> f64 {
+        if self.latest > self.shortest { 1.0 - self.shortest.div_duration_f64(self.latest) } else { 0.0 }
+    }
+
     pub fn is_harmful(self) -> bool {
         self.latest > HARMFUL_DELAY
     }
@@ -93,9 +98,13 @@ impl Delay {
     }
 
     /// Whether this node is slower than a quorum even at its best. One stall does not make it so.
-    pub fn is_distant(self, quorum: impl FnOnce() -> Option<Self>) -> bool {
+    ///
+    /// If all nodes move away, one is the first to learn its new distance. So a node becomes distant only by the quorum's
+    /// latest delay. It stays so by the shortest, or jitter would move its queues back and forth.
+    pub fn is_distant(self, was_distant: bool, quorum: impl FnOnce() -> Option<Self>) -> bool {
+        let usual = |quorum: Self| if was_distant { quorum.shortest } else { quorum.latest };
         self.shortest > SLOW_MARGIN
-            && quorum().is_some_and(|quorum| Load::of(self.shortest, quorum.shortest) >= Load::Slow)
+            && quorum().is_some_and(|quorum| Load::of(self.shortest, usual(quorum)) >= Load::Slow)
     }
 }
 
@@ -201,6 +210,12 @@ mod tests {
     }
 
     #[test]
+    fn the_first_node_to_learn_a_common_distance_does_not_become_distant() {
+        assert!(!delay(30, 30).is_distant(false, || Some(delay(30, 1))));
+        assert!(delay(30, 30).is_distant(false, || Some(delay(1, 1))));
+    }
+
+    #[test]
     fn a_node_is_distant_if_a_quorum_is_much_faster_at_its_best() {
         let cases: [(&[u64], &[usize]); 5] = [
             (&[1, 100, 1, 1, 1], &[1]),
@@ -215,8 +230,11 @@ mod tests {
             let of =
                 |node: NodeId| delay(if node.index() == 0 { 1_000 } else { 120 }, shortest[node.index()]);
             let of_quorum = || Delay::of_quorum(quorum, quorum.all(), |node| Some(of(node)));
-            let distant: Vec<_> =
-                quorum.all().filter(|node| of(*node).is_distant(of_quorum)).map(NodeId::index).collect();
+            let distant: Vec<_> = quorum
+                .all()
+                .filter(|node| of(*node).is_distant(true, of_quorum))
+                .map(NodeId::index)
+                .collect();
             assert_eq!(distant, expected, "{shortest:?}");
         }
     }

@@ -19,6 +19,10 @@ impl SlowNodes {
         self.is_any_slow.load(Ordering::Relaxed).then(|| self.lock())
     }
 
+    pub(crate) fn nodes(&self) -> NodeSet {
+        self.any().map_or(NodeSet::EMPTY, |slow_nodes| slow_nodes.nodes())
+    }
+
     /// Replaces the slow nodes.
     pub(crate) fn update(&self, nodes: NodeSet, name: impl Fn(NodeId) -> Option<NodeName>) {
         if !nodes.is_empty() || self.is_any_slow.load(Ordering::Relaxed) {

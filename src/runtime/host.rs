@@ -307,7 +307,7 @@ impl Host for RequestHost {
     }
 
     fn slow_nodes(&self) -> NodeSet {
-        self.shared.contended_keys.slow_nodes.any().map_or(NodeSet::EMPTY, |slow_nodes| slow_nodes.nodes())
+        self.shared.contended_keys.slow_nodes.nodes()
     }
 
     fn ranks(&self, key: &Key) -> Option<Ranks> {

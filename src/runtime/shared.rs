@@ -118,11 +118,14 @@ impl Shared {
             .unwrap_or_default()
     }
 
-    /// The delay of the quickest usable quorum. Failing that, suspect nodes count too, since they may only be congested.
+    /// The delay of the quickest quorum that can grant a lock. Failing that, all connected nodes count, since suspect ones may
+    /// only be congested.
     pub(crate) fn quorum_delay(&self) -> Option<Delay> {
-        let mut nodes: NodeSet = self.quorum.all().filter(|node| self.is_usable(*node)).collect();
+        let now = self.clock.now();
+        let usable: NodeSet = self.quorum.all().filter(|node| self.is_usable(*node)).collect();
+        let mut nodes: NodeSet = usable.filter(|node| self.node_table.votes(*node, now)).collect();
         if !self.quorum.is_reached_by(nodes) {
-            nodes = nodes | self.quorum.all().filter(|node| self.is_suspect(*node)).collect();
+            nodes = usable | self.quorum.all().filter(|node| self.is_suspect(*node)).collect();
         }
         Delay::of_quorum(self.quorum, nodes, |node| self.delay(node))
     }
@@ -165,11 +168,11 @@ impl Shared {
 
     /// Finds the nodes that are much slower than a quorum, for [`Shared::ranks`].
     pub(crate) fn update_slow_nodes(&self) {
-        let is_distant = |delay: Delay| delay.is_distant(|| self.quorum_delay());
-        let slow = self
-            .quorum
-            .all()
-            .filter(|node| self.delay(*node).is_some_and(is_distant) && self.is_usable(*node));
+        let earlier = self.contended_keys.slow_nodes.nodes();
+        let is_distant = |node: &NodeId| {
+            self.delay(*node).is_some_and(|it| it.is_distant(earlier.contains(*node), || self.quorum_delay()))
+        };
+        let slow = self.quorum.all().filter(is_distant).filter(|node| self.is_usable(*node));
         self.contended_keys.slow_nodes.update(slow.collect(), |node| self.nodes.get(node.index())?.name());
     }
 

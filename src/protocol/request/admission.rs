@@ -142,11 +142,14 @@ impl Request {
 
     /// Leaves the backlog, or returns the pass of an attempt that is abandoned.
     pub(super) fn give_up_admission(&mut self, host: &mut impl Host) {
-        let now = host.now();
         match std::mem::replace(&mut self.admission, AdmissionState::None) {
             AdmissionState::None => {}
-            AdmissionState::Waiting { ticket, .. } => host.admission(|it| it.leave(ticket, now)),
+            AdmissionState::Waiting { ticket, .. } => {
+                let now = host.now();
+                host.admission(|admission| admission.leave(ticket, now));
+            }
             AdmissionState::Held { pass, .. } => {
+                let now = host.now();
                 let delay = host.quorum_delay();
                 host.admission(|admission| admission.finish(pass, Use::Wasted, delay, now));
             }

@@ -53,14 +53,10 @@ pub trait Host: NodeStates {
     fn slowest(&self) -> RoundTrip;
 
     /// `None` before the node's first reply.
-    fn delay(&self, _node: NodeId) -> Option<Delay> {
-        None
-    }
+    fn delay(&self, node: NodeId) -> Option<Delay>;
 
     /// `None` while no quorum replies.
-    fn quorum_delay(&self) -> Option<Delay> {
-        None
-    }
+    fn quorum_delay(&self) -> Option<Delay>;
 
     /// The nodes that are [much slower](crate::protocol::wait_queue::slow_nodes) than a quorum.
     fn slow_nodes(&self) -> NodeSet;

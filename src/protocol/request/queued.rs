@@ -69,9 +69,6 @@ impl Queued {
     /// one. The waiter of a single attempt only asks, and admission has already limited its rate.
     pub(super) fn flush(&mut self, role: Role<'_>, is_single: bool, host: &mut impl Host) -> bool {
         self.send(host);
-        if let Some((node, waited)) = self.waiter.poll_missed() {
-            host.cohorts(|cohorts| cohorts.took(node, waited));
-        }
         while self.waiter.wants_owner() {
             let Some(owner) = host.new_owner(role.waiter_kind()) else { return false };
             let earlier = self.waiter.owner();
@@ -129,10 +126,7 @@ impl Queued {
             host.cohorts(|cohorts| cohorts.handle_delay(answer.node, delay));
         }
         self.refresh(spec, role, host);
-        if let Some(took) = self.waiter.handle_reply(answer.call, answer.connection, answer.reply, host.now())
-        {
-            host.cohorts(|cohorts| cohorts.handle_round_trip(answer.node, took));
-        }
+        self.waiter.handle_reply(answer.call, answer.connection, answer.reply, host.now());
     }
 
     pub(super) fn handle_signals(
@@ -250,8 +244,8 @@ fn waiter(
     host: &mut impl Host,
 ) -> Waiter {
     let slowest = host.slowest();
-    let round_trip =
-        host.cohorts(|cohorts| cohorts.slowest_poll()).max(slowest.smoothed().unwrap_or_default());
+    let latest = host.quorum_delay().map(|delay| delay.latest);
+    let round_trip = latest.max(slowest.smoothed()).unwrap_or_default();
     let settings = WaiterSettings {
         client: host.client(),
         hand_over: rank::hand_over(round_trip, spec.params(role, host).ttl),

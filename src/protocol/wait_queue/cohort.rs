@@ -106,7 +106,6 @@ pub struct Cohorts {
     /// accepted in that window.
     wake_up_windows: BTreeMap<NodeId, (Instant, u32)>,
     dropped: u64,
-    slowest_poll: Duration,
 }
 
 type CohortName = (NodeId, Key);
@@ -244,7 +243,6 @@ impl Cohorts {
             retired: Retired::default(),
             wake_up_windows: BTreeMap::new(),
             dropped: 0,
-            slowest_poll: Duration::ZERO,
         }
     }
 
@@ -514,23 +512,6 @@ impl Cohorts {
         {
             cohort.heartbeat = Some(now);
         }
-    }
-
-    /// The slowest recent round trip of a queue poll, from which the TTL of reservations is derived. It decays, so that
-    /// an outlier is forgotten after about twenty polls.
-    pub fn slowest_poll(&self) -> Duration {
-        self.slowest_poll
-    }
-
-    /// Records the round trip of a poll that got its reply.
-    pub fn handle_round_trip(&mut self, node: NodeId, took: Duration) {
-        self.slowest_poll = took.max(self.slowest_poll - self.slowest_poll / 8);
-        self.took(node, took);
-    }
-
-    /// Tells the node's rate limiter how long a poll took, or how long the poll has gone unanswered.
-    pub fn took(&mut self, node: NodeId, took: Duration) {
-        self.pacer(node).took(took);
     }
 
     /// Signals the waiters whose rate-limited requests are due. Obsolete requests are skipped, and do not count against

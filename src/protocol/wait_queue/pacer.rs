@@ -137,30 +137,22 @@ impl EnqueuePacer {
         self.next.max(self.paused_until)
     }
 
-    /// Adapts the number of requests in flight to the node's delay at a reply. It at most doubles in a round trip, and only
-    /// while requests are held back.
+    /// Adapts the rate to the node's delay at a reply. The number of requests in flight at most doubles in a round trip, and
+    /// only while some are held back. Their interval grows at once, but shrinks gradually.
     pub fn handle_delay(&mut self, delay: Delay) {
         // Short of congestion, the delay may be jitter, so as many large requests may wait as small ones.
         let at_node =
             if delay.load() >= Load::Congested { MIN_IN_FLIGHT } else { MIN_IN_FLIGHT * self.weight };
-        let queueing = delay.latest.saturating_sub(delay.shortest);
-        let mut fitting = MAX_IN_FLIGHT;
-        if !queueing.is_zero() {
-            fitting = (f64::from(at_node) * delay.latest.div_duration_f64(queueing)) as u32;
-        }
+        let fitting = (f64::from(at_node) / delay.share_that_waits()) as u32;
         if !self.keys.is_empty() {
             self.in_flight += self.weight;
         }
         self.in_flight = self.in_flight.min(fitting).clamp(MIN_IN_FLIGHT, MAX_IN_FLIGHT);
-    }
-
-    /// Adapts the interval between requests to a measured round trip. The interval grows immediately, but shrinks
-    /// gradually.
-    pub fn took(&mut self, took: Duration) {
         self.unanswered = 0;
         self.paused_until = Instant::default();
         let shrunk = self.interval / (7 + self.weight) * 7;
-        self.interval = (took / self.in_flight).max(shrunk).clamp(MIN_INTERVAL / self.weight, MAX_INTERVAL);
+        self.interval =
+            (delay.latest / self.in_flight).max(shrunk).clamp(MIN_INTERVAL / self.weight, MAX_INTERVAL);
     }
 }
 
@@ -178,11 +170,15 @@ mod tests {
         Key::new([name])
     }
 
+    fn near(latest: Duration) -> Delay {
+        Delay { latest, shortest: Duration::ZERO }
+    }
+
     /// The number of requests released within a second, if each reply takes this long.
     fn gone(pacer: &mut EnqueuePacer, took: Duration) -> usize {
         let each = (0..1_000).map(|milli| {
             let now = at(milli * 1_000);
-            pacer.took(took);
+            pacer.handle_delay(near(took));
             std::iter::from_fn(|| {
                 let request = pacer.pop(now)?;
                 pacer.gone(request.0, now);
@@ -267,11 +263,11 @@ mod tests {
     #[test]
     fn one_slow_reply_lowers_the_rate_at_once() {
         let mut pacer = EnqueuePacer::new(MAX_BURST);
-        pacer.took(Duration::from_millis(80));
+        pacer.handle_delay(near(Duration::from_millis(80)));
         assert_eq!(pacer.interval, Duration::from_millis(5));
-        pacer.took(Duration::ZERO);
+        pacer.handle_delay(near(Duration::ZERO));
         assert!(pacer.interval > Duration::from_millis(4));
-        (0..60).for_each(|_| pacer.took(Duration::ZERO));
+        (0..60).for_each(|_| pacer.handle_delay(near(Duration::ZERO)));
         assert_eq!(pacer.interval, MIN_INTERVAL);
     }
 }

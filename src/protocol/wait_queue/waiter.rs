@@ -127,8 +127,6 @@ pub struct Waiter {
     jitter: u64,
     sends: VecDeque<ToSend>,
     event: Option<Event>,
-    /// See [`Waiter::poll_missed`].
-    missed: Option<(NodeId, Duration)>,
 }
 
 impl Waiter {
@@ -151,7 +149,6 @@ impl Waiter {
             jitter,
             sends: VecDeque::new(),
             event: None,
-            missed: None,
         }
     }
 
@@ -331,12 +328,6 @@ impl Waiter {
         }
     }
 
-    /// Returns the node and the time waited if a poll has timed out since the last call. The caller passes that time to
-    /// the client's rate limiter as a round-trip sample.
-    pub fn poll_missed(&mut self) -> Option<(NodeId, Duration)> {
-        self.missed.take()
-    }
-
     /// Sets whether this waiter polls for all of its client's waiters on the key. If so, it sends its next poll no
     /// later than `poll`. If not, it has no poll timer, except for a withheld slot.
     pub fn set_leads(&mut self, leads: bool, poll: Instant) {
@@ -372,9 +363,7 @@ impl Waiter {
                 self.own.doubt.polled(connection, now, self.settings.hand_over, QUEUE_TTL);
             }
             Ok(_) => {}
-            Err(reason) => {
-                self.handle_reply(call, ConnectionId::default(), Reply::NotSent(reason), now);
-            }
+            Err(reason) => self.handle_reply(call, ConnectionId::default(), Reply::NotSent(reason), now),
         }
     }
 

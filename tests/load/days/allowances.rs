@@ -28,8 +28,8 @@ pub const RELEASE_ROUND_TRIPS: u32 = 3;
 pub const ENTRY_ROUND_TRIPS: u32 = 6;
 
 /// How often each client may overtake one waiter. A client learns of a queue from its own release, after at most three
-/// grants in a row. Another newcomer's grant can interrupt that row.
-pub const OVERTAKES_PER_CLIENT: usize = 4;
+/// grants in a row.
+pub const OVERTAKES_PER_CLIENT: usize = 3;
 
 /// The round trips for an attempt, a poll, and a claim with its two retries.
 const PERMIT_ROUND_TRIPS: u32 = 5;
@@ -46,11 +46,8 @@ const SHORTEST_ROUND_TRIP: Duration = ms(4);
 /// A longer step in the round trip makes polls time out, so that their queue moves as after a fault.
 const REPLY_TIMEOUT: Duration = ms(200);
 
-/// After a longer step in the round trip, the first node that shows it gets no new work until the others do.
+/// A node that is this much slower than a quorum gets no new work.
 const LAG: Duration = ms(400);
-
-/// The round trips after such a step in which all nodes have shown it.
-const LAG_ROUND_TRIPS: u32 = 2;
 
 pub fn overlap(one: &Range<Time>, other: &Range<Time>) -> bool {
     one.start <= other.end && other.start <= one.end
@@ -86,14 +83,12 @@ impl History {
         self.restarts.iter().any(|it| it.loses_data && overlap(&it.down, &call.span()))
     }
 
-    /// Whether a node may have seemed to lag, while the others were too few for a quorum.
+    /// Whether a node crashed during a last attempt that may have left out a lagging one.
     pub fn may_lack_a_quorum(&self, call: &Call) -> bool {
-        let Some((spell, _)) = &self.slow_spell else { return false };
         let round_trip = self.round_trip_in(&call.span());
-        let follows = |step: Time| overlap(&call.span(), &(step..step + LAG_ROUND_TRIPS * round_trip));
-        round_trip > LAG
-            && (follows(spell.start) || follows(spell.end))
-            && self.lacks_a_minority(&call.span())
+        let last_attempt =
+            call.ended.saturating_sub(RELEASE_ROUND_TRIPS * round_trip).max(call.started)..=call.ended;
+        round_trip > LAG && self.restarts.iter().any(|it| last_attempt.contains(&it.down.start))
     }
 
     /// Whether clients may disagree on a slow node, and so wait in two queues until they have met. A step in latency is enough,

@@ -81,6 +81,19 @@ async fn single_attempts_that_start_during_jitter_succeed() {
     assert_none(&errors(20, ms(10), 1, |key| redlock.lock(key).without_waiting()).await);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_node_is_asked_while_a_quick_one_may_not_vote() {
+    let cluster = MemoryCluster::new(3);
+    cluster.nodes().iter().for_each(|node| node.set_age(100 * TTL));
+    let redlock = cluster.builder().restart_delay(TTL).build().await.unwrap();
+    redlock.acquire("first").await.unwrap().release().await.unwrap();
+
+    cluster.node(0).wipe();
+    cluster.node(1).delay(ms(500));
+
+    assert_none(&errors(3, ms(20), 1, |key| redlock.lock(key).without_waiting()).await);
+}
+
 /// A quiet client cannot tell such a load from an overload, unless its user says so.
 #[tokio::test(start_paused = true)]
 async fn a_fixed_limit_lets_a_heavy_load_start_during_a_slow_spell() {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use redquorum::protocol::admission::Admission;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::backoff::Backoff;
+use redquorum::protocol::delay::Delay;
 use redquorum::protocol::fencing::{Fence, Retention};
 use redquorum::protocol::lease::{Lease, Options, Params};
 use redquorum::protocol::message::{
@@ -167,6 +168,14 @@ impl Host for Actor<'_> {
 
     fn slowest(&self) -> RoundTrip {
         RoundTrip::default()
+    }
+
+    fn delay(&self, _: NodeId) -> Option<Delay> {
+        Some(Delay::default())
+    }
+
+    fn quorum_delay(&self) -> Option<Delay> {
+        None
     }
 
     fn slow_nodes(&self) -> NodeSet {

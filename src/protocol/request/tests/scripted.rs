@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::protocol::admission::Admission;
+use crate::protocol::delay::Delay;
 use crate::protocol::message::{CallId, ClientId, ConnectionId};
 use crate::protocol::wait_queue::cohort::Cohorts;
 use crate::protocol::wait_queue::rank::Ranks;
@@ -133,6 +134,14 @@ impl Host for Client {
 
     fn eligibility(&self, node: NodeId) -> Option<Eligibility> {
         (!self.disconnected.contains(node)).then_some(self.eligibility)
+    }
+
+    fn delay(&self, _: NodeId) -> Option<Delay> {
+        Some(Delay::default())
+    }
+
+    fn quorum_delay(&self) -> Option<Delay> {
+        None
     }
 
     fn slow_nodes(&self) -> crate::protocol::quorum::NodeSet {

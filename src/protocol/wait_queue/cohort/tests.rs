@@ -521,7 +521,7 @@ fn waiters_move_to_another_node_in_order_at_a_limited_rate() {
     let second = ranks().as_slice()[1];
     let mut cohorts = cohorts();
     cohorts.set_burst(2);
-    cohorts.took(second, Duration::from_millis(16));
+    cohorts.handle_delay(second, Delay { latest: Duration::from_millis(16), shortest: Duration::ZERO });
     for number in 1..=8 {
         cohorts.handle_poll(&mut queued(number, u64::from(number), at(0)), result(number.into()), at(0));
     }
@@ -553,7 +553,7 @@ fn a_new_waiter_is_enqueued_after_earlier_rate_limited_waiters() {
     let node = NodeId::new(0);
     let mut cohorts = cohorts();
     cohorts.set_burst(0);
-    cohorts.took(node, Duration::from_millis(16));
+    cohorts.handle_delay(node, Delay { latest: Duration::from_millis(16), shortest: Duration::ZERO });
     (1..=4).for_each(|number| cohorts.listen(owner(number), key()));
     let entered = [1, 2, 3, 4].map(|number| cohorts.enter(owner(number), node, at(5)));
     assert_eq!(entered, [true, false, false, false]);
@@ -656,16 +656,6 @@ fn waiters_follow_their_poller_to_the_next_node_even_after_it_was_replaced() {
     cohorts.move_on(owner(1), next, at(1_501));
 
     assert_eq!(signals(&mut cohorts), [2, 3].map(|number| (owner(number), Signal::Enter(next))));
-}
-
-#[test]
-fn the_slowest_poll_time_decays_gradually() {
-    let mut cohorts = Cohorts::new(ClientId::default());
-    let ms = Duration::from_millis;
-    for (took, slowest) in [(700, 700), (800, 800), (1, 700)] {
-        cohorts.handle_round_trip(NodeId::new(0), ms(took));
-        assert_eq!(cohorts.slowest_poll(), ms(slowest));
-    }
 }
 
 #[test]

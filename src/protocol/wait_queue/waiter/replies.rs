@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use super::state::{Pacing, Poll, State};
 use super::{Event, FOREIGN_HOLDER_POLL_INTERVAL, POLL_INTERVAL, STRAY_CLAIM_INTERVAL, Waiter};
-use crate::protocol::message::{
-    CallId, ConnectionId, Holder, HolderValue, NotSent, Position, Reply, Unknown,
-};
+use crate::protocol::message::{CallId, ConnectionId, Holder, HolderValue, NotSent, Position, Reply};
 use crate::protocol::time::Instant;
 
 /// The poll interval of the first waiter in a queue if its client cannot receive wake-ups. The n-th waiter uses n times
@@ -22,26 +20,18 @@ pub(super) const UNFINISHED_POLL_PAUSE: Duration = Duration::from_millis(1);
 pub(super) const FAILOVER_GRACE: Duration = Duration::from_millis(400);
 
 impl Waiter {
-    /// Processes the reply to a poll. Returns the round trip, if the reply has a position or a reservation.
-    pub fn handle_reply(
-        &mut self,
-        call: CallId,
-        connection: ConnectionId,
-        reply: Reply,
-        now: Instant,
-    ) -> Option<Duration> {
+    /// Processes the reply to a poll.
+    pub fn handle_reply(&mut self, call: CallId, connection: ConnectionId, reply: Reply, now: Instant) {
         if call < self.polls.first_of_owner {
-            return None;
+            return;
         }
         if !matches!(reply, Reply::NotSent(_)) {
             self.own.doubt.answered(connection, &reply, now);
         }
         if call != self.polls.latest {
-            return None;
+            return;
         }
-        let State::Polling { poll, .. } = self.state else { return None };
-        let took = matches!(reply, Reply::Reserved | Reply::Offered { .. } | Reply::Queued(_))
-            .then(|| now.since(self.polls.sent));
+        let State::Polling { poll, .. } = self.state else { return };
         match reply {
             Reply::Reserved | Reply::Offered { .. } | Reply::Queued(_) => {
                 if let Some(earlier) = poll.earlier()
@@ -79,7 +69,6 @@ impl Waiter {
             // A timeout, a lost connection or a busy server may be temporary.
             reply => self.missed(poll, reply, now),
         }
-        took
     }
 
     fn handle_position(&mut self, position: Position, poll: Poll, now: Instant) {
@@ -148,9 +137,6 @@ impl Waiter {
     /// if none is left.
     pub(super) fn missed(&mut self, poll: Poll, reply: Reply, now: Instant) {
         self.node.misses += 1;
-        if let Reply::Unknown(Unknown::Timeout(waited)) = reply {
-            self.missed = Some((self.node.id(), waited));
-        }
         self.release_renamed(poll);
         if self.node.misses == 1 && self.node.had_entry {
             if poll != Poll::Plain {

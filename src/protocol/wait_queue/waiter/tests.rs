@@ -161,15 +161,12 @@ fn a_timeout_that_is_handled_late_causes_no_failover() {
     drain(&mut waiter, C1, at(0));
 
     waiter.handle_timeout(at(250));
-    assert_eq!((waiter.wants_owner(), waiter.poll_missed()), (false, None));
+    assert!(!waiter.wants_owner());
     assert!(drain(&mut waiter, C1, at(250)).is_empty());
     assert_eq!(waiter.poll_timeout(), Some(at(450)));
 
     waiter.handle_timeout(at(460));
-    assert!(
-        waiter.wants_owner() && waiter.poll_missed().is_some(),
-        "the client was in time, and the node was silent"
-    );
+    assert!(waiter.wants_owner(), "the client was in time, and the node was silent");
 }
 
 /// A waiter that takes over the polling for its client sends a due poll at once, because the poll shows that the client
@@ -813,17 +810,14 @@ fn a_waiter_leaves_a_node_with_a_stopped_clock_unless_it_is_the_last() {
     assert!(!waiter.wants_owner());
 }
 
-/// `poll_missed` reports a timed-out poll once, with the timeout that applied.
 #[test]
-fn a_timeout_is_reported_once() {
+fn a_poll_has_the_latest_reply_timeout() {
     let mut waiter = queued_waiter(true, position(0, None));
     let adapted = Duration::from_millis(600);
     waiter.set_reply_timeout(adapted);
     waiter.handle_timeout(at(51));
     drain(&mut waiter, C1, at(51));
-    waiter.handle_timeout(at(651));
-    assert_eq!(waiter.poll_missed(), Some((waiter.node.ranks.as_slice()[0], adapted)));
-    assert_eq!(waiter.poll_missed(), None);
+    assert_eq!(waiter.poll_timeout(), Some(at(651)));
 }
 
 /// If a node's send backlog is full, the waiter polls that node again after an eighth of the poll interval.

@@ -72,6 +72,8 @@ pub struct Queued {
     /// Its last claim during which it was overtaken.
     pub overtaken_in: Option<usize>,
     pub had_turn: bool,
+    /// Whether its client let a reservation expire while it was in that queue.
+    pub may_be_skipped: bool,
     /// The scores that waiters have donated to it.
     pub donations: Vec<u64>,
     pub unpolled: Unpolled,
@@ -255,7 +257,8 @@ impl Host for Actor<'_> {
     }
 
     fn delay(&self, _node: NodeId) -> Option<Delay> {
-        self.quorum_delay()
+        let usual = Duration::from_nanos(2 * self.world.plan.latency);
+        self.quorum_delay().or(Some(Delay { latest: usual, shortest: usual }))
     }
 
     /// Simulated nodes never saturate, so a history with overload reports congestion in every fourth second.
