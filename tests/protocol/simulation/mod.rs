@@ -52,7 +52,8 @@ fn every_invariant_holds_under_every_seed() {
     let run = run_seeds(first..first + count, None);
 
     println!("{}", run.summary());
-    if let Some(failure) = run.failure {
+    run.failures.iter().for_each(|failure| println!("seed {}: {:?}", failure.seed, failure.violation));
+    if let Some(failure) = run.failures.first() {
         panic!("{}", failure.explain());
     }
     let missing = run.counters.missing();
@@ -72,7 +73,7 @@ fn every_injected_bug_is_caught() {
     let mut unnoticed = Vec::new();
     for (bug, name, what) in bugs::ALL {
         let run = run_seeds(0..MOST_SEEDS, Some(*bug));
-        match run.failure {
+        match run.failures.first() {
             Some(failure) => {
                 println!("{:>6} seeds  {name}: {what} Found by {:?}", failure.seed + 1, bug.invariant())
             }

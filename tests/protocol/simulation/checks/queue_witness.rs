@@ -133,6 +133,10 @@ impl World {
                     self.witness_dequeue(node, subject);
                 }
                 let own = self.owner_of(change.before.as_ref()) == Some(subject);
+                if let Some(waiter) = self.owners[subject].waiter.filter(|_| own) {
+                    // It has returned its reservation, although it leaves only with the reply.
+                    self.queue_record(key, node).voted.retain(|other| *other != waiter);
+                }
                 match holder {
                     Some(next) if next != subject && change.before != change.after => {
                         self.see_handed(key, node, next);
@@ -244,6 +248,9 @@ impl World {
         }
         self.queue_record(key, node).idle_vote = None;
         self.queue_record(key, node).lapsed = Some(voted);
+        for waiter in self.queue_record(key, node).waiting.clone() {
+            self.waiters[waiter].may_be_skipped |= self.waiters[waiter].client == self.owners[voted].client;
+        }
         note!(self, "the vote of {} for o{voted} has run out", NodeId::new(node));
         self.counters.add(Seen::VoteRanOut);
         // A waiter that claimed before its turn may have won on the other nodes. While it holds the lock, the
@@ -307,8 +314,7 @@ impl World {
             self.see_skipped(key, node, *skipped);
         }
         // A node skips a client that lets a reservation expire. One that crosses its waiter's own claim can do so.
-        let lapsed = self.queue_record(key, node).lapsed.map(|owner| self.owners[owner].client);
-        waiting.retain(|other| *other == waiter || Some(self.waiters[*other].client) != lapsed);
+        waiting.retain(|other| *other == waiter || !self.waiters[*other].may_be_skipped);
         if self.plan.calm {
             self.demand(
                 Invariant::FirstComeFirstServed,
@@ -358,9 +364,7 @@ impl World {
         // made one for another waiter since its last poll, for one that is first again after a failed claim, or
         // after skipping its client.
         let was_first = self.waiters[waiter].place.is_some_and(|(_, _, position)| position == 0);
-        let lapsed = self.queue_record(key, node).lapsed;
-        let was_skipped =
-            lapsed.is_some_and(|owner| self.owners[owner].client == self.waiters[waiter].client);
+        let was_skipped = self.waiters[waiter].may_be_skipped;
         let has_failed = |first: &usize| self.waiters[*first].owners.len() > 1;
         let has_claimed_early =
             !voted.contains(&waiter) && (was_first || was_skipped || voted.first().is_some_and(has_failed));

@@ -35,8 +35,6 @@ pub struct OwnerWitness {
     pub has_queued_as_holder: bool,
     /// Whether one of its wake-ups was lost.
     pub wake_lost: bool,
-    /// Whether it got its lock while its client could not have noticed a pause of its clock, or a data loss during that pause.
-    pub is_from_a_pause: bool,
     /// Whether it was ever turned into parts.
     pub is_transferred: bool,
     /// When its revocation was confirmed.
@@ -164,7 +162,6 @@ impl OwnerWitness {
             waiter: None,
             has_queued_as_holder: false,
             wake_lost: false,
-            is_from_a_pause: false,
             is_transferred: false,
             revoked: None,
             undone: false,

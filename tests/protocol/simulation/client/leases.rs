@@ -571,8 +571,7 @@ impl World {
                 let finding = queue_invariants::not_held_when_released(&self.owners[owner], owner);
                 self.demand(Invariant::OwnerIsRetired, finding);
                 self.judge_token(driver);
-                self.owners[owner].is_from_a_pause = self.is_excused(self.drivers[driver].client);
-                if !self.owners[owner].is_from_a_pause {
+                if !self.is_excused(self.drivers[driver].client) {
                     self.last_holders[self.owners[owner].key] = Some(owner);
                 }
             }
@@ -584,10 +583,8 @@ impl World {
                 self.see_not_revoked(driver);
                 self.judge_carried_token(driver);
                 self.demand(Invariant::StillHeldByQuorum, invariants::still_held_by_quorum(&round, quorum));
-                if !self.owners[self.drivers[driver].owner].is_from_a_pause {
-                    let finding = invariants::forgotten_votes_end(self, &round, quorum);
-                    self.demand(Invariant::ForgottenVotesEnd, finding);
-                }
+                let finding = invariants::forgotten_votes_end(self, &round, quorum);
+                self.demand(Invariant::ForgottenVotesEnd, finding);
             }
             _ => {}
         }

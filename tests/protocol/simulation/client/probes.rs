@@ -444,7 +444,10 @@ impl World {
 
     fn stop_and_flush(&mut self) {
         let lasts = self.probes.lasts().as_nanos() as u64;
-        let stopped = lasts + lasts / 50 + 20 * self.plan.latency;
+        // A probe expires by its client's clock. A flush before that is one of the undetected cases of `docs/safety.md`.
+        let pauses = self.clients.iter().filter_map(|client| client.stood);
+        let all_clocks_run = pauses.map(|(resumes, _)| resumes).fold(self.now, TrueTime::max);
+        let stopped = all_clocks_run - self.now + lasts + lasts / 50 + 20 * self.plan.latency;
         for client in 0..self.clients.len() {
             self.pause(client, stopped);
         }

@@ -13,6 +13,9 @@ use crate::simulation::checks::counters::Counters;
 use crate::simulation::checks::invariants::Violation;
 use crate::simulation::injection::bugs::Bug;
 
+/// Each core stops after so many failures. One is enough to show an injected bug.
+const MOST_FAILURES: usize = 10;
+
 /// A seed whose history broke an invariant.
 #[derive(Debug)]
 pub struct Failure {
@@ -32,11 +35,12 @@ pub struct Run {
     pub longest_recovery: (TrueTime, u64),
     pub counters: Counters,
     pub meetings: Meetings,
-    pub failure: Option<Failure>,
+    /// By seed.
+    pub failures: Vec<Failure>,
     pub took: Duration,
 }
 
-/// Runs these seeds on all cores, up to the first that fails.
+/// Runs these seeds on all cores. See [`MOST_FAILURES`].
 pub fn run_seeds(seeds: Range<u64>, broken: Option<Bug>) -> Run {
     assert!(!seeds.is_empty(), "no seed to run: {seeds:?}");
     let began = Instant::now();
@@ -54,7 +58,7 @@ pub fn run_seeds(seeds: Range<u64>, broken: Option<Bug>) -> Run {
     total
 }
 
-/// Takes seeds in turn. A failure ends the run for all higher seeds. So the lowest failing seed is always found,
+/// Takes seeds in turn. A core that stops ends the run for all higher seeds. So the lowest failing seed is always found,
 /// however the cores share the work.
 fn work(next: &AtomicU64, end: &AtomicU64, broken: Option<Bug>) -> Run {
     let mut run = Run::default();
@@ -65,9 +69,11 @@ fn work(next: &AtomicU64, end: &AtomicU64, broken: Option<Bug>) -> Run {
         }
         let mut world = World::new(seed, broken, Trace::default());
         if let Some(violation) = world.run() {
-            end.fetch_min(seed, Ordering::Relaxed);
-            run.failure = Some(Failure { seed, violation, broken });
-            return run;
+            run.failures.push(Failure { seed, violation, broken });
+            if broken.is_some() || run.failures.len() == MOST_FAILURES {
+                end.fetch_min(seed, Ordering::Relaxed);
+            }
+            continue;
         }
         run.histories += 1;
         run.operations += world.operations;
@@ -88,8 +94,8 @@ impl Run {
         self.longest_recovery = self.longest_recovery.max(other.longest_recovery);
         self.counters.merge(&other.counters);
         self.meetings.merge(&other.meetings);
-        let failures = self.failure.take().into_iter().chain(other.failure);
-        self.failure = failures.min_by_key(|failure| failure.seed);
+        self.failures.extend(other.failures);
+        self.failures.sort_by_key(|failure| failure.seed);
     }
 
     /// The figures of the run.
@@ -122,7 +128,7 @@ impl Failure {
         let Violation { invariant, at, detail } = &self.violation;
         format!(
             "{}\nseed {}: {invariant:?} is broken at {at} ns of true time: {detail}\nreplay: REDQUORUM_SEED={} {bug}\
-             cargo test --release -p redquorum-protocol-tests every_invariant -- --nocapture",
+             cargo test --profile simulation -p redquorum-protocol-tests every_invariant -- --nocapture",
             world.trace.tail(LINES),
             self.seed,
             self.seed,

@@ -401,11 +401,10 @@ impl World {
             if enough && !self.healed {
                 self.heal();
                 let crowd = if self.plan.in_queue > 0 { QUEUE_ALLOWANCE } else { RETRY_ALLOWANCE };
-                // With room for one call, a client's own renewals refuse most of its attempts.
-                let crowd = if self.plan.backlog == 1 { 4 * crowd } else { crowd };
-                // A pause outlasts the healing, and its client meets the other faults' effects only afterwards.
-                let all_there =
-                    self.clients.iter().map(|client| client.paused_until).fold(self.now, TrueTime::max);
+                // Pauses and the signs of a replaced server outlast the healing.
+                let pauses = self.clients.iter().map(|client| client.paused_until);
+                let replacements = self.servers.iter().map(|server| server.is_replaced_until);
+                let all_there = pauses.chain(replacements).fold(self.now, TrueTime::max);
                 self.schedule(all_there + self.settling_time() + crowd, Event::Deadline);
             }
         }

@@ -12,6 +12,7 @@ use crate::simulation::engine::draw::Draw;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
+use crate::simulation::workload::primitives::Primitive;
 use crate::simulation::workload::task::State;
 
 /// One kind of fault.
@@ -358,6 +359,10 @@ impl World {
         self.healed_at = self.now;
         self.plan.latency = (self.plan.latency / 4).max(1);
         self.plan.slow = 0;
+        // A request that renews some keys while it asks for another needs room for both. Real clients have room for thousands.
+        if matches!(self.plan.primitive, Primitive::Multi | Primitive::ReadWrite) {
+            self.plan.backlog = self.plan.backlog.max(2 * self.keys.len());
+        }
         self.poll_all();
         if !self.plan.calm && self.plan.faults.contains(&Fault::Unpolled) {
             self.stop_polling();

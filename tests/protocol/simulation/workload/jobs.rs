@@ -219,7 +219,8 @@ impl World {
             Invariant::JobStartsOnlyIfDue,
             require(is_due || is_excused, || format!("starts after {period:?}")),
         );
-        let longest = if self.draw.chance(900) { 8 * self.plan.latency } else { self.plan.guard() };
+        let longest =
+            if self.draw.chance(900) || self.healed { 8 * self.plan.latency } else { self.plan.guard() };
         let work = self.draw.below(longest);
         self.after(task, work, Next::EndWork);
     }
