@@ -57,7 +57,7 @@ pub struct Probed {
     settled: u64,
     /// Whether another probe is scheduled, because an invalidation is unchecked.
     again: bool,
-    /// Since when the client has kept its evidence about the node.
+    /// Since when the client has kept its evidence about the node's present server.
     pub known_since: TrueTime,
     /// The node's last known run, and the value of its probe counter.
     pub probe_counter: Option<(u64, u64)>,

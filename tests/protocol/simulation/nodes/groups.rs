@@ -42,7 +42,7 @@ pub struct Groups {
     /// The mean time between two faults of groups.
     fault_pause: u64,
     /// The most by which a replica's clock differs from that of the first primary.
-    skew: u64,
+    pub skew: u64,
     pub has_failed_over: bool,
     /// Whether a server that missed a job's record has had a majority. `docs/jobs.md` promises nothing then.
     pub may_have_lost_records: bool,

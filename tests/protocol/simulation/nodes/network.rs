@@ -438,6 +438,10 @@ impl World {
             set_batching: SetBatching::new(self.plan.free_sets.is_some(), self.plan.free_sets.unwrap_or(0)),
             watched: false,
         });
+        // A successor whose clock differs can hide a pause of the client's.
+        if server != self.links[link].server && self.groups.skew > 0 {
+            self.links[link].probed.known_since = self.now;
+        }
         (self.links[link].connection, self.links[link].server) = (Some(connection), server);
         self.name_node(link, client);
         self.subscribe(connection);
@@ -457,6 +461,10 @@ impl World {
         let (client, server) = (link / self.plan.nodes, self.links[link].server);
         if self.draw.chance(100) {
             self.links[link].memory = self.plan.new_memory(link % self.plan.nodes, self.broken);
+            // As in the real client, an earlier pause is applied before any reading of the corrected clock.
+            if let Some(pause) = self.clients[client].client_clock.paused() {
+                self.links[link].memory.handle_pause(pause);
+            }
             self.links[link].probed.probe_counter = None;
             self.links[link].probed.known_since = self.now;
         }
