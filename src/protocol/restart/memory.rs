@@ -221,15 +221,12 @@ impl Memory {
             let showed_pause = self.unexplained_jump.is_some_and(|jump| pause.matches(jump));
             let last_probe = self.last_probe_sent.max(self.clock.map(|sample| sample.probe.received));
             let may_be_later = !showed_pause && last_probe.is_some_and(|probed| !pause.began_after(probed));
-            for end in
-                [&mut self.votes_from, &mut self.step.delay_until, &mut self.step_before_jump.delay_until]
-            {
-                *end = end.after(if may_be_later && !pause.began_after(*end) {
-                    pause.by()
-                } else {
-                    pause.within()
-                });
-            }
+            let corrected = |end: Instant| {
+                end.after(if may_be_later && !pause.began_after(end) { pause.by() } else { pause.within() })
+            };
+            self.votes_from = corrected(self.votes_from);
+            self.step.delay_until = corrected(self.step.delay_until);
+            self.step_before_jump.delay_until = corrected(self.step_before_jump.delay_until);
             if !showed_pause {
                 self.clock = self.clock.and_then(|sample| sample.corrected_for(pause));
             }

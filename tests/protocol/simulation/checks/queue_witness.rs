@@ -111,6 +111,8 @@ impl World {
                             waits && entries.contains(&self.owners[subject].owner);
                     }
                     Reply::Reserved => {
+                        // A claim without a wake-up is a reason for the client's next waiter to poll early.
+                        self.idle_polls.remove(&(self.owners[subject].client, key, node));
                         let by_poll = change.before == change.after && self.owners[subject].wake_lost;
                         if by_poll {
                             self.counters.add(Seen::LostWakeUpMadeUpFor);
@@ -496,7 +498,9 @@ impl World {
         for better in ranks.as_slice().iter().copied().take_while(|better| *better != node) {
             let link = self.link_of(client, better.index());
             let since = self.links[link].usable_since.max(self.waiters[waiter].since).max(resumed);
-            let since = since.max(self.clients[client].ranked);
+            // One waiter tries the node for all of its client's.
+            let tried = self.failed_entries.get(&(client, key, better.index())).copied().unwrap_or_default();
+            let since = since.max(self.clients[client].ranked).max(tried);
             let refuses_for_long = self.plan.only_a_minority_fails
                 && self.servers[self.links[link].server].mood == Mood::Refusing;
             if self.is_usable(client, better.index()) && !refuses_for_long {

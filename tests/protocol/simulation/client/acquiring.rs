@@ -61,6 +61,8 @@ pub struct Acquiring {
     /// The number of rounds of any kind that began after the deadline.
     pub overtime: u32,
     pub has_queued: bool,
+    /// How often it went on to the next queue node after its wait, because the last one gave it no position.
+    pub late_entries: u32,
     /// When its first attempt began, if that needed a turn.
     pub admitted_at: Option<TrueTime>,
     /// Whether a queue has refused it.
@@ -512,7 +514,7 @@ impl World {
         let rounds = rounds + u32::from(acquiring.target.as_ref().is_some_and(|target| target.leases() > 1));
         // The first poll of a queue is awaited, and so are the last votes of a split and the pauses after it.
         let splits: u32 = acquiring.rounds.iter().map(|rounds| rounds.split_retries).sum();
-        let rounds = rounds + u32::from(acquiring.has_queued) + 2 * splits;
+        let rounds = rounds + u32::from(acquiring.has_queued) + acquiring.late_entries + 2 * splits;
         // A single attempt may first wait for its turn.
         let rounds = rounds + u32::from(self.plan.attempt_limit.is_some() && !acquiring.waits);
         // Timers fire late. After the last fault, the latency is a quarter of what it was when they were set.

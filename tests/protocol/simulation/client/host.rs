@@ -363,6 +363,11 @@ impl Host for Actor<'_> {
         world.clients[client].contended_keys.note(key, node);
         let waiter = &mut world.waiters[number];
         if waiter.node != node.index() {
+            if waiter.owner.is_some() && waiter.place.is_none() {
+                world.failed_entries.insert((client, waiter.key, waiter.node), now);
+                let acquiring = &mut world.tasks[self.task].acquiring;
+                acquiring.late_entries += u32::from(now >= acquiring.deadline);
+            }
             (waiter.place, waiter.since, waiter.node) = (None, now, node.index());
         }
         (waiter.owner, waiter.enters, waiter.claim) = (Some(owner), Some(now), None);

@@ -195,6 +195,8 @@ pub struct World {
     pub queue_records: Vec<QueueWitness>,
     /// When an idle waiter last polled, for each client, key and node.
     pub idle_polls: BTreeMap<(usize, usize, usize), Instant>,
+    /// When a waiter last left a node that had given it no position, for each client, key and node.
+    pub failed_entries: BTreeMap<(usize, usize, usize), Instant>,
     /// Leases whose holder may act, or believes that it may.
     pub holders: Vec<usize>,
     /// Leases that were lost before their deadline.
@@ -286,6 +288,7 @@ impl World {
             publications: Vec::new(),
             queue_records: vec![QueueWitness::default(); plan.keys.len() * plan.nodes],
             idle_polls: BTreeMap::new(),
+            failed_entries: BTreeMap::new(),
             holders: Vec::new(),
             lost_early: Vec::new(),
             owners: Vec::with_capacity(128),
