@@ -29,9 +29,9 @@ pub(super) struct Limit {
     window: f64,
     usual: f64,
     minimum: f64,
-    /// The attempts served since `interval_began`, and whether requests have waited since.
+    /// The attempts served since `interval_began`, and the share of them that counts as usual.
     served: f64,
-    had_backlog: bool,
+    usual_share: f64,
     interval_began: Instant,
     congested_until: Instant,
     calm_from: Instant,
@@ -48,7 +48,13 @@ pub(super) struct Ended {
 
 impl Limit {
     pub(super) fn new(fixed: Option<u32>) -> Self {
-        Self { fixed, window: INITIAL_WINDOW, minimum: MIN_ATTEMPTS.into(), ..Self::default() }
+        Self {
+            fixed,
+            window: INITIAL_WINDOW,
+            minimum: MIN_ATTEMPTS.into(),
+            usual_share: 1.0,
+            ..Self::default()
+        }
     }
 
     pub(super) fn get(&self) -> u32 {
@@ -73,7 +79,8 @@ impl Limit {
             self.window = (self.window + growth * attempts).min(MAX_ATTEMPTS.into());
         }
         if ended.has_backlog {
-            self.had_backlog = true;
+            // The nodes are at their capacity, and a quarter of a second's load keeps them busy.
+            self.usual_share = self.usual_share.min(0.25);
             self.calm_from = now.after(CALM_AFTER);
         }
         if is_served {
@@ -85,7 +92,12 @@ impl Limit {
         // A few callers that leave during a slow spell prove nothing. So without a backlog, most must.
         if ended.used == Use::Wasted || ended.has_backlog && delay.is_harmful() {
             self.usual -= 2.0 * attempts;
-            self.minimum = if ended.has_backlog { self.minimum.min(in_flight) } else { self.minimum } - 1.0;
+            if ended.has_backlog {
+                // With smaller steps, the delay would settle at the callers' patience, and waste much of the capacity.
+                self.minimum = 0.75 * self.minimum.min(in_flight);
+                self.usual_share = 0.0;
+            }
+            self.minimum -= 1.0;
         } else if is_served {
             self.minimum += if ended.has_backlog { 0.1 } else { 1.0 };
         }
@@ -96,16 +108,12 @@ impl Limit {
         let intervals = now.since(self.interval_began).div_duration_f64(USUAL_INTERVAL);
         if intervals >= 1.0 {
             let served = std::mem::take(&mut self.served) / intervals;
-            let decayed = self.usual * 0.8_f64.powf(intervals);
-            self.usual = if std::mem::take(&mut self.had_backlog) {
-                // The nodes are at their capacity, and a quarter of a second's load keeps them busy.
-                decayed.max(served / 4.0)
-            } else if self.has_seen_congestion(now) {
-                // Less is served at the start of a slow spell, although no less is asked for.
-                self.usual.max(served)
-            } else {
-                decayed.max(served)
-            };
+            let share = std::mem::replace(&mut self.usual_share, 1.0);
+            // Less is served at the start of a slow spell, although no less is asked for.
+            if share < 1.0 || !self.has_seen_congestion(now) {
+                self.usual *= 0.8_f64.powf(intervals);
+            }
+            self.usual = self.usual.max(share * served);
             self.interval_began = now;
         }
         if now >= self.calm_from {

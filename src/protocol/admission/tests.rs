@@ -130,14 +130,14 @@ fn a_slow_spell_leaves_a_client_its_usual_load_until_that_does_harm() {
     assert_eq!(end(&mut limit, Use::Served, 100, false, 900, 1_001), 1_000);
     assert_eq!(end(&mut limit, Use::Served, 900, false, 900, 2_002), 1_000);
     assert_eq!(end(&mut limit, Use::Wasted, 900, true, 900, 2_003), 998);
-    assert_eq!(end(&mut limit, Use::Served, 900, true, 1_100, 2_004), 62);
+    assert_eq!(end(&mut limit, Use::Served, 900, true, 1_100, 2_004), 34);
 }
 
 #[test]
 fn harm_lowers_the_minimum_down_to_one_attempt() {
     let mut limit = Limit::new(None);
     let limits = [40, 40, 3, 2, 1].map(|in_flight| end(&mut limit, Use::Wasted, in_flight, true, 900, 0));
-    assert_eq!(limits, [39, 38, 2, 1, 1]);
+    assert_eq!(limits, [29, 20, 1, 1, 1]);
 }
 
 #[test]

@@ -184,6 +184,15 @@ async fn ten_times_the_capacity_costs_no_lock_and_little_of_the_rate() {
     }
 }
 
+/// The fleet's minimums alone would make the nodes' queue longer than these callers wait.
+#[tokio::test(start_paused = true)]
+async fn twice_the_capacity_wastes_little_on_callers_that_cancel_soon() {
+    let (_cluster, clients) = nodes(20, ms(1), SUPPORTED_SPACING).await;
+    let call = |key: usize| cycle(clients[scatter(key) % 20].lock(format!("k{key}")), ms(200));
+    let served = offer(4_000, 12, call).await;
+    assert!(served[4..].iter().sum::<u32>() / 8 >= 1_940, "{served:?} of 2,000");
+}
+
 /// All clients return at once, each with a backlog and with cleanups for the attempts that were in flight.
 #[tokio::test(start_paused = true)]
 async fn an_overloaded_fleet_keeps_its_locks_and_its_rate_through_an_outage() {
