@@ -131,7 +131,10 @@ impl World {
                 }
             }
             Operation::HandOver { .. } | Operation::Release { .. } => {
-                if matches!(operation, Operation::HandOver { .. }) {
+                // An entry names its client, so the receiver of a transfer cannot remove the giver's.
+                if let Operation::HandOver { client, .. } = operation
+                    && self.waiter_of(subject).is_none_or(|waiter| self.clients[waiter.client].id == *client)
+                {
                     self.witness_dequeue(node, subject);
                 }
                 let own = self.owner_of(change.before.as_ref()) == Some(subject);
