@@ -33,6 +33,7 @@ build_release() (
 )
 
 releases=$cache/releases-$({ rustc --version && declare -f build_release && cat tests/compat/{client,peer}.rs; } | cksum | cut -d' ' -f1)
+build_release 620f463e cli ''
 build_release ab80412f cli ''
 build_release e40bd472 cli ''
 build_release 717130a cli ''
@@ -44,7 +45,7 @@ scripts/languages.sh
 status=0
 rm -rf "$target/doc/redquorum"
 cargo doc --locked --no-deps --all-features --package redquorum
-for release in b25cb16 09c2398 717130a e40bd472 ab80412f; do
+for release in b25cb16 09c2398 717130a e40bd472 ab80412f 620f463e; do
     python3 tests/compat/api.py "$releases/$release/doc/redquorum" "$target/doc/redquorum" || status=1
 done
 

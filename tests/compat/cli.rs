@@ -7,7 +7,7 @@ use harness::{Group, Port, ServerSet};
 use regex::Regex;
 use serde_json::Value;
 
-use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, redquorum, stdout};
+use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, redquorum, stdout};
 
 /// A flag may be hidden from the help, so each is given to the parser.
 #[test]
@@ -15,7 +15,7 @@ use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, redquorum, stdo
 fn released_flags_are_accepted() {
     let command_line = Regex::new(r"(?m)^  ([a-z]+)  ").expect("a pattern");
     let flag_line = Regex::new(r"(?m)^  (?:(-\w), |    )(--[a-z-]+)( <)?").expect("a pattern");
-    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH] {
+    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
         let (help, mut tried) = (stdout(redquorum(release).arg("--help")), 0);
         for command in command_line.captures_iter(&help).filter(|command| &command[1] != "help") {
             let command = &command[1];
@@ -60,6 +60,7 @@ fn released_configuration_files_are_accepted() {
         (FOURTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = 3"]),
         (FIFTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes]),
         (SIXTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes]),
+        (SEVENTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes]),
     ] {
         let text = format!("nodes = {:?}\nprefix = 'app:'\nttl = '3s'\n{}", cluster.urls(), keys.join("\n"));
         std::fs::write(&file, &text).expect("written");
@@ -143,13 +144,14 @@ fn released_exit_codes_and_json_fields_are_unchanged() {
         ("--config three bench --rate 20 --duration 500ms", 0),
     ];
     compare_with(SIXTH, &[&primitives[..], &jobs, &schedules, &safeguards].concat());
+    compare_with(SEVENTH, &[&primitives[..], &jobs, &schedules, &safeguards].concat());
 }
 
 #[test]
 #[ignore = "make compat"]
 fn released_json_fields_of_a_group_are_unchanged() {
     let group = Group::start(3, 1);
-    let [released @ .., new] = [FOURTH, FIFTH, SIXTH, CURRENT].map(|version| {
+    let [released @ .., new] = [FOURTH, FIFTH, SIXTH, SEVENTH, CURRENT].map(|version| {
         let mut found = BTreeSet::new();
         for arguments in ["run --ttl 1s job -- true", "config", "nodes", "doctor", "status job"] {
             let mut command = redquorum(version);

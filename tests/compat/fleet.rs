@@ -6,7 +6,7 @@ use std::process::Command;
 use harness::ServerSet;
 use tempfile::NamedTempFile;
 
-use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, program, redquorum, stdout};
+use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, program, redquorum, stdout};
 
 const COUNTER: &str = "{job}:redquorum:fence";
 
@@ -19,7 +19,7 @@ fn client(version: &str, cluster: &ServerSet, command: &str, kind: &str, file: &
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
 async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
-    let later = [SECOND, THIRD, FOURTH, FIFTH, SIXTH]
+    let later = [SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH]
         .into_iter()
         .flat_map(|release| [(release, "plain"), (release, "fenced")]);
     for (release, kind) in later.chain([(FIRST, "plain")]) {
@@ -50,7 +50,7 @@ async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
 #[test]
 #[ignore = "make compat"]
 fn lock_parts_can_be_resumed_by_another_version() {
-    for (from, to) in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH]
+    for (from, to) in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH]
         .into_iter()
         .flat_map(|release| [(release, CURRENT), (CURRENT, release)])
     {
@@ -69,7 +69,7 @@ fn lock_parts_can_be_resumed_by_another_version() {
 #[test]
 #[ignore = "make compat"]
 fn fencing_tokens_increase_across_versions() {
-    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH] {
+    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
         let cluster = ServerSet::start(5);
         let run = |version| -> u64 {
             let flag =
@@ -99,6 +99,7 @@ fn fencing_tokens_increase_across_versions() {
             run(FOURTH),
             run(FIFTH),
             run(SIXTH),
+            run(SEVENTH),
         ];
 
         assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: {tokens:?}");

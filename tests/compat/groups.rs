@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use harness::{Group, Server, eventually};
 
-use crate::{CURRENT, FIFTH, FOURTH, Running, SIXTH, both_ways, redquorum, stdout};
+use crate::{CURRENT, FIFTH, FOURTH, Running, SEVENTH, SIXTH, both_ways, redquorum, stdout};
 
-const VERSIONS: [&str; 4] = [FOURTH, FIFTH, SIXTH, CURRENT];
+const VERSIONS: [&str; 5] = [FOURTH, FIFTH, SIXTH, SEVENTH, CURRENT];
 const TERM: &str = "redquorum:term";
 
 /// Enough for a failover on a loaded machine.
@@ -30,7 +30,7 @@ fn term_date(primary: &Server) -> String {
 #[test]
 #[ignore = "make compat"]
 fn clients_of_different_versions_share_a_primarys_term_record() {
-    for [first, second] in both_ways(&[FOURTH, FIFTH, SIXTH]) {
+    for [first, second] in both_ways(&[FOURTH, FIFTH, SIXTH, SEVENTH]) {
         let group = Group::start(3, 1);
         stdout(&mut run(first, &group, &["job", "--", "true"]));
         let date = term_date(&group[0]);

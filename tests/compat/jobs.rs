@@ -3,12 +3,12 @@
 use harness::ServerSet;
 use serde_json::Value;
 
-use crate::{CURRENT, FIFTH, FOURTH, SIXTH, both_ways, redquorum, stdout};
+use crate::{CURRENT, FIFTH, FOURTH, SEVENTH, SIXTH, both_ways, redquorum, stdout};
 
 #[test]
 #[ignore = "make compat"]
 fn job_attempts_and_history_are_shared_across_versions() {
-    for [one, other] in both_ways(&[FOURTH, FIFTH, SIXTH]) {
+    for [one, other] in both_ways(&[FOURTH, FIFTH, SIXTH, SEVENTH]) {
         let release = if one == CURRENT { other } else { one };
         let cluster = ServerSet::start(3);
         let cli = |version| {
@@ -57,7 +57,7 @@ fn a_scheduled_period_runs_once_across_versions() {
         command.env("REDQUORUM_NODES", cluster.urls().join(","));
         command
     };
-    for [one, other] in both_ways(&[FIFTH, SIXTH]) {
+    for [one, other] in both_ways(&[FIFTH, SIXTH, SEVENTH]) {
         let job = format!("{one}-{other}");
         let run = ["run", "--schedule", "30 2 1 7 *", "--zone", "UTC", &job, "--", "echo", "ran"];
         assert_eq!(stdout(cli(one).args(run)), "ran\n");

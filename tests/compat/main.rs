@@ -19,6 +19,7 @@ const THIRD: &str = "09c2398";
 const FOURTH: &str = "717130a";
 const FIFTH: &str = "e40bd472";
 const SIXTH: &str = "ab80412f";
+const SEVENTH: &str = "620f463e";
 const CURRENT: &str = "current";
 
 /// Each of these releases with the current version, in both orders.

@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use clients::{SOON, until_waiting};
 use harness::{ServerSet, eventually};
 
-use crate::{CURRENT, FIFTH, FOURTH, SIXTH, THIRD, program};
+use crate::{CURRENT, FIFTH, FOURTH, SEVENTH, SIXTH, THIRD, program};
 
 pub const KEY: &str = "pool:slot:0";
 const KINDS: [&str; 6] = ["plain", "multi", "permit", "read", "write", "lead"];
@@ -51,7 +51,7 @@ impl Drop for Peer {
 /// Servers of each of these numbers with a peer of each version, in both orders.
 fn fleets(sizes: &[usize]) -> impl Iterator<Item = (ServerSet, Peer, Peer)> {
     sizes.iter().flat_map(|nodes| {
-        [THIRD, FOURTH, FIFTH, SIXTH]
+        [THIRD, FOURTH, FIFTH, SIXTH, SEVENTH]
             .into_iter()
             .flat_map(|release| [(release, CURRENT), (CURRENT, release)])
             .map(|(one, other)| {

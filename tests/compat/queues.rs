@@ -6,7 +6,7 @@ use std::time::Duration;
 use harness::{Mode, Proxy, Server, ServerSet, eventually_blocking};
 
 use crate::peers::{KEY, Peer};
-use crate::{CURRENT, Running, SIXTH, both_ways, redquorum, stdout};
+use crate::{CURRENT, Running, SEVENTH, SIXTH, both_ways, redquorum, stdout};
 
 /// Enough to measure a slow node, or for several renewals, on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,7 +49,7 @@ fn has_holder_in_queue(server: &Server) -> bool {
 #[test]
 #[ignore = "make compat"]
 fn a_holder_in_a_queue_gets_its_key_from_a_rival_of_another_version() {
-    for [holder, rival] in both_ways(&[SIXTH]) {
+    for [holder, rival] in both_ways(&[SIXTH, SEVENTH]) {
         let (cluster, folder) = (ServerSet::start(3), tempfile::tempdir().expect("a folder"));
         let cli = |version, urls: &[String], arguments: &str| {
             let mut command = redquorum(version);

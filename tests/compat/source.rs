@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SIXTH, THIRD, folder, stdout};
+use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, folder, stdout};
 
 const CRATES: [&str; 14] = [
     "axum",
@@ -80,8 +80,9 @@ fn examples_of_the_fifth_version_run_unchanged() {
 
 #[test]
 #[ignore = "make compat"]
-fn examples_of_the_sixth_version_run_unchanged() {
+fn examples_of_the_sixth_and_seventh_versions_run_unchanged() {
     assert_eq!(run_examples(SIXTH, &[]), 14);
+    assert_eq!(run_examples(SEVENTH, &[]), 14);
 }
 
 /// Runs the README's program with only its addresses replaced, and calls `meanwhile` until it has ended.
@@ -147,6 +148,8 @@ fn released_cargo_features_still_exist() {
         (FIFTH, "cli/Cargo.toml"),
         (SIXTH, "Cargo.toml"),
         (SIXTH, "cli/Cargo.toml"),
+        (SEVENTH, "Cargo.toml"),
+        (SEVENTH, "cli/Cargo.toml"),
     ] {
         let (old, new) =
             (features(&folder(release).join(manifest)), features(&harness::top().join(manifest)));
