@@ -48,7 +48,7 @@ impl RedlockBuilder {
 
     /// Trusts these root certificates, in PEM format, for `rediss://` nodes in place of the platform's. Further calls add more.
     /// [`build`](Self::build) reports malformed input.
-    #[cfg(feature = "tls-no-provider")]
+    #[cfg(feature = "tls-isolated-no-provider")]
     pub fn tls_root_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
         let parsed = self.config.connection.tls.add_roots(&pem.into());
         self.report_at_build(parsed)
@@ -56,13 +56,13 @@ impl RedlockBuilder {
 
     /// Presents this certificate chain and its private key, both in PEM format, to `rediss://` nodes. A Redis with TLS demands
     /// one by default (`tls-auth-clients`). [`build`](Self::build) reports malformed input.
-    #[cfg(feature = "tls-no-provider")]
+    #[cfg(feature = "tls-isolated-no-provider")]
     pub fn tls_client_certificate(mut self, chain: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
         let parsed = self.config.connection.tls.set_identity(&chain.into(), &key.into());
         self.report_at_build(parsed)
     }
 
-    #[cfg(feature = "tls-no-provider")]
+    #[cfg(feature = "tls-isolated-no-provider")]
     fn report_at_build(mut self, parsed: Result<(), String>) -> Self {
         if let Err(reason) = parsed {
             self.nodes.push(Err(crate::client::error::BuildError::MalformedCertificate { reason }));

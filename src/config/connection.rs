@@ -14,7 +14,7 @@ pub(crate) struct ConnectionOptions {
     pub(crate) probe_interval: Duration,
     /// See [`FREE_SETS_BEFORE_BATCHING`]. Only tests change it.
     pub(crate) free_sets_before_batching: u32,
-    #[cfg(feature = "tls-no-provider")]
+    #[cfg(feature = "tls-isolated-no-provider")]
     pub(crate) tls: super::tls::TlsOptions,
 }
 
@@ -28,7 +28,7 @@ impl Default for ConnectionOptions {
             credentials: None,
             probe_interval: PROBE_INTERVAL,
             free_sets_before_batching: FREE_SETS_BEFORE_BATCHING,
-            #[cfg(feature = "tls-no-provider")]
+            #[cfg(feature = "tls-isolated-no-provider")]
             tls: super::tls::TlsOptions::default(),
         }
     }

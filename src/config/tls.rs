@@ -43,7 +43,7 @@ impl TlsOptions {
     /// the application's.
     pub(crate) fn crypto() -> Result<Arc<CryptoProvider>, String> {
         let provider = CryptoProvider::get_default().cloned();
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-isolated")]
         #[allow(deprecated, reason = "newer rustls discourages ring, but `tls` was released with it")]
         let provider = provider.or_else(|| Some(Arc::new(rustls::crypto::ring::default_provider())));
         #[cfg(feature = "tls-aws-lc-rs")]

@@ -112,7 +112,7 @@ pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), Address
                 (rest, seeds) = split_seeds(after_scheme);
             }
             match scheme {
-                "rediss" | "valkeys" if !cfg!(feature = "tls-no-provider") => {
+                "rediss" | "valkeys" if !cfg!(feature = "tls-isolated-no-provider") => {
                     return Err(AddressError::TlsNotCompiled { url: "rediss://***".into() });
                 }
                 "redis" | "valkey" | "rediss" | "valkeys" => check_authority(&rest)?,

@@ -8,7 +8,7 @@ mod bounded_stream;
 pub(super) mod bounds;
 pub(super) mod dns;
 pub(super) mod io;
-#[cfg(feature = "tls-no-provider")]
+#[cfg(feature = "tls-isolated-no-provider")]
 mod tls;
 
 use std::net::SocketAddr;
@@ -44,7 +44,7 @@ pub(super) struct Dialer {
     pub(super) addresses: Vec<SocketAddr>,
     /// Whether the last attempt established its TCP or Unix socket connection.
     pub(super) is_accepted: bool,
-    #[cfg(feature = "tls-no-provider")]
+    #[cfg(feature = "tls-isolated-no-provider")]
     tls: tls::Tls,
 }
 
@@ -52,10 +52,10 @@ impl Dialer {
     /// Creates a dialer for a node. In a group, a server may present a certificate for a seed's
     /// name.
     pub(super) fn for_node(
-        #[cfg_attr(not(feature = "tls-no-provider"), expect(unused_variables))] topology: &Topology,
+        #[cfg_attr(not(feature = "tls-isolated-no-provider"), expect(unused_variables))] topology: &Topology,
     ) -> Self {
         Self {
-            #[cfg(feature = "tls-no-provider")]
+            #[cfg(feature = "tls-isolated-no-provider")]
             tls: tls::Tls::for_node(topology),
             ..Self::default()
         }
@@ -63,7 +63,8 @@ impl Dialer {
 
     pub(super) async fn connect(
         &mut self,
-        #[cfg_attr(not(feature = "tls-no-provider"), expect(unused_variables))] options: &ConnectionOptions,
+        #[cfg_attr(not(feature = "tls-isolated-no-provider"), expect(unused_variables))]
+        options: &ConnectionOptions,
         info: ConnectionInfo,
         config: AsyncConnectionConfig,
         unread: &Arc<Unread>,
@@ -84,7 +85,7 @@ impl Dialer {
                     .boxed()
                     .await
             }
-            #[cfg(feature = "tls-no-provider")]
+            #[cfg(feature = "tls-isolated-no-provider")]
             ConnectionAddr::TcpTls { host, port, insecure, tls_params: None } => {
                 let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).boxed().await?;
                 let stream = self.tls.connect(host, stream, &options.tls, *insecure).await?;
@@ -94,7 +95,7 @@ impl Dialer {
                     .await
             }
             address => {
-                #[cfg(feature = "tls-no-provider")]
+                #[cfg(feature = "tls-isolated-no-provider")]
                 tls::install_provider()?;
                 // The `redis` crate resolves the name itself and does not report which address it used, so record all
                 // of the name's addresses.
