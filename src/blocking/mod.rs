@@ -247,6 +247,20 @@ impl Redlock {
         self.lock(key).run(work)
     }
 
+    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It does not wait for the holder.
+    ///
+    /// # Errors
+    ///
+    /// As with [`redquorum::Redlock::try_run`](crate::Redlock::try_run).
+    #[doc(alias = "try_lock")]
+    pub fn try_run<T, E: From<crate::Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        work: impl FnOnce(&LockGuard) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        self.lock(key).try_run(work)
+    }
+
     /// Starts a request to resume a lock from [parts](LockGuard::into_parts) made by either API. End it with
     /// [`ResumeRequest::acquire`]. See [`redquorum::Redlock::resume`](crate::Redlock::resume).
     pub fn resume(&self, parts: LockParts) -> ResumeRequest {

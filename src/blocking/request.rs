@@ -160,14 +160,37 @@ impl<G: Guard> LockRequest<G> {
         self,
         work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut cause = None;
-        let ended = self.with(|guard| {
-            let output = work(guard);
-            cause = loss_cause(guard.inner());
-            output
-        });
-        ended.map_err(|error| crate::Error::from(error).caused_by(cause))?
+        let guard = self.keep_alive().acquire().map_err(crate::Error::from)?;
+        run_and_release(guard, work)
     }
+
+    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It waits for the holder only if
+    /// this request sets a [`wait`](Self::wait).
+    ///
+    /// # Errors
+    ///
+    /// As with [`redquorum::Redlock::try_run`](crate::Redlock::try_run).
+    pub fn try_run<T, E: From<crate::Error>>(
+        mut self,
+        work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        self.inner = self.inner.without_default_wait();
+        match self.keep_alive().acquire() {
+            Ok(guard) => run_and_release(guard, work).map(Some),
+            Err(error) if error.is_contention() => Ok(None),
+            Err(error) => Err(crate::Error::from(error).into()),
+        }
+    }
+}
+
+fn run_and_release<G: Guard, T, E: From<crate::Error>>(
+    guard: LockGuard<G>,
+    work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
+) -> Result<T, E> {
+    let output = work(&guard);
+    let cause = loss_cause(guard.inner());
+    let ended = judge(guard.inner(), output).and_then(|output| released(guard.release(), output));
+    ended.map_err(|error| crate::Error::from(error).caused_by(cause))?
 }
 
 impl<G> Clone for LockRequest<G> {

@@ -68,6 +68,37 @@ impl Redlock {
     ) -> Result<T, E> {
         self.lock(key).run(work).await
     }
+
+    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It does not wait for the holder.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn rebuild() -> std::io::Result<()> { Ok(()) }
+    /// if redlock.try_run("cache", async |_guard| rebuild().await).await?.is_none() {
+    ///     println!("another process is doing it");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// The lock also counts as held if somebody is about to get it, or waits for it: see [`try_acquire`](Self::try_acquire).
+    ///
+    /// # Errors
+    ///
+    /// As with [`run`](Self::run). Only [contention](crate::AcquireError::is_contention) for this lock yields `Ok(None)`. An
+    /// outage, the restart delay of new servers, a lost lock and every error of the work stay errors.
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future drops the work and releases the lock in the background.
+    #[doc(alias = "try_lock")]
+    pub async fn try_run<T, E: From<Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        work: impl AsyncFnOnce(&LockGuard) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        self.lock(key).try_run(work).await
+    }
 }
 
 impl<G: Guard> LockRequest<G> {
@@ -83,11 +114,38 @@ impl<G: Guard> LockRequest<G> {
     pub async fn run<T, E: From<Error>>(self, work: impl AsyncFnOnce(&G) -> Result<T, E>) -> Result<T, E> {
         let guard = self.keep_alive().await.map_err(Error::from)?;
         // Boxed, so that a call takes no memory for its work while it waits.
-        Box::pin(async move {
-            let ended = watched(&guard, work(&guard)).await;
-            let cause = loss_cause(&guard);
-            finish(guard, ended).await.map_err(|error| Error::from(error).caused_by(cause))?
-        })
-        .await
+        Box::pin(run_and_release(guard, work)).await
     }
+
+    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. See [`Redlock::try_run`].
+    ///
+    /// It waits for the holder only if this request sets a [`wait`](Self::wait). The client's wait does not apply.
+    ///
+    /// # Errors
+    ///
+    /// As with [`Redlock::try_run`].
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future drops the work and releases the lock in the background.
+    pub async fn try_run<T, E: From<Error>>(
+        self,
+        work: impl AsyncFnOnce(&G) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        let guard = match self.without_default_wait().keep_alive().await {
+            Ok(guard) => guard,
+            Err(error) if error.is_contention() => return Ok(None),
+            Err(error) => return Err(Error::from(error).into()),
+        };
+        Box::pin(run_and_release(guard, work)).await.map(Some)
+    }
+}
+
+async fn run_and_release<G: Guard, T, E: From<Error>>(
+    guard: G,
+    work: impl AsyncFnOnce(&G) -> Result<T, E>,
+) -> Result<T, E> {
+    let ended = watched(&guard, work(&guard)).await;
+    let cause = loss_cause(&guard);
+    finish(guard, ended).await.map_err(|error| Error::from(error).caused_by(cause))?
 }

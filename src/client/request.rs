@@ -147,6 +147,12 @@ impl<G> LockRequest<G> {
         Self { redlock, target: Target { name, kind, options, metadata: None }, into_guard }
     }
 
+    /// Makes a single attempt, unless the caller has set a wait on this request.
+    pub(crate) fn without_default_wait(mut self) -> Self {
+        self.target.options.wait.get_or_insert(Wait::No);
+        self
+    }
+
     /// The TTL of this lock, rounded down to milliseconds. Default: the client's [`ttl`](crate::RedlockBuilder::ttl).
     ///
     /// It must exceed the drift allowance and may not exceed the client's [`max_ttl`](crate::RedlockBuilder::max_ttl).

@@ -40,7 +40,7 @@ pub(super) struct Target {
 #[derive(Clone, Debug)]
 pub(super) enum Kind {
     Plain,
-    /// A plain lock that is expected to be contended.
+    /// A plain lock that is expected to be contended, and by default waits without limit.
     Campaign,
     /// The plain lock of a job.
     Job,
@@ -202,15 +202,17 @@ impl Target {
             Kind::Read => request::Target::Read { gate: gate(), key },
             Kind::Write => request::Target::Write { gate: gate(), key },
         };
+        let is_campaign = matches!(self.kind, Kind::Campaign);
+        let default_wait = if is_campaign { Wait::Unlimited } else { config.wait() };
         let spec = Spec {
             target,
             params,
-            wait: options.wait.unwrap_or_else(|| config.wait()),
+            wait: options.wait.unwrap_or(default_wait),
             queues: config.in_queue,
             backoff: Backoff::new(config.retry.0, config.retry.1),
             fenced: options.fenced,
             max_hold: keeping.max_hold,
-            contended: matches!(self.kind, Kind::Campaign),
+            contended: is_campaign,
             is_job: matches!(self.kind, Kind::Job),
         };
         Ok((spec, keeping))

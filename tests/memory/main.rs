@@ -10,4 +10,5 @@ mod one_node;
 mod primitives;
 mod reporting;
 mod runtime;
+mod try_run;
 mod users_service;

@@ -70,7 +70,7 @@ impl Election {
                 locks: acquired.into_locks(),
             });
         request.target.options.keep_forever();
-        request.fenced().wait_forever().metadata(value)
+        request.fenced().metadata(value)
     }
 
     /// The current leader; `None` if there is none, or it was revoked. Dropping the future changes nothing.
