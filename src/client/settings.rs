@@ -11,7 +11,8 @@ use crate::client::builder::RedlockBuilder;
 /// Client settings to embed in a service's configuration (feature `serde`).
 ///
 /// A list of nodes is an array or one comma-separated string. A duration is a number of seconds, or text such as `"500ms"`
-/// and `"1m30s"`. Missing keys keep their defaults, and unknown keys are errors. `Debug` shows no password.
+/// and `"1m30s"`. Numbers and switches may be text too, such as `"1024"` and `"true"`, as the environment supplies them.
+/// Missing keys keep their defaults, and unknown keys are errors. `Debug` shows no password.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -46,8 +47,8 @@ pub struct Settings {
     /// See [`RedlockBuilder::max_ttl`].
     #[serde(deserialize_with = "duration", alias = "max-ttl")]
     pub max_ttl: Option<Duration>,
-    /// See [`RedlockBuilder::wait`].
-    #[serde(deserialize_with = "duration")]
+    /// See [`RedlockBuilder::wait`]. `"forever"` is read as [`Duration::MAX`], which means [`RedlockBuilder::wait_forever`].
+    #[serde(deserialize_with = "wait")]
     pub wait: Option<Duration>,
     /// See [`RedlockBuilder::max_hold`].
     #[serde(deserialize_with = "duration", alias = "max-hold")]
@@ -56,7 +57,7 @@ pub struct Settings {
     #[serde(deserialize_with = "duration", alias = "restart-delay")]
     pub restart_delay: Option<Duration>,
     /// For tests only: see [`RedlockBuilder::without_restart_delay`]. It overrides `restart_delay`.
-    #[serde(alias = "without-restart-delay")]
+    #[serde(deserialize_with = "switch", alias = "without-restart-delay")]
     pub without_restart_delay: bool,
     /// See [`RedlockBuilder::startup_timeout`].
     #[serde(deserialize_with = "duration", alias = "startup-timeout")]
@@ -74,12 +75,13 @@ pub struct Settings {
     #[serde(deserialize_with = "duration", alias = "probe-interval")]
     pub probe_interval: Option<Duration>,
     /// See [`RedlockBuilder::max_in_flight`].
-    #[serde(alias = "max-in-flight")]
+    #[serde(deserialize_with = "count", alias = "max-in-flight")]
     pub max_in_flight: Option<u32>,
     /// See [`RedlockBuilder::keep_alive`].
-    #[serde(alias = "keep-alive")]
+    #[serde(deserialize_with = "switch", alias = "keep-alive")]
     pub keep_alive: bool,
     /// See [`RedlockBuilder::lazy`].
+    #[serde(deserialize_with = "switch")]
     pub lazy: bool,
 }
 
@@ -105,6 +107,9 @@ impl Settings {
             if let Some(duration) = duration {
                 builder = set(builder, *duration);
             }
+        }
+        if self.wait == Some(Duration::MAX) {
+            builder = builder.wait_forever();
         }
         if let Some(name) = &self.client_name {
             builder = builder.client_name(name);
@@ -162,35 +167,69 @@ fn nodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<NodeAddress>,
     nodes.map_err(D::Error::custom)
 }
 
+/// A value as text, whichever type the format gave it.
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "expected a duration, as text or as a number of seconds")]
-enum Written {
-    Seconds(f64),
+#[serde(from = "Scalar")]
+struct Written(String);
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected text, a number or a boolean")]
+enum Scalar {
+    Boolean(bool),
+    Number(f64),
     Text(String),
 }
 
+impl From<Scalar> for Written {
+    fn from(scalar: Scalar) -> Self {
+        Self(match scalar {
+            Scalar::Boolean(boolean) => boolean.to_string(),
+            Scalar::Number(number) => number.to_string(),
+            Scalar::Text(text) => text.trim().to_owned(),
+        })
+    }
+}
+
 impl Written {
-    fn parse<E: serde::de::Error>(self) -> Result<Duration, E> {
-        let text = match self {
-            Self::Seconds(seconds) => seconds.to_string(),
-            Self::Text(text) => text,
-        };
-        Settings::parse_duration(&text)
+    fn into_duration<E: serde::de::Error>(self) -> Result<Duration, E> {
+        Settings::parse_duration(&self.0)
             .ok_or_else(|| E::custom("expected a duration such as 500ms, 10s or 1m30s"))
     }
 }
 
+/// Accepts the spellings that configuration libraries convert for a plain `bool`.
+fn switch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    let Written(text) = Written::deserialize(deserializer)?;
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Ok(true),
+        "false" | "no" | "off" | "0" => Ok(false),
+        _ => Err(D::Error::custom("expected true or false")),
+    }
+}
+
+fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    let Some(Written(text)) = Option::deserialize(deserializer)? else { return Ok(None) };
+    text.parse().map(Some).map_err(|_| D::Error::custom("expected a whole number such as 1024"))
+}
+
 fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
-    Option::deserialize(deserializer)?.map(Written::parse).transpose()
+    Option::deserialize(deserializer)?.map(Written::into_duration).transpose()
+}
+
+fn wait<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    match Option::deserialize(deserializer)? {
+        Some(Written(text)) if text.eq_ignore_ascii_case("forever") => Ok(Some(Duration::MAX)),
+        written => written.map(Written::into_duration).transpose(),
+    }
 }
 
 /// As any duration. `M` means minutes, which gets a warning here because the writer may have meant months.
 fn retention<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
     let written = Option::deserialize(deserializer)?;
-    if let Some(Written::Text(text)) = &written
+    if let Some(Written(text)) = &written
         && text.split(|sign: char| !sign.is_alphabetic()).any(|unit| unit == "M")
     {
         tracing::warn!("`M` in fencing_retention is read as minutes: write `m` for minutes, or `month`");
     }
-    written.map(Written::parse).transpose()
+    written.map(Written::into_duration).transpose()
 }

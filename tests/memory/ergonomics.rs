@@ -70,6 +70,37 @@ fn settings_configure_the_builder() {
     }
 }
 
+/// The environment supplies every value as text.
+#[test]
+fn settings_accept_numbers_and_switches_as_text() {
+    let builder = |written| format!("{:?}", serde_json::from_value::<Settings>(written).unwrap().builder());
+    let switches = |value| json!({ "keep_alive": value, "lazy": value, "without_restart_delay": value });
+
+    let expected = Redlock::builder().max_in_flight(1024).wait_forever();
+    assert_eq!(builder(json!({ "max_in_flight": "1024", "wait": "forever" })), format!("{expected:?}"));
+    assert_eq!(builder(json!({ "max_in_flight": null, "wait": null })), builder(json!({})));
+    let all_on = Redlock::builder().keep_alive().lazy().without_restart_delay();
+    for on in [json!(true), json!("true"), json!(" True\r"), json!("yes"), json!("on"), json!("1"), json!(1)]
+    {
+        assert_eq!(builder(switches(on)), format!("{all_on:?}"));
+    }
+    for off in [json!(false), json!("false"), json!("NO"), json!("off"), json!("0"), json!(0)] {
+        assert_eq!(builder(switches(off)), builder(json!({})));
+    }
+
+    for (wrong, expected) in [
+        (json!({ "without_restart_delay": "" }), "true or false"),
+        (json!({ "lazy": "maybe" }), "true or false"),
+        (json!({ "max_in_flight": "-1" }), "whole number"),
+        (json!({ "max_in_flight": 1.5 }), "whole number"),
+        (json!({ "ttl": "forever" }), "a duration"),
+        (json!({ "wait": true }), "a duration"),
+    ] {
+        let error = serde_json::from_value::<Settings>(wrong).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
 #[test]
 fn a_retention_with_a_capital_m_is_read_as_minutes() {
     let settings: Settings = serde_json::from_value(json!({ "fencing_retention": "1M" })).unwrap();
