@@ -10,6 +10,7 @@
 mod common;
 
 use std::net::SocketAddr;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use axum::Router;
@@ -24,12 +25,16 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 /// How long a request may wait for its lock. Short, because the caller waits, too, and can ask again.
-const WAIT: Duration = Duration::from_millis(200);
+const WAIT: Duration = Duration::from_millis(600);
 
-const WORK: Duration = Duration::from_millis(500);
+const WORK: Duration = Duration::from_secs(1);
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> ExitCode {
+    common::exit_code(example().await)
+}
+
+async fn example() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = common::builder().build().await?;
     // One client for all requests, as a clone each: they share its connections.
     let app = Router::new().route("/invoices/{number}", post(book)).with_state(redlock.clone());
@@ -49,11 +54,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         None => ask(bound).await?,
     };
 
-    // Both at once. The server takes no new requests, and finishes the open ones. The client ends waits for locks, and gives
-    // held locks time to be released.
+    // Drain first, and then close. In the other order, accepted requests that have no lock yet would fail.
     let _ = end.send(());
-    let (served, clean) = tokio::join!(server, redlock.close(Duration::from_secs(5)));
-    served??;
+    server.await??;
+    let clean = redlock.close(Duration::from_secs(5)).await;
     for answer in asking {
         answer.await?;
     }
@@ -107,14 +111,15 @@ async fn ask(address: SocketAddr) -> Result<Vec<JoinHandle<()>>, Box<dyn std::er
     println!("two at once for the same invoice: {} and {}", first?, second?);
 
     let mut asking = Vec::new();
-    for name in ["working when the service ends", "waiting then"] {
+    // The second request arrives when the first has half a wait of work left.
+    for (name, pause) in [("working when the service ends", WORK - WAIT / 2), ("waiting then", WAIT / 4)] {
         asking.push(tokio::spawn(async move {
             match request(address, 3).await {
                 Ok(answer) => println!("{name}: {answer}"),
                 Err(error) => println!("{name}: {error}"),
             }
         }));
-        sleep(WAIT / 4).await;
+        sleep(pause).await;
     }
     Ok(asking)
 }

@@ -6,12 +6,17 @@
 
 mod common;
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use redquorum::Error;
 
 #[tokio::main]
-async fn main() -> Result<(), Error> {
+async fn main() -> ExitCode {
+    common::exit_code(example().await)
+}
+
+async fn example() -> Result<(), Error> {
     // One client for the whole program. It is cheap to clone, and has one connection to each node.
     let redlock = common::builder().build().await?;
 
@@ -21,10 +26,8 @@ async fn main() -> Result<(), Error> {
             println!("held for another {:?}", guard.remaining());
 
             // Meanwhile every other request is refused. This one skips its work instead of waiting.
-            let request = redlock.lock("invoice:4711").without_waiting();
-            match request.run(async |_guard| Ok::<_, Error>(())).await {
-                Err(error) if error.is_contention() => println!("as it should be: {error}"),
-                other => other?,
+            if redlock.try_run("invoice:4711", async |_guard| Ok::<_, Error>(())).await?.is_none() {
+                println!("skipped: the lock is held");
             }
             Ok(())
         })

@@ -6,6 +6,7 @@
 
 mod common;
 
+use std::process::ExitCode;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -15,7 +16,11 @@ use redquorum::Error;
 /// If this process dies, others wait for this time.
 const TTL: Duration = Duration::from_secs(1);
 
-fn main() -> Result<(), Error> {
+fn main() -> ExitCode {
+    common::exit_code(example())
+}
+
+fn example() -> Result<(), Error> {
     // One client for the whole program. It has one thread of its own.
     let redlock = common::builder().ttl(TTL).build_blocking()?;
 

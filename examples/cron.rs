@@ -6,6 +6,7 @@
 
 mod common;
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
@@ -21,7 +22,11 @@ const RETENTION: Duration = Duration::from_secs(7 * 86_400);
 const STAND_BY: Duration = Duration::from_secs(3_600);
 
 #[tokio::main]
-async fn main() -> Result<(), Error> {
+async fn main() -> ExitCode {
+    common::exit_code(example().await)
+}
+
+async fn example() -> Result<(), Error> {
     let redlock = common::builder().build().await?;
     let ticks: Vec<_> = SCHEDULE.parse::<Schedule>()?.upcoming(Utc).take(2).collect();
     tokio::join!(

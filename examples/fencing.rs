@@ -6,6 +6,7 @@
 
 mod common;
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use redquorum::FencingToken;
@@ -60,7 +61,11 @@ impl Storage {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> ExitCode {
+    common::exit_code(example().await)
+}
+
+async fn example() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = common::builder().ttl(TTL).build().await?;
     let storage = Storage::open()?;
 

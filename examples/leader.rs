@@ -6,6 +6,7 @@
 
 mod common;
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use redquorum::{Election, Error, Leadership, Redlock};
@@ -16,7 +17,11 @@ use tokio_util::sync::CancellationToken;
 const TTL: Duration = Duration::from_secs(2);
 
 #[tokio::main]
-async fn main() -> Result<(), Error> {
+async fn main() -> ExitCode {
+    common::exit_code(example().await)
+}
+
+async fn example() -> Result<(), Error> {
     let redlock = common::builder().ttl(TTL).build().await?;
     let (election, shutdown) = (redlock.election("scheduler"), CancellationToken::new());
     // Each candidate would be a process of its own, which cancels the token on SIGTERM.

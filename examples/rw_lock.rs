@@ -6,13 +6,18 @@
 
 mod common;
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use redquorum::{Error, ReadGuard};
 use tokio::time::sleep;
 
 #[tokio::main]
-async fn main() -> Result<(), Error> {
+async fn main() -> ExitCode {
+    common::exit_code(example().await)
+}
+
+async fn example() -> Result<(), Error> {
     let redlock = common::builder().build().await?;
     let catalog = redlock.rw_lock("catalog");
 

@@ -6,10 +6,15 @@
 
 mod common;
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 #[tokio::main]
-async fn main() -> Result<(), redquorum::Error> {
+async fn main() -> ExitCode {
+    common::exit_code(example().await)
+}
+
+async fn example() -> Result<(), redquorum::Error> {
     let redlock = common::builder().build().await?;
     let licences = redlock.semaphore("licences", 2);
     let mut jobs = tokio::task::JoinSet::new();

@@ -6,13 +6,18 @@
 
 mod common;
 
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use redquorum::{Error, LockGuard, Redlock};
 use tokio::time::sleep;
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> ExitCode {
+    common::exit_code(example().await)
+}
+
+async fn example() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = common::builder().build().await?;
 
     let working = tokio::spawn(work(redlock.clone()));

@@ -6,10 +6,15 @@
 
 mod common;
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 #[tokio::main]
-async fn main() -> Result<(), redquorum::Error> {
+async fn main() -> ExitCode {
+    common::exit_code(example().await)
+}
+
+async fn example() -> Result<(), redquorum::Error> {
     let redlock = common::builder().build().await?;
     let transfer = |from: &'static str, to: &'static str| {
         redlock.lock_all([from, to]).run(async move |_guard| -> Result<(), redquorum::Error> {

@@ -7,6 +7,7 @@
 
 mod common;
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use redquorum::{Error, Lost};
@@ -16,7 +17,11 @@ use tokio::time::sleep;
 const TTL: Duration = Duration::from_secs(1);
 
 #[tokio::main]
-async fn main() -> Result<(), Error> {
+async fn main() -> ExitCode {
+    common::exit_code(example().await)
+}
+
+async fn example() -> Result<(), Error> {
     let redlock = common::builder().ttl(TTL).build().await?;
 
     // The work takes twice the TTL. The lock is acquired before it and released after it, even if it panics.

@@ -32,7 +32,7 @@ fn shows(name: &str, lines: &[&str]) {
 
 #[test]
 fn basic_example_acquires_and_releases_a_lock() {
-    shows("basic", &["held for another 9.", "is held by another", "held again, by the votes of: "]);
+    shows("basic", &["held for another 9.", "skipped: the lock is held", "held again, by the votes of: "]);
 }
 
 #[test]
@@ -89,13 +89,13 @@ fn shutdown_example_leaves_no_pending_work() {
     shows("shutdown", &["nothing left open", "the task that waited: the client is closed"]);
 }
 
-/// Each request gets the status that fits: done, locked, or no quorum. The service ends in an orderly way.
+/// Each request gets the status that fits: done or locked. At its end, the service serves the requests that it has accepted.
 #[test]
 fn axum_example_maps_lock_errors_to_http_statuses() {
     let lines = [
         "one: HTTP/1.1 200 OK",
         "HTTP/1.1 423 Locked, retry-after: 1",
-        "waiting then: HTTP/1.1 503 Service Unavailable, retry-after: 1",
+        "waiting then: HTTP/1.1 200 OK",
         "working when the service ends: HTTP/1.1 200 OK",
         "ended, with nothing left open",
     ];

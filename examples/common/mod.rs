@@ -1,4 +1,7 @@
-//! The nodes that the examples run on.
+//! The nodes that the examples run on, and how they end.
+
+use std::fmt::Display;
+use std::process::ExitCode;
 
 use redquorum::testing::MemoryCluster;
 use redquorum::{Redlock, RedlockBuilder};
@@ -14,4 +17,14 @@ pub fn builder() -> RedlockBuilder {
             .nodes((7101..=7105).map(|port| format!("redis://127.0.0.1:{port}"))),
         nodes => Redlock::builder().without_restart_delay().nodes(nodes.split_whitespace()),
     }
+}
+
+/// Prints an error with each node's reply. Return the code from `main`: `process::exit` can skip the releases of dropped
+/// guards.
+pub fn exit_code(result: Result<(), impl Display>) -> ExitCode {
+    if let Err(error) = result {
+        eprintln!("{error:#}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
 }
