@@ -18,9 +18,12 @@
 //!
 //! | To | Use |
 //! | --- | --- |
-//! | Run work under a lock | [`Redlock::run`], or [`Redlock::lock`] with options and then [`run`](LockRequest::run) |
-//! | Run work that must not be cancelled | A [`LockGuard`], from [`LockRequest::keep_alive`] |
-//! | Run a job once per period | [`LockRequest::once_per`], and then [`run`](OnceRequest::run) |
+//! | Run work under a lock | [`Redlock::run`] |
+//! | Skip the work if the lock is held | [`Redlock::try_run`] |
+//! | Wait with a limit, or set other options | [`Redlock::lock`], then [`wait`](LockRequest::wait) and [`run`](LockRequest::run) |
+//! | Keep a renewed [`LockGuard`] | [`Redlock::lock`], then [`keep_alive`](LockRequest::keep_alive) and `.await` |
+//! | Test without a server | [`testing::MemoryCluster`](docs::guide#testing-your-service) |
+//! | Shut down | [`Redlock::close`] |
 //!
 //! A node is an independent server, or a whole Sentinel group, cluster or hosted primary: see [failover](docs::failover).
 //!
@@ -76,6 +79,7 @@
 //! | `tls` | `rediss://` addresses, through rustls with ring |
 //! | `tls-aws-lc-rs` | The same with aws-lc-rs, for applications that use rustls with its default features |
 //! | `tls-no-provider` | The same with the [provider](docs::security#tls) that the application installs |
+//! | `tls-isolated`, `tls-isolated-no-provider` | Like `tls` and `tls-no-provider`, for applications that use the `redis` crate with native-tls |
 //! | `serde` | `Settings` for configuration files; serializing [`LockParts`] and [`FencingToken`] |
 //! | `metrics` | Reporting through the `metrics` crate |
 //! | `testing` | The `testing` module: in-memory nodes with fault injection |
@@ -83,10 +87,12 @@
 //! The manual is in [`docs`]; start with [concepts](docs::concepts) and the [guide](docs::guide).
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-#[cfg(feature = "blocking")]
-pub mod blocking;
+// First, so that rustdoc lists `build` before `build_blocking`.
 #[cfg(feature = "runtime")]
 mod client;
+
+#[cfg(feature = "blocking")]
+pub mod blocking;
 #[cfg(feature = "runtime")]
 mod clock;
 #[cfg(feature = "runtime")]

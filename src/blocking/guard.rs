@@ -75,7 +75,7 @@ impl<G: Guard> LockGuard<G> {
     /// Waits up to `timeout` for the lock to be lost. Returns the reason, or `None` if the lock is still held.
     /// [`Duration::ZERO`] only checks, and [`Duration::MAX`] waits without limit.
     ///
-    /// A loss is reported 4 ms before the validity ends, because timers may fire late, and does not depend on a reply
+    /// A loss is reported [as for an async guard](crate::LockGuard::lost), and does not depend on a reply
     /// from any node. To supervise work, run it on another thread and wait here:
     ///
     /// ```no_run

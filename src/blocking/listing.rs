@@ -7,6 +7,7 @@ use super::Redlock;
 use super::runtime::Runtime;
 use crate::client::{ListError, Listing};
 
+/// # Listing locks
 impl Redlock {
     /// Up to `limit` held locks whose names match `pattern`. Short for [`list_request`](Self::list_request).
     pub fn list(&self, pattern: impl AsRef<[u8]>, limit: usize) -> Result<Listing, ListError> {

@@ -11,18 +11,16 @@
 //! | `LockRequest::with_boxed` | [`LockRequest::with`], since there is no future to box |
 //!
 //! ```no_run
-//! use std::time::Duration;
-//!
 //! use redquorum::blocking::Redlock;
 //!
 //! fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let nodes = ["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"];
 //!     let redlock = Redlock::builder().nodes(nodes).build_blocking()?;
 //!
-//!     let guard = redlock.lock("invoice:4711").ttl(Duration::from_secs(5)).acquire()?;
-//!     println!("held for another {:?}", guard.remaining());
-//!     guard.release()?;
-//!     Ok(())
+//!     redlock.run("invoice:4711", |guard| {
+//!         println!("held for another {:?}", guard.remaining());
+//!         Ok(())
+//!     })
 //! }
 //! ```
 //!
@@ -39,7 +37,7 @@
 //!
 //! A running function cannot be cancelled, so work whose lock is lost must stop itself. Check [`LockGuard::is_valid`],
 //! which only reads a clock, before each step that matters, or use [`LockGuard::lost`], which can wait and gives the
-//! reason. [`Redlock::with_lock`] checks once more after the work.
+//! reason. [`Redlock::run`] checks once more after the work.
 //!
 //! # Ending
 //!
@@ -102,12 +100,8 @@ use crate::runtime::executor::Executor;
 ///     .nodes(["redis://127.0.0.1:7101", "redis://127.0.0.1:7102", "redis://127.0.0.1:7103"])
 ///     .build_blocking()?;
 ///
-/// std::thread::scope(|scope| {
-///     for page in 1..=4 {
-///         let redlock = &redlock;
-///         scope.spawn(move || redlock.with_lock("report", |_| println!("page {page}, one at a time")));
-///     }
-/// });
+/// # fn publish() -> std::io::Result<()> { Ok(()) }
+/// redlock.run("report", |_guard| publish())?;
 /// # Ok(())
 /// # }
 /// ```
@@ -118,6 +112,7 @@ pub struct Redlock {
     runtime: Arc<Runtime>,
 }
 
+/// # Without async
 impl RedlockBuilder {
     /// Builds a client for synchronous code, as [`RedlockBuilder::build`] does for async code. Blocks until a quorum is
     /// connected.
@@ -134,13 +129,8 @@ impl RedlockBuilder {
     }
 }
 
+/// # Connecting
 impl Redlock {
-    /// Starts building a client. The builder is shared with the async API; end it with
-    /// [`RedlockBuilder::build_blocking`].
-    pub fn builder() -> RedlockBuilder {
-        crate::Redlock::builder()
-    }
-
     /// Connects with default settings to a list of nodes, separated by commas or white space.
     ///
     /// # Errors
@@ -150,48 +140,45 @@ impl Redlock {
         Self::builder().nodes(crate::NodeAddress::parse_list(nodes.as_ref())?).build_blocking()
     }
 
-    /// Acquires the lock `key` with the client's settings, waiting for up to 30 s by default.
-    ///
-    /// # Errors
-    ///
-    /// As with [`redquorum::Redlock::acquire`](crate::Redlock::acquire).
-    ///
-    /// # Fairness
-    ///
-    /// Waiters get the lock in order of arrival, across threads and processes, with [a few
-    /// exceptions](crate::docs::guide#waiting).
-    pub fn acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
-        self.lock(key).acquire()
+    /// Starts building a client. The builder is shared with the async API; end it with
+    /// [`RedlockBuilder::build_blocking`].
+    pub fn builder() -> RedlockBuilder {
+        crate::Redlock::builder()
     }
+}
 
-    /// Makes one attempt to acquire the lock `key`, without waiting for its holder.
-    ///
-    /// # Errors
-    ///
-    /// As with [`redquorum::Redlock::try_acquire`](crate::Redlock::try_acquire).
-    ///
-    /// # Fairness
-    ///
-    /// While clients wait in the queue, this call gets the lock only between a release and the next waiter's claim.
-    pub fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
-        self.lock(key).without_waiting().acquire()
-    }
-
-    /// Starts a request for the lock `key`. Set its options, then end it with [`LockRequest::acquire`],
-    /// [`LockRequest::run`] or [`LockRequest::with`].
-    ///
-    /// ```no_run
-    /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// # use std::time::Duration;
-    /// let guard = redlock.lock("report").ttl(Duration::from_secs(3)).fenced().acquire()?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
-        LockRequest::new(self.inner.lock(key), self.runtime.clone())
-    }
-
+/// # Running work under a lock
+impl Redlock {
     /// Acquires the lock `key`, renews it while `work` runs, and releases it, even if the work panics.
+    ///
+    /// The work **is not stopped if the lock is lost**, so it should [check its guard](crate::blocking#losing-a-lock).
+    ///
+    /// # Errors
+    ///
+    /// As with [`redquorum::Redlock::run`](crate::Redlock::run).
+    pub fn run<T, E: From<crate::Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        work: impl FnOnce(&LockGuard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.lock(key).run(work)
+    }
+
+    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It does not wait for the holder.
+    ///
+    /// # Errors
+    ///
+    /// As with [`redquorum::Redlock::try_run`](crate::Redlock::try_run).
+    #[doc(alias = "try_lock")]
+    pub fn try_run<T, E: From<crate::Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        work: impl FnOnce(&LockGuard) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        self.lock(key).try_run(work)
+    }
+
+    /// Like [`run`](Self::run), for work whose error type cannot hold a lock error, or whose output you need even after a loss.
     ///
     /// The work runs on the caller's thread and **is not stopped if the lock is lost**. It should check its guard
     /// ([`LockGuard::is_valid`], [`LockGuard::lost`]) before each step that matters. If the lock was lost before the
@@ -233,32 +220,49 @@ impl Redlock {
     ) -> Result<T, WithLockError<T>> {
         self.lock(key).with(work)
     }
+}
 
-    /// Like [`with_lock`](Self::with_lock), for work that returns a `Result`.
+/// # Options and guards
+impl Redlock {
+    /// Starts a request for the lock `key`. Set its options, then end it with [`LockRequest::acquire`],
+    /// [`LockRequest::run`] or [`LockRequest::with`].
     ///
-    /// # Errors
-    ///
-    /// As with [`redquorum::Redlock::run`](crate::Redlock::run).
-    pub fn run<T, E: From<crate::Error>>(
-        &self,
-        key: impl AsRef<[u8]>,
-        work: impl FnOnce(&LockGuard) -> Result<T, E>,
-    ) -> Result<T, E> {
-        self.lock(key).run(work)
+    /// ```no_run
+    /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # use std::time::Duration;
+    /// let guard = redlock.lock("report").wait(Duration::from_secs(3)).keep_alive().acquire()?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
+        LockRequest::new(self.inner.lock(key), self.runtime.clone())
     }
 
-    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It does not wait for the holder.
+    /// For work that ends well within the TTL: waits for the lock `key`, and returns a guard that is **not renewed** by default.
     ///
     /// # Errors
     ///
-    /// As with [`redquorum::Redlock::try_run`](crate::Redlock::try_run).
-    #[doc(alias = "try_lock")]
-    pub fn try_run<T, E: From<crate::Error>>(
-        &self,
-        key: impl AsRef<[u8]>,
-        work: impl FnOnce(&LockGuard) -> Result<T, E>,
-    ) -> Result<Option<T>, E> {
-        self.lock(key).try_run(work)
+    /// As with [`redquorum::Redlock::acquire`](crate::Redlock::acquire).
+    ///
+    /// # Fairness
+    ///
+    /// Waiters get the lock in order of arrival, across threads and processes, with [a few
+    /// exceptions](crate::docs::guide#waiting).
+    pub fn acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
+        self.lock(key).acquire()
+    }
+
+    /// Like [`acquire`](Self::acquire), but never waits for a holder. Prefer [`try_run`](Self::try_run) unless you need the guard.
+    ///
+    /// # Errors
+    ///
+    /// As with [`redquorum::Redlock::try_acquire`](crate::Redlock::try_acquire).
+    ///
+    /// # Fairness
+    ///
+    /// While clients wait in the queue, this call gets the lock only between a release and the next waiter's claim.
+    pub fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
+        self.lock(key).without_waiting().acquire()
     }
 
     /// Starts a request to resume a lock from [parts](LockGuard::into_parts) made by either API. End it with
@@ -266,7 +270,10 @@ impl Redlock {
     pub fn resume(&self, parts: LockParts) -> ResumeRequest {
         ResumeRequest::new(self.inner.resume(parts), self.runtime.clone())
     }
+}
 
+/// # Inspecting locks and nodes
+impl Redlock {
     /// Reads the holder, remaining TTL and number of waiters of the lock `key` from every node. Changes nothing.
     ///
     /// # Errors
@@ -295,7 +302,10 @@ impl Redlock {
     pub fn client_name(&self) -> String {
         self.inner.client_name()
     }
+}
 
+/// # Changing the nodes
+impl Redlock {
     /// Switches the client to new node lists, and blocks until no lock depends on the old ones. Release the calling
     /// thread's locks first, or an auto-renewed one blocks the call forever.
     ///
@@ -309,7 +319,10 @@ impl Redlock {
     ) -> Result<(), ChangeError> {
         self.runtime.wait(self.inner.change_nodes(nodes, next)).unwrap_or(Err(ChangeError::Closed))
     }
+}
 
+/// # Shutdown
+impl Redlock {
     /// Closes the client and all its clones, as [`redquorum::Redlock::close`](crate::Redlock::close) does. Acquires
     /// that wait on other threads fail with [`AcquireError::Closed`]. Returns `true` if every lock was released and
     /// cleaned up in time.

@@ -61,6 +61,7 @@ impl OnceStart {
     }
 }
 
+/// # Scheduled jobs
 impl Redlock {
     /// A job's latest runs. See [`redquorum::Redlock::history`](crate::Redlock::history).
     pub fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<JobRun>, QueryError> {
@@ -68,6 +69,7 @@ impl Redlock {
     }
 }
 
+/// # Scheduled jobs
 impl LockRequest {
     /// A request to run a job once in `period`. See [`redquorum::LockRequest::once_per`](crate::LockRequest::once_per).
     pub fn once_per(self, period: impl AsRef<[u8]>, retention: Duration) -> OnceRequest {

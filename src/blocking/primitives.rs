@@ -20,6 +20,7 @@ pub type ReadGuard = LockGuard<crate::ReadGuard>;
 /// The blocking form of [`redquorum::Leadership`](crate::Leadership).
 pub type Leadership = LockGuard<crate::Leadership>;
 
+/// # Other primitives
 impl Redlock {
     /// A request for several locks. See [`redquorum::Redlock::lock_all`](crate::Redlock::lock_all).
     pub fn lock_all(

@@ -18,8 +18,7 @@ use crate::client::with_lock::{judge, loss_cause, released};
 /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), redquorum::AcquireError> {
 /// use std::time::Duration;
 ///
-/// let guard =
-///     redlock.lock("report").ttl(Duration::from_secs(2)).wait(Duration::from_millis(500)).acquire()?;
+/// let guard = redlock.lock("report").wait(Duration::from_millis(500)).keep_alive().acquire()?;
 /// # Ok(())
 /// # }
 /// ```
@@ -33,13 +32,88 @@ impl<G: Guard> LockRequest<G> {
     pub(super) fn new(inner: crate::LockRequest<G>, runtime: Arc<Runtime>) -> Self {
         Self { inner, runtime }
     }
+}
 
-    /// The TTL of this lock. See [`redquorum::LockRequest::ttl`](crate::LockRequest::ttl).
-    pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.inner = self.inner.ttl(ttl);
-        self
+/// # Ending the request
+impl<G: Guard> LockRequest<G> {
+    /// Acquires the lock, renews it while `work` runs, and releases it. The work is not stopped if the lock is lost.
+    ///
+    /// # Errors
+    ///
+    /// As with [`redquorum::Redlock::run`](crate::Redlock::run).
+    pub fn run<T, E: From<crate::Error>>(
+        self,
+        work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let guard = self.keep_alive().acquire().map_err(crate::Error::from)?;
+        run_and_release(guard, work)
     }
 
+    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It waits for the holder only if
+    /// this request sets a [`wait`](Self::wait).
+    ///
+    /// # Errors
+    ///
+    /// As with [`redquorum::Redlock::try_run`](crate::Redlock::try_run).
+    pub fn try_run<T, E: From<crate::Error>>(
+        mut self,
+        work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        self.inner = self.inner.without_default_wait();
+        match self.keep_alive().acquire() {
+            Ok(guard) => run_and_release(guard, work).map(Some),
+            Err(error) if error.is_contention() => Ok(None),
+            Err(error) => Err(crate::Error::from(error).into()),
+        }
+    }
+
+    /// Acquires the lock. Blocks until it is held or the wait is over.
+    ///
+    /// # Errors
+    ///
+    /// As with [`redquorum::Redlock::acquire`](crate::Redlock::acquire).
+    ///
+    /// # Fairness
+    ///
+    /// As with [`Redlock::acquire`](super::Redlock::acquire).
+    pub fn acquire(self) -> Result<LockGuard<G>, AcquireError> {
+        let Self { inner, runtime } = self;
+        let acquired = runtime.wait(inner.into_future()).unwrap_or(Err(AcquireError::Closed));
+        Ok(LockGuard::new(acquired?, runtime))
+    }
+
+    /// Like [`run`](Self::run), for work whose error type cannot hold a lock error.
+    /// See [`Redlock::with_lock`](super::Redlock::with_lock).
+    ///
+    /// ```no_run
+    /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// use std::time::Duration;
+    ///
+    /// let pages = redlock.lock("report").max_hold(Duration::from_secs(600)).with(|guard| {
+    ///     println!("held for another {:?}", guard.remaining());
+    ///     4
+    /// })?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As with [`Redlock::with_lock`](super::Redlock::with_lock).
+    ///
+    /// # Fairness
+    ///
+    /// As with [`Redlock::acquire`](super::Redlock::acquire).
+    pub fn with<T>(self, work: impl FnOnce(&LockGuard<G>) -> T) -> Result<T, WithLockError<T>> {
+        let guard = self.keep_alive().acquire()?;
+        let output = work(&guard);
+        let output = judge(guard.inner(), output)?;
+        released(guard.release(), output)
+    }
+}
+
+/// # Options
+impl<G: Guard> LockRequest<G> {
     /// How long to wait for the lock. Zero means one attempt. The last attempt starts within the limit and may end
     /// after it.
     ///
@@ -47,12 +121,6 @@ impl<G: Guard> LockRequest<G> {
     /// waits.
     pub fn wait(mut self, limit: Duration) -> Self {
         self.inner = self.inner.wait(limit);
-        self
-    }
-
-    /// Labels the metrics of this lock, as [`redquorum::LockRequest::metrics_kind`](crate::LockRequest::metrics_kind) does.
-    pub fn metrics_kind(mut self, kind: &'static str) -> Self {
-        self.inner = self.inner.metrics_kind(kind);
         self
     }
 
@@ -82,6 +150,19 @@ impl<G: Guard> LockRequest<G> {
         self
     }
 
+    /// Keeps the lock for at least this long. See
+    /// [`redquorum::LockRequest::hold_at_least`](crate::LockRequest::hold_at_least).
+    pub fn hold_at_least(mut self, duration: Duration) -> Self {
+        self.inner = self.inner.hold_at_least(duration);
+        self
+    }
+
+    /// The TTL of this lock. See [`redquorum::LockRequest::ttl`](crate::LockRequest::ttl).
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.inner = self.inner.ttl(ttl);
+        self
+    }
+
     /// Turns renewal off for this lock, on a client built with [`keep_alive`](crate::RedlockBuilder::keep_alive).
     pub fn without_keep_alive(mut self) -> Self {
         self.inner = self.inner.without_keep_alive();
@@ -94,92 +175,16 @@ impl<G: Guard> LockRequest<G> {
         self
     }
 
-    /// Keeps the lock for at least this long. See
-    /// [`redquorum::LockRequest::hold_at_least`](crate::LockRequest::hold_at_least).
-    pub fn hold_at_least(mut self, duration: Duration) -> Self {
-        self.inner = self.inner.hold_at_least(duration);
-        self
-    }
-
     /// Describes the holder, as [`redquorum::LockRequest::metadata`](crate::LockRequest::metadata) does.
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
         self.inner = self.inner.metadata(metadata);
         self
     }
 
-    /// Acquires the lock. Blocks until it is held or the wait is over.
-    ///
-    /// # Errors
-    ///
-    /// As with [`redquorum::Redlock::acquire`](crate::Redlock::acquire).
-    ///
-    /// # Fairness
-    ///
-    /// As with [`Redlock::acquire`](super::Redlock::acquire).
-    pub fn acquire(self) -> Result<LockGuard<G>, AcquireError> {
-        let Self { inner, runtime } = self;
-        let acquired = runtime.wait(inner.into_future()).unwrap_or(Err(AcquireError::Closed));
-        Ok(LockGuard::new(acquired?, runtime))
-    }
-
-    /// Acquires the lock, renews it while `work` runs, and releases it. The work is not stopped if the lock is lost;
-    /// see [`Redlock::with_lock`](super::Redlock::with_lock).
-    ///
-    /// ```no_run
-    /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// use std::time::Duration;
-    ///
-    /// let pages = redlock.lock("report").max_hold(Duration::from_secs(600)).with(|guard| {
-    ///     println!("held for another {:?}", guard.remaining());
-    ///     4
-    /// })?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// As with [`Redlock::with_lock`](super::Redlock::with_lock).
-    ///
-    /// # Fairness
-    ///
-    /// As with [`Redlock::acquire`](super::Redlock::acquire).
-    pub fn with<T>(self, work: impl FnOnce(&LockGuard<G>) -> T) -> Result<T, WithLockError<T>> {
-        let guard = self.keep_alive().acquire()?;
-        let output = work(&guard);
-        let output = judge(guard.inner(), output)?;
-        released(guard.release(), output)
-    }
-
-    /// Like [`with`](Self::with), for work that returns a `Result`.
-    ///
-    /// # Errors
-    ///
-    /// As with [`redquorum::Redlock::run`](crate::Redlock::run).
-    pub fn run<T, E: From<crate::Error>>(
-        self,
-        work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
-    ) -> Result<T, E> {
-        let guard = self.keep_alive().acquire().map_err(crate::Error::from)?;
-        run_and_release(guard, work)
-    }
-
-    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It waits for the holder only if
-    /// this request sets a [`wait`](Self::wait).
-    ///
-    /// # Errors
-    ///
-    /// As with [`redquorum::Redlock::try_run`](crate::Redlock::try_run).
-    pub fn try_run<T, E: From<crate::Error>>(
-        mut self,
-        work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
-    ) -> Result<Option<T>, E> {
-        self.inner = self.inner.without_default_wait();
-        match self.keep_alive().acquire() {
-            Ok(guard) => run_and_release(guard, work).map(Some),
-            Err(error) if error.is_contention() => Ok(None),
-            Err(error) => Err(crate::Error::from(error).into()),
-        }
+    /// Labels the metrics of this lock, as [`redquorum::LockRequest::metrics_kind`](crate::LockRequest::metrics_kind) does.
+    pub fn metrics_kind(mut self, kind: &'static str) -> Self {
+        self.inner = self.inner.metrics_kind(kind);
+        self
     }
 }
 

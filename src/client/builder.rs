@@ -28,7 +28,7 @@ use crate::protocol::wait_strategy::Wait;
 /// # }
 /// ```
 ///
-#[doc = include_str!("../../docs/defaults.md")]
+/// [`docs::defaults`](crate::docs::defaults) has all settings in one table.
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` is called"]
 pub struct RedlockBuilder {
@@ -42,6 +42,7 @@ pub struct RedlockBuilder {
     pub(super) clock: Option<Clock>,
 }
 
+/// # Connecting
 impl Redlock {
     /// Connects with default settings to a list of nodes, separated by commas or white space.
     ///
@@ -64,7 +65,7 @@ impl Redlock {
         Self::builder().nodes(nodes).build().await
     }
 
-    /// Starts building a client.
+    /// Starts building a client. Use it for other settings than the defaults, or to pass a `redis::Client`.
     pub fn builder() -> RedlockBuilder {
         RedlockBuilder::new()
     }
@@ -90,10 +91,29 @@ impl RedlockBuilder {
         self
     }
 
+    /// Offsets this client's wall clock, for tests of fencing tokens. Not part of the stable API.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn wall_clock_off(mut self, micros: i64) -> Self {
+        self.config.wall_clock_off = micros;
+        self
+    }
+
+    /// Batches sets however often their keys are held, for tests of refused batches. Not part of the stable API.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn always_batch_sets(mut self) -> Self {
+        self.config.connection.free_sets_before_batching = 0;
+        self
+    }
+}
+
+/// # Nodes and building
+impl RedlockBuilder {
     /// Adds a node. The address is one of
     ///
     /// - `redis://[user:password@]host[:port][/db]`,
-    /// - `rediss://…` for TLS (feature `tls`),
+    /// - `rediss://…` for TLS (feature `tls`, or `tls-isolated` if your application uses the `redis` crate with native-tls),
     /// - `redis+unix:///path/to/socket?db=0`,
     /// - `host:port`,
     /// - `redis+sentinel://host[:26379]/name`, `redis+cluster://host[:port]`, or any of the above with `?confirm=1`, for a
@@ -118,28 +138,6 @@ impl RedlockBuilder {
         self
     }
 
-    /// Adds nodes to the list that will replace [`nodes`](Self::nodes) in a
-    /// [reconfiguration](crate::docs::operations#change-the-nodes). Default: none.
-    ///
-    /// A client with both lists needs a majority of each, so it excludes clients that have either list alone. A client
-    /// with only the old list and one with only the new list do not exclude each other. Therefore give every client
-    /// both lists first, and only then the new list alone.
-    ///
-    /// Spell the address of a node that is in both lists identically. It gets each request once, and its vote counts in
-    /// both.
-    ///
-    /// ```
-    /// # use redquorum::Redlock;
-    /// // The third node is replaced.
-    /// let builder = Redlock::builder()
-    ///     .nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"])
-    ///     .next_nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.4"]);
-    /// ```
-    pub fn next_nodes<N: IntoNode>(mut self, nodes: impl IntoIterator<Item = N>) -> Self {
-        self.next.extend(nodes.into_iter().map(IntoNode::into_node));
-        self
-    }
-
     /// Adds [`nodes`](Self::nodes) from text, in which commas or white space separate the addresses.
     ///
     /// ```no_run
@@ -153,12 +151,6 @@ impl RedlockBuilder {
         self
     }
 
-    /// Adds [`next_nodes`](Self::next_nodes) from text, as [`node_list`](Self::node_list) does. The text may be empty.
-    pub fn next_node_list(mut self, list: impl AsRef<str>) -> Self {
-        self.next.extend(entries_of(list.as_ref()));
-        self
-    }
-
     /// A prefix for every key that this client uses on the servers. Clients with different prefixes share no locks.
     /// Default: none.
     ///
@@ -169,253 +161,6 @@ impl RedlockBuilder {
     /// ```
     pub fn prefix(mut self, prefix: impl AsRef<[u8]>) -> Self {
         self.config.prefix = prefix.as_ref().into();
-        self
-    }
-
-    /// The TTL of a lock whose request sets none, rounded down to milliseconds. Default: 10 s.
-    ///
-    /// A shorter TTL frees a crashed holder's lock sooner. A longer one survives longer pauses and outages, and needs
-    /// fewer renewals.
-    ///
-    /// Unless set separately, this is also [`max_ttl`](Self::max_ttl) and the restart delay. If other clients lock the
-    /// same names with longer TTLs, set [`restart_delay`](Self::restart_delay) to the longest of them. The CLI uses 10
-    /// s by default.
-    pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.config.ttl = ttl;
-        self
-    }
-
-    /// The longest TTL that a request or an extension may ask for. Default: the client's TTL.
-    ///
-    /// This is also the default restart delay, so a larger value keeps a restarted node from voting for longer, on all
-    /// of this client's locks. For long work, prefer a short TTL with [`keep_alive`](Self::keep_alive).
-    pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
-        self.config.max_ttl = Some(max_ttl);
-        self
-    }
-
-    /// The clock drift to allow for, in parts per million. The client subtracts this share of each TTL, plus 2 ms, from
-    /// the validity. Default: 10,000 (1 %), which makes 102 ms for a TTL of 10 s.
-    ///
-    /// A larger value tolerates worse clocks and leaves less validity. All clients of a lock should use the same value.
-    pub fn drift_ppm(mut self, parts_per_million: u32) -> Self {
-        self.config.drift = Drift::parts_per_million(parts_per_million);
-        self
-    }
-
-    /// The validity that a new lock must have left for the acquire to succeed. Default: a tenth of the TTL.
-    ///
-    /// A larger value guarantees the work more time, but turns more slow rounds into
-    /// [`AcquireError::TooSlow`](crate::AcquireError::TooSlow).
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use redquorum::Redlock;
-    /// // The work takes 2 s, so it should not begin with less.
-    /// let builder = Redlock::builder().ttl(Duration::from_secs(10)).min_validity(Duration::from_secs(2));
-    /// ```
-    pub fn min_validity(mut self, min_validity: Duration) -> Self {
-        self.config.min_validity = Some(min_validity);
-        self
-    }
-
-    /// A fixed limit on how long a round waits for replies. By default the limit adapts to the measured round trips.
-    ///
-    /// A shorter timeout detects an outage sooner; a longer one tolerates slower nodes. It does not delay a successful
-    /// round, which ends as soon as a quorum has granted the lock.
-    pub fn reply_timeout(mut self, reply_timeout: Duration) -> Self {
-        self.config.reply_timeout = Some(reply_timeout);
-        self
-    }
-
-    /// A fixed limit on one connection attempt, including the handshake. By default an attempt may take 10 s as long as
-    /// it makes progress.
-    ///
-    /// A shorter timeout gives up a stalled attempt sooner; a longer one allows for slow networks and TLS handshakes. If set,
-    /// it is also the default [`startup_timeout`](Self::startup_timeout).
-    pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
-        self.config.connect_timeout = Some(connect_timeout);
-        self
-    }
-
-    /// How long [`build`](Self::build) keeps trying nodes that are not up yet. Default: 10 s, or the
-    /// [`connect_timeout`](Self::connect_timeout) if that is set. A first attempt that still makes progress may finish.
-    ///
-    /// A shorter time reports a wrong address sooner; a longer one allows for nodes that start after the service. A rejected
-    /// password fails at once. To start regardless, use [`lazy`](Self::lazy).
-    pub fn startup_timeout(mut self, startup_timeout: Duration) -> Self {
-        self.config.startup_timeout = Some(startup_timeout);
-        self
-    }
-
-    /// How long an acquire waits for a lock, unless its request sets a limit. Default: 30 s, not counting a
-    /// restart delay of up to 3 minutes. A limit that is set here includes it.
-    ///
-    /// A wait longer than the TTL and the restart delay outlasts a crashed holder or a restart of the nodes. A shorter
-    /// one reports contention and outages sooner.
-    pub fn wait(mut self, limit: Duration) -> Self {
-        self.config.wait = Some(Wait::AtMost(limit));
-        self
-    }
-
-    /// Makes acquires wait without limit, unless their request sets one.
-    pub fn wait_forever(mut self) -> Self {
-        self.config.wait = Some(Wait::Unlimited);
-        self
-    }
-
-    /// The backoff between attempts when waiting without a queue. Each pause is random, with an upper bound that starts
-    /// at `least` and doubles up to `most`. Default: 20 ms and 250 ms.
-    ///
-    /// Shorter pauses notice a free lock sooner and put more load on the nodes. The client shortens a pause after a
-    /// split vote, and never sleeps past the expiry of the holder's key.
-    pub fn retry_delay(mut self, least: Duration, most: Duration) -> Self {
-        self.config.retry = (least, most);
-        self
-    }
-
-    /// Fixes how many attempts the client has in flight, from 1 to 2048. Further requests
-    /// [wait inside the client](crate::docs::guide#under-overload). A job counts as six. Queries such as `inspect` get as many again. Default:
-    /// a limit that adapts to the nodes.
-    ///
-    /// Choose your peak rate times the slowest round trip that you want to ride out. A higher limit keeps that rate on slower
-    /// nodes. But a fixed limit does not yield under overload: if the nodes need seconds for the attempts of all clients,
-    /// held locks are lost, and callers that cancel sooner get no lock at all.
-    pub fn max_in_flight(mut self, attempts: u32) -> Self {
-        self.config.max_in_flight = Some(attempts);
-        self
-    }
-
-    /// Makes waiters retry with a random [backoff](Self::retry_delay) instead of joining the
-    /// [queue](crate::docs::guide#waiting).
-    ///
-    /// Use it if the client may not create the queue's keys, or shares locks with a library that polls. Mixing clients
-    /// with and without the queue is safe, but slower and less fair.
-    pub fn without_wait_queue(mut self) -> Self {
-        self.config.in_queue = false;
-        self
-    }
-
-    /// Renews every lock of this client automatically, as [`LockRequest::keep_alive`] does for one. Default: off.
-    ///
-    /// Set [`max_hold`](Self::max_hold) as well: without it, work that hangs holds its lock until the process ends.
-    ///
-    /// [`LockRequest::keep_alive`]: crate::LockRequest::keep_alive
-    pub fn keep_alive(mut self) -> Self {
-        self.config.keeping.alive = true;
-        self
-    }
-
-    /// The longest time for which a lock is renewed, unless its request sets another limit. Default: no limit.
-    ///
-    /// It frees the lock of work that hangs, but also ends healthy work that runs longer. It does not turn renewal on:
-    /// it applies to locks with [`keep_alive`](Self::keep_alive), and to those of [`Redlock::run`] and
-    /// [`Redlock::with_lock`].
-    pub fn max_hold(mut self, max_hold: Duration) -> Self {
-        self.config.keeping.max_hold = Some(max_hold);
-        self
-    }
-
-    /// The time for which a node does not vote after it may have lost data. Default: [`max_ttl`](Self::max_ttl).
-    ///
-    /// It must cover the longest TTL that *any* client uses for the names that this client locks; services with
-    /// disjoint names need no agreement. Too short a delay can produce two holders. A longer one prolongs the outage
-    /// when a majority restarts. A delay below this client's `max_ttl` is rejected.
-    ///
-    /// The delay starts after a restart without durable writes, a flush, a promotion or a step of the node's clock, and
-    /// the drift allowance is added to it. Meanwhile the node's grants do not count, but it still confirms extensions
-    /// of locks that it never lost. See [restarts](crate::docs::operations#restarts).
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use redquorum::Redlock;
-    /// // Another service locks the same names for up to a minute.
-    /// let builder = Redlock::builder().ttl(Duration::from_secs(5)).restart_delay(Duration::from_secs(60));
-    /// ```
-    pub fn restart_delay(mut self, longest_ttl: Duration) -> Self {
-        self.config.delay = Delay::Of(longest_ttl);
-        self
-    }
-
-    /// Lets every node vote immediately, even if it may have lost data.
-    ///
-    /// Use it only in tests on freshly started or flushed nodes. In production, one node that restarts empty could then
-    /// give a lock to a second holder. So could a failover, even with `confirm`.
-    ///
-    /// Unless [`max_ttl`](Self::max_ttl) is set, requests may then ask for any TTL up to the
-    /// [`fencing_retention`](Self::fencing_retention).
-    pub fn without_restart_delay(mut self) -> Self {
-        self.config.delay = Delay::Off;
-        self
-    }
-
-    /// How long a node keeps the counter of a [fenced](crate::LockRequest::fenced) lock after its last use, from the
-    /// longest TTL to 100 years. Default: 7 days. All clients of a lock should use the same value.
-    ///
-    /// Each fenced name occupies a key on every node for this time, so shorten it if you fence many distinct names.
-    /// Tokens keep rising after a counter has expired, but then [depend on the clients'
-    /// clocks](crate::docs::fencing#the-guarantee).
-    pub fn fencing_retention(mut self, retention: Duration) -> Self {
-        self.config.fencing_retention = retention;
-        self
-    }
-
-    /// Offsets this client's wall clock, for tests of fencing tokens. Not part of the stable API.
-    #[cfg(feature = "testing")]
-    #[doc(hidden)]
-    pub fn wall_clock_off(mut self, micros: i64) -> Self {
-        self.config.wall_clock_off = micros;
-        self
-    }
-
-    /// Batches sets however often their keys are held, for tests of refused batches. Not part of the stable API.
-    #[cfg(feature = "testing")]
-    #[doc(hidden)]
-    pub fn always_batch_sets(mut self) -> Self {
-        self.config.connection.free_sets_before_batching = 0;
-        self
-    }
-
-    /// The name under which the client appears in the servers' `CLIENT LIST`, in printable ASCII without spaces.
-    /// Default: `redquorum-` and a random UUID. The client [appends digests](Redlock::client_name) of its node lists
-    /// and prefix.
-    pub fn client_name(mut self, name: impl Into<String>) -> Self {
-        self.client_name = Some(name.into());
-        self
-    }
-
-    /// Lets [`build`](Self::build) return without waiting for any node. The client connects in the background. Until a
-    /// quorum is connected, acquires wait or fail. A call that does not wait still allows for the first connection attempts.
-    ///
-    /// Use it if your service must start while the nodes are down. The price is that wrong addresses, wrong passwords
-    /// and a stale node list do not fail at start-up.
-    pub fn lazy(mut self) -> Self {
-        self.config.is_lazy = true;
-        self
-    }
-
-    /// Runs connections, timers and renewal on the Tokio runtime in which the client is built, instead of on a thread of its
-    /// own. This saves the thread, and two thread switches in each round.
-    ///
-    /// Use it only if nothing ever blocks that runtime: one task that blocks its worker for two thirds of the TTL can lose the
-    /// client's renewed locks, even while other workers are idle. The client ends with the runtime, so call
-    /// [`close`](Redlock::close) before that.
-    ///
-    /// Two kinds of client always stay on the runtime: one with in-memory nodes, so that paused time works, and one that is
-    /// built in a current-thread runtime under a thread-local `metrics` recorder, which no other thread can reach. A blocking
-    /// client ignores this setting.
-    pub fn on_current_runtime(mut self) -> Self {
-        self.uses_current_runtime = true;
-        self
-    }
-
-    /// Starts the client even if its node list conflicts with that of the running clients.
-    ///
-    /// By default [`build`](Self::build) fails with [`BuildError::OtherLists`] in that case, because this client and
-    /// the others could hold the same lock at the same time. Override it only if the others lock different names or are
-    /// about to stop.
-    pub fn allow_other_lists(mut self) -> Self {
-        self.config.allow_other_lists = true;
         self
     }
 
@@ -474,6 +219,277 @@ impl RedlockBuilder {
     /// As with [`build`](Self::build), except for the errors that only the nodes can reveal.
     pub fn build_lazy(self) -> Result<Redlock, BuildError> {
         self.lazy().start()
+    }
+
+    /// For a service that must start while its nodes are down: lets [`build`](Self::build) return without waiting for any.
+    ///
+    /// The client connects in the background. Until a quorum is connected, acquires wait or fail. A call that does not
+    /// wait still allows for the first connection attempts. The price is that wrong addresses, wrong passwords
+    /// and a stale node list do not fail at start-up.
+    pub fn lazy(mut self) -> Self {
+        self.config.is_lazy = true;
+        self
+    }
+}
+
+/// # Defaults for locks
+impl RedlockBuilder {
+    /// The TTL of a lock whose request sets none, rounded down to milliseconds. Default: 10 s.
+    ///
+    /// A shorter TTL frees a crashed holder's lock sooner. A longer one survives longer pauses and outages, and needs
+    /// fewer renewals.
+    ///
+    /// Unless set separately, this is also [`max_ttl`](Self::max_ttl) and the restart delay. If other clients lock the
+    /// same names with longer TTLs, set [`restart_delay`](Self::restart_delay) to the longest of them. The CLI uses 10
+    /// s by default.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.config.ttl = ttl;
+        self
+    }
+
+    /// How long an acquire waits for a lock, unless its request sets a limit. Default: 30 s, not counting a
+    /// restart delay of up to 3 minutes. A limit that is set here includes it.
+    ///
+    /// A wait longer than the TTL and the restart delay outlasts a crashed holder or a restart of the nodes. A shorter
+    /// one reports contention and outages sooner.
+    pub fn wait(mut self, limit: Duration) -> Self {
+        self.config.wait = Some(Wait::AtMost(limit));
+        self
+    }
+
+    /// Makes acquires wait without limit, unless their request sets one.
+    pub fn wait_forever(mut self) -> Self {
+        self.config.wait = Some(Wait::Unlimited);
+        self
+    }
+
+    /// Renews every lock of this client automatically, as [`LockRequest::keep_alive`] does for one. Default: off.
+    ///
+    /// Set [`max_hold`](Self::max_hold) as well: without it, work that hangs holds its lock until the process ends.
+    ///
+    /// [`LockRequest::keep_alive`]: crate::LockRequest::keep_alive
+    pub fn keep_alive(mut self) -> Self {
+        self.config.keeping.alive = true;
+        self
+    }
+
+    /// The longest time for which a lock is renewed, unless its request sets another limit. Default: no limit.
+    ///
+    /// It frees the lock of work that hangs, but also ends healthy work that runs longer. It does not turn renewal on:
+    /// it applies to locks with [`keep_alive`](Self::keep_alive), and to those of [`Redlock::run`] and
+    /// [`Redlock::with_lock`].
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.config.keeping.max_hold = Some(max_hold);
+        self
+    }
+}
+
+/// # Long TTLs and restarts
+impl RedlockBuilder {
+    /// The longest TTL that a request or an extension may ask for. Default: the client's TTL.
+    ///
+    /// This is also the default restart delay, so a larger value keeps a restarted node from voting for longer, on all
+    /// of this client's locks. For long work, prefer a short TTL with [`keep_alive`](Self::keep_alive).
+    pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
+        self.config.max_ttl = Some(max_ttl);
+        self
+    }
+
+    /// The time for which a node does not vote after it may have lost data. Default: [`max_ttl`](Self::max_ttl).
+    ///
+    /// It must cover the longest TTL that *any* client uses for the names that this client locks; services with
+    /// disjoint names need no agreement. Too short a delay can produce two holders. A longer one prolongs the outage
+    /// when a majority restarts. A delay below this client's `max_ttl` is rejected.
+    ///
+    /// The delay starts after a restart without durable writes, a flush, a promotion or a step of the node's clock, and
+    /// the drift allowance is added to it. Meanwhile the node's grants do not count, but it still confirms extensions
+    /// of locks that it never lost. See [restarts](crate::docs::operations#restarts).
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use redquorum::Redlock;
+    /// // Another service locks the same names for up to a minute.
+    /// let builder = Redlock::builder().ttl(Duration::from_secs(5)).restart_delay(Duration::from_secs(60));
+    /// ```
+    pub fn restart_delay(mut self, longest_ttl: Duration) -> Self {
+        self.config.delay = Delay::Of(longest_ttl);
+        self
+    }
+
+    /// Lets every node vote immediately, even if it may have lost data.
+    ///
+    /// Use it only in tests on freshly started or flushed nodes. In production, one node that restarts empty could then
+    /// give a lock to a second holder. So could a failover, even with `confirm`.
+    ///
+    /// Unless [`max_ttl`](Self::max_ttl) is set, requests may then ask for any TTL up to the
+    /// [`fencing_retention`](Self::fencing_retention), except on `MemoryCluster::builder()`.
+    pub fn without_restart_delay(mut self) -> Self {
+        self.config.delay = Delay::Off;
+        self
+    }
+}
+
+/// # Changing the nodes
+impl RedlockBuilder {
+    /// Adds nodes to the list that will replace [`nodes`](Self::nodes) in a
+    /// [reconfiguration](crate::docs::operations#change-the-nodes). Default: none.
+    ///
+    /// A client with both lists needs a majority of each, so it excludes clients that have either list alone. A client
+    /// with only the old list and one with only the new list do not exclude each other. Therefore give every client
+    /// both lists first, and only then the new list alone.
+    ///
+    /// Spell the address of a node that is in both lists identically. It gets each request once, and its vote counts in
+    /// both.
+    ///
+    /// ```
+    /// # use redquorum::Redlock;
+    /// // The third node is replaced.
+    /// let builder = Redlock::builder()
+    ///     .nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"])
+    ///     .next_nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.4"]);
+    /// ```
+    pub fn next_nodes<N: IntoNode>(mut self, nodes: impl IntoIterator<Item = N>) -> Self {
+        self.next.extend(nodes.into_iter().map(IntoNode::into_node));
+        self
+    }
+
+    /// Adds [`next_nodes`](Self::next_nodes) from text, as [`node_list`](Self::node_list) does. The text may be empty.
+    pub fn next_node_list(mut self, list: impl AsRef<str>) -> Self {
+        self.next.extend(entries_of(list.as_ref()));
+        self
+    }
+
+    /// Starts the client even if its node list conflicts with that of the running clients.
+    ///
+    /// By default [`build`](Self::build) fails with [`BuildError::OtherLists`] in that case, because this client and
+    /// the others could hold the same lock at the same time. Override it only if the others lock different names or are
+    /// about to stop.
+    pub fn allow_other_lists(mut self) -> Self {
+        self.config.allow_other_lists = true;
+        self
+    }
+}
+
+/// # Rarely needed settings
+impl RedlockBuilder {
+    /// The name under which the client appears in the servers' `CLIENT LIST`, in printable ASCII without spaces.
+    /// Default: `redquorum-` and a random UUID. The client [appends digests](Redlock::client_name) of its node lists
+    /// and prefix.
+    pub fn client_name(mut self, name: impl Into<String>) -> Self {
+        self.client_name = Some(name.into());
+        self
+    }
+
+    /// How long [`build`](Self::build) keeps trying nodes that are not up yet. Default: 10 s, or the
+    /// [`connect_timeout`](Self::connect_timeout) if that is set. A first attempt that still makes progress may finish.
+    ///
+    /// A shorter time reports a wrong address sooner; a longer one allows for nodes that start after the service. A rejected
+    /// password fails at once. To start regardless, use [`lazy`](Self::lazy).
+    pub fn startup_timeout(mut self, startup_timeout: Duration) -> Self {
+        self.config.startup_timeout = Some(startup_timeout);
+        self
+    }
+
+    /// A fixed limit on one connection attempt, including the handshake. By default an attempt may take 10 s as long as
+    /// it makes progress.
+    ///
+    /// A shorter timeout gives up a stalled attempt sooner; a longer one allows for slow networks and TLS handshakes. If set,
+    /// it is also the default [`startup_timeout`](Self::startup_timeout).
+    pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
+        self.config.connect_timeout = Some(connect_timeout);
+        self
+    }
+
+    /// A fixed limit on how long a round waits for replies. By default the limit adapts to the measured round trips.
+    ///
+    /// A shorter timeout detects an outage sooner; a longer one tolerates slower nodes. It does not delay a successful
+    /// round, which ends as soon as a quorum has granted the lock.
+    pub fn reply_timeout(mut self, reply_timeout: Duration) -> Self {
+        self.config.reply_timeout = Some(reply_timeout);
+        self
+    }
+
+    /// Fixes how many attempts the client has in flight, from 1 to 2048. Further requests
+    /// [wait inside the client](crate::docs::guide#under-overload). A job counts as six. Queries such as `inspect` get as many again. Default:
+    /// a limit that adapts to the nodes.
+    ///
+    /// Choose your peak rate times the slowest round trip that you want to ride out. A higher limit keeps that rate on slower
+    /// nodes. But a fixed limit does not yield under overload: if the nodes need seconds for the attempts of all clients,
+    /// held locks are lost, and callers that cancel sooner get no lock at all.
+    pub fn max_in_flight(mut self, attempts: u32) -> Self {
+        self.config.max_in_flight = Some(attempts);
+        self
+    }
+
+    /// Makes waiters retry with a random [backoff](Self::retry_delay) instead of joining the
+    /// [queue](crate::docs::guide#waiting).
+    ///
+    /// Use it if the client may not create the queue's keys, or shares locks with a library that polls. Mixing clients
+    /// with and without the queue is safe, but slower and less fair.
+    pub fn without_wait_queue(mut self) -> Self {
+        self.config.in_queue = false;
+        self
+    }
+
+    /// The backoff between attempts when waiting without a queue. Each pause is random, with an upper bound that starts
+    /// at `least` and doubles up to `most`. Default: 20 ms and 250 ms.
+    ///
+    /// Shorter pauses notice a free lock sooner and put more load on the nodes. The client shortens a pause after a
+    /// split vote, and never sleeps past the expiry of the holder's key.
+    pub fn retry_delay(mut self, least: Duration, most: Duration) -> Self {
+        self.config.retry = (least, most);
+        self
+    }
+
+    /// The validity that a new lock must have left for the acquire to succeed. Default: a tenth of the TTL.
+    ///
+    /// A larger value guarantees the work more time, but turns more slow rounds into
+    /// [`AcquireError::TooSlow`](crate::AcquireError::TooSlow).
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use redquorum::Redlock;
+    /// // The work takes 2 s, so it should not begin with less.
+    /// let builder = Redlock::builder().ttl(Duration::from_secs(10)).min_validity(Duration::from_secs(2));
+    /// ```
+    pub fn min_validity(mut self, min_validity: Duration) -> Self {
+        self.config.min_validity = Some(min_validity);
+        self
+    }
+
+    /// The clock drift to allow for, in parts per million. The client subtracts this share of each TTL, plus 2 ms, from
+    /// the validity. Default: 10,000 (1 %), which makes 102 ms for a TTL of 10 s.
+    ///
+    /// A larger value tolerates worse clocks and leaves less validity. All clients of a lock should use the same value.
+    pub fn drift_ppm(mut self, parts_per_million: u32) -> Self {
+        self.config.drift = Drift::parts_per_million(parts_per_million);
+        self
+    }
+
+    /// How long a node keeps the counter of a [fenced](crate::LockRequest::fenced) lock after its last use, from the
+    /// longest TTL to 100 years. Default: 7 days. All clients of a lock should use the same value.
+    ///
+    /// Each fenced name occupies a key on every node for this time, so shorten it if you fence many distinct names.
+    /// Tokens keep rising after a counter has expired, but then [depend on the clients'
+    /// clocks](crate::docs::fencing#the-guarantee).
+    pub fn fencing_retention(mut self, retention: Duration) -> Self {
+        self.config.fencing_retention = retention;
+        self
+    }
+
+    /// Runs connections, timers and renewal on the Tokio runtime in which the client is built, instead of on a thread of its
+    /// own. This saves the thread, and two thread switches in each round.
+    ///
+    /// Use it only if nothing ever blocks that runtime: one task that blocks its worker for two thirds of the TTL can lose the
+    /// client's renewed locks, even while other workers are idle. The client ends with the runtime, so call
+    /// [`close`](Redlock::close) before that. Later acquires fail with `RuntimeEnded`.
+    ///
+    /// Two kinds of client always stay on the runtime: one with in-memory nodes, so that paused time works, and one that is
+    /// built in a current-thread runtime under a thread-local `metrics` recorder, which no other thread can reach. A blocking
+    /// client ignores this setting.
+    pub fn on_current_runtime(mut self) -> Self {
+        self.uses_current_runtime = true;
+        self
     }
 }
 

@@ -9,6 +9,7 @@ use futures::{FutureExt, TryFutureExt};
 use crate::client::builder::RedlockBuilder;
 use crate::config::{Credentials, CredentialsProvider};
 
+/// # Credentials, idle traffic and TLS
 impl RedlockBuilder {
     /// Takes credentials from an async function, for passwords and tokens that expire (IAM, Entra ID, Vault).
     ///

@@ -5,6 +5,7 @@ use crate::client::guards::Guard;
 use crate::client::with_lock::{finish, loss_cause, watched};
 use crate::client::{LockGuard, LockRequest, Redlock};
 
+/// # Running work under a lock
 impl Redlock {
     /// Acquires the lock `key`, renews it while `work` runs, and releases it. This is the usual way to use a lock; for
     /// options, start with [`lock`](Self::lock).
@@ -101,6 +102,7 @@ impl Redlock {
     }
 }
 
+/// # Running work
 impl<G: Guard> LockRequest<G> {
     /// Acquires the lock, renews it while the fallible `work` runs, and releases it. See [`Redlock::run`].
     ///

@@ -28,6 +28,8 @@ use crate::runtime::shared::Shared;
 
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock.
 ///
+/// Ask for it with [`keep_alive`](crate::LockRequest::keep_alive), or it expires after one TTL.
+///
 /// The guard cannot stop your code when the lock ends. Check [`LockGuard::is_valid`] before each step that matters, or
 /// race the work against [`LockGuard::lost`].
 ///
@@ -37,11 +39,10 @@ use crate::runtime::shared::Shared;
 ///
 /// ```no_run
 /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-/// # use std::time::Duration;
-/// let mut guard = redlock.acquire("report").await?;
+/// let guard = redlock.lock("report").keep_alive().await?;
 /// for page in 1..=10 {
-///     if guard.remaining() < Duration::from_secs(2) {
-///         guard.extend(Duration::from_secs(10)).await?;
+///     if !guard.is_valid() {
+///         return Err(guard.lost().await.into());
 ///     }
 ///     println!("page {page}");
 /// }
@@ -94,91 +95,6 @@ impl LockGuard {
         &self.shared
     }
 
-    /// The key on the servers, prefix included.
-    pub fn key(&self) -> &Key {
-        &self.key
-    }
-
-    /// The fencing token, if the request asked for one ([`LockRequest::fenced`](crate::LockRequest::fenced)). It is
-    /// greater than that of every earlier fenced holder of this key, and stays the same until the lock ends.
-    ///
-    /// Send it with every write. Let the resource, such as your database, store the greatest token that it has seen,
-    /// and refuse a write with a smaller one.
-    ///
-    /// ```no_run
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.lock("report").fenced().await?;
-    /// if let Some(token) = guard.fencing_token() {
-    ///     println!("UPDATE reports SET body = $1, token = {token} WHERE name = $2 AND token <= {token}");
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn fencing_token(&self) -> Option<FencingToken> {
-        self.token
-    }
-
-    /// The random value that identifies this holder on the nodes, as 32 hex digits. It equals
-    /// [`NodeState::value`](crate::NodeState::value) on the nodes that have the lock.
-    ///
-    /// ```no_run
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.acquire("report").await?;
-    /// let seen = redlock.inspect("report").await?;
-    /// let carries = |node: &&redquorum::NodeInspection| {
-    ///     node.state.as_ref().is_ok_and(|state| state.value == guard.value())
-    /// };
-    /// println!("{} nodes carry this lock", seen.nodes().iter().filter(carries).count());
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn value(&self) -> Option<String> {
-        Some(self.owner.whole())
-    }
-
-    /// The lock's remaining validity, or zero once it is lost. Reads the clock and sends nothing.
-    ///
-    /// The validity is TTL − time since the request was sent − (TTL × drift + 2 ms).
-    ///
-    /// ```no_run
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.acquire("report").await?;
-    /// let request = tokio::time::timeout(guard.remaining(), async { "a request to another service" });
-    /// let answer = request.await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn remaining(&self) -> Duration {
-        let validity = self.watched().validity();
-        validity.map_or(Duration::ZERO, |validity| validity.remaining(self.shared.clock.now()))
-    }
-
-    /// Whether the lock is still held: [`remaining`](Self::remaining) is above zero. Sends nothing.
-    pub fn is_valid(&self) -> bool {
-        !self.remaining().is_zero()
-    }
-
-    /// Each node's reply to the acquire or to the last extension. A round ends at a quorum, so slower nodes may still
-    /// show as [`Outcome::Pending`](crate::Outcome::Pending).
-    pub fn report(&self) -> Report {
-        Report::new(&self.round(), &self.shared.nodes)
-    }
-
-    /// Why the latest extension failed or is overdue, such as a failover or a missing replica. `None` if it succeeded. The
-    /// text is for people, and has no addresses.
-    ///
-    /// ```no_run
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.lock("report").keep_alive().await?;
-    /// let lost = guard.lost().await;
-    /// println!("{lost}: {}", guard.extension_failure().unwrap_or_default());
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn extension_failure(&self) -> Option<String> {
-        self.lease.with_driver(Driver::extension_failure)?
-    }
-
     fn extension_report(&self) -> Report {
         self.report().of_an_extension().with_hint(self.extension_failure())
     }
@@ -189,9 +105,23 @@ impl LockGuard {
             .unwrap_or_else(|| Round::new(self.shared.quorum, self.shared.clock.now()))
     }
 
+    async fn extension_round(&mut self, ttl: Ttl) -> Option<Event> {
+        let extending = self.lease.extend(ttl, self.shared.timeouts().longest(), &self.shared.clock);
+        extending.instrument(tracing::debug_span!("extend", key = %self.key)).await
+    }
+}
+
+/// # Working under the lock
+impl LockGuard {
+    /// Whether the lock is still held: [`remaining`](Self::remaining) is above zero. Sends nothing.
+    pub fn is_valid(&self) -> bool {
+        !self.remaining().is_zero()
+    }
+
     /// Resolves when the holder must stop working, which is:
     ///
-    /// - 4 ms before the validity ends, because timers may fire late;
+    /// - 4 ms before the validity ends, because timers may fire late. On Windows they can be 15 ms late, so only
+    ///   [`is_valid`](Self::is_valid) is exact there;
     /// - when an extension finds that the lock is lost, or the check that follows data loss on a node;
     /// - before the first byte of a release is sent.
     ///
@@ -212,7 +142,109 @@ impl LockGuard {
         self.watched().lost(self.shared.clock.clone())
     }
 
-    /// Extends the lock to `ttl` from now. The validity never becomes shorter.
+    /// The lock's remaining validity, or zero once it is lost. Reads the clock and sends nothing.
+    ///
+    /// The validity is TTL − time since the request was sent − (TTL × drift + 2 ms).
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let request = tokio::time::timeout(guard.remaining(), async { "a request to another service" });
+    /// let answer = request.await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn remaining(&self) -> Duration {
+        let validity = self.watched().validity();
+        validity.map_or(Duration::ZERO, |validity| validity.remaining(self.shared.clock.now()))
+    }
+
+    /// The fencing token, if the request asked for one ([`LockRequest::fenced`](crate::LockRequest::fenced)). It is
+    /// greater than that of every earlier fenced holder of this key, and stays the same until the lock ends.
+    ///
+    /// Send it with every write. Let the resource, such as your database, store the greatest token that it has seen,
+    /// and refuse a write with a smaller one.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock("report").fenced().keep_alive().await?;
+    /// if let Some(token) = guard.fencing_token() {
+    ///     println!("UPDATE reports SET body = $1, token = {token} WHERE name = $2 AND token <= {token}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.token
+    }
+
+    /// Releases the lock by deleting this holder's key on every node that may have it. Returns once a quorum has
+    /// confirmed that the key is gone; the other deletions finish in the background.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// if let Err(error) = guard.release().await {
+    ///     eprintln!("the lock had ended, or its release goes on in the background: {error}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely unconfirmed. Neither
+    /// needs a retry.
+    ///
+    /// If the connections close during the release of a valid lock, a missing key counts as released by it. `Ok` then
+    /// does not rule out that somebody deleted the key by hand.
+    ///
+    /// # Cancellation safety
+    ///
+    /// If you drop the future, the release goes on in the background.
+    pub async fn release(mut self) -> Result<(), ReleaseError> {
+        let key = self.key.clone();
+        let gate = self.gate.take();
+        let was_valid = self.is_valid();
+        let Some((shared, mut driver)) = self.dissolve().await else { return Ok(()) };
+        driver.take_answers();
+        if driver.release_postponed().is_some() {
+            return Ok(());
+        }
+        driver.release();
+        drop(gate);
+        let event = driver.event().instrument(tracing::debug_span!("release", %key)).await;
+        let Event::Released(released) = event else { return Ok(()) };
+        if released == Released::Confirmed {
+            return Ok(());
+        }
+        let follow_up = FollowUp::of(released, &driver.round());
+        // Boxed, so that the usual release does not pay for their size.
+        let released = match follow_up {
+            Some(FollowUp::Repeat(nodes)) if Box::pin(repeat(&shared, &driver, nodes, was_valid)).await => {
+                return Ok(());
+            }
+            Some(FollowUp::ClearTombstones) => {
+                let cleared = Box::pin(clear_tombstones(&shared, &key, driver.lease().owner())).await;
+                if cleared.iter().any(Reply::is_granted) { Released::TakenOver } else { released }
+            }
+            Some(FollowUp::Repeat(_)) | None => released,
+        };
+        let report = Report::new(&driver.round(), &shared.nodes).of_a_release();
+        let report = report.with_hint(cause::lost_in_failover(&driver.round(), &shared));
+        Err(match released {
+            Released::TakenOver => ReleaseError::TakenOver { key, report },
+            Released::Gone => ReleaseError::Expired { key, report },
+            _ if shared.is_shut_down() => ReleaseError::Closed { key, report },
+            Released::Confirmed | Released::Unconfirmed => ReleaseError::Unconfirmed { key, report },
+        })
+    }
+}
+
+/// # Extending by hand
+impl LockGuard {
+    /// Extends the lock to `ttl` from now. Prefer [`keep_alive`](crate::LockRequest::keep_alive), unless only progress should
+    /// keep the lock. The validity never becomes shorter.
     ///
     /// A quorum of nodes must have this holder's key, which the client restores on nodes that lack it.
     /// On an auto-renewed lock, the next renewal uses the original TTL again.
@@ -282,72 +314,52 @@ impl LockGuard {
             Err(NotExtended::Expired) => Err(ExtendError::Expired { key }),
         }
     }
+}
 
-    async fn extension_round(&mut self, ttl: Ttl) -> Option<Event> {
-        let extending = self.lease.extend(ttl, self.shared.timeouts().longest(), &self.shared.clock);
-        extending.instrument(tracing::debug_span!("extend", key = %self.key)).await
+/// # Diagnostics
+impl LockGuard {
+    /// The key on the servers, prefix included.
+    pub fn key(&self) -> &Key {
+        &self.key
     }
 
-    /// Releases the lock by deleting this holder's key on every node that may have it. Returns once a quorum has
-    /// confirmed that the key is gone; the other deletions finish in the background.
+    /// The random value that identifies this holder on the nodes, as 32 hex digits. It equals
+    /// [`NodeState::value`](crate::NodeState::value) on the nodes that have the lock.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.acquire("report").await?;
-    /// if let Err(error) = guard.release().await {
-    ///     eprintln!("the lock had ended, or its release goes on in the background: {error}");
-    /// }
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let seen = redlock.inspect("report").await?;
+    /// let carries = |node: &&redquorum::NodeInspection| {
+    ///     node.state.as_ref().is_ok_and(|state| state.value == guard.value())
+    /// };
+    /// println!("{} nodes carry this lock", seen.nodes().iter().filter(carries).count());
     /// # Ok(())
     /// # }
     /// ```
+    pub fn value(&self) -> Option<String> {
+        Some(self.owner.whole())
+    }
+
+    /// Each node's reply to the acquire or to the last extension. A round ends at a quorum, so slower nodes may still
+    /// show as [`Outcome::Pending`](crate::Outcome::Pending).
+    pub fn report(&self) -> Report {
+        Report::new(&self.round(), &self.shared.nodes)
+    }
+
+    /// Why the latest extension failed or is overdue, such as a failover or a missing replica. `None` if it succeeded. The
+    /// text is for people, and has no addresses.
     ///
-    /// # Errors
-    ///
-    /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely unconfirmed. Neither
-    /// needs a retry.
-    ///
-    /// If the connections close during the release of a valid lock, a missing key counts as released by it. `Ok` then
-    /// does not rule out that somebody deleted the key by hand.
-    ///
-    /// # Cancellation safety
-    ///
-    /// If you drop the future, the release goes on in the background.
-    pub async fn release(mut self) -> Result<(), ReleaseError> {
-        let key = self.key.clone();
-        let gate = self.gate.take();
-        let was_valid = self.is_valid();
-        let Some((shared, mut driver)) = self.dissolve().await else { return Ok(()) };
-        driver.take_answers();
-        if driver.release_postponed().is_some() {
-            return Ok(());
-        }
-        driver.release();
-        drop(gate);
-        let event = driver.event().instrument(tracing::debug_span!("release", %key)).await;
-        let Event::Released(released) = event else { return Ok(()) };
-        if released == Released::Confirmed {
-            return Ok(());
-        }
-        let follow_up = FollowUp::of(released, &driver.round());
-        // Boxed, so that the usual release does not pay for their size.
-        let released = match follow_up {
-            Some(FollowUp::Repeat(nodes)) if Box::pin(repeat(&shared, &driver, nodes, was_valid)).await => {
-                return Ok(());
-            }
-            Some(FollowUp::ClearTombstones) => {
-                let cleared = Box::pin(clear_tombstones(&shared, &key, driver.lease().owner())).await;
-                if cleared.iter().any(Reply::is_granted) { Released::TakenOver } else { released }
-            }
-            Some(FollowUp::Repeat(_)) | None => released,
-        };
-        let report = Report::new(&driver.round(), &shared.nodes).of_a_release();
-        let report = report.with_hint(cause::lost_in_failover(&driver.round(), &shared));
-        Err(match released {
-            Released::TakenOver => ReleaseError::TakenOver { key, report },
-            Released::Gone => ReleaseError::Expired { key, report },
-            _ if shared.is_shut_down() => ReleaseError::Closed { key, report },
-            Released::Confirmed | Released::Unconfirmed => ReleaseError::Unconfirmed { key, report },
-        })
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let lost = guard.lost().await;
+    /// println!("{lost}: {}", guard.extension_failure().unwrap_or_default());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn extension_failure(&self) -> Option<String> {
+        self.lease.with_driver(Driver::extension_failure)?
     }
 }
 

@@ -22,6 +22,7 @@ use crate::runtime::shared::Shared;
 /// A probe names every possible slot, so it is as long as this many attempts.
 const PROBE_COST: u32 = 32;
 
+/// # Inspecting semaphores
 impl Redlock {
     /// The slots of the semaphore `name` that any node has, with their numbers. Those with a [`holder`](Inspection::holder)
     /// are the permits in use, and each reports the waiters of the whole semaphore.

@@ -38,6 +38,7 @@ const FEW_LOCKS: usize = 64;
 /// The most locks that are inspected concurrently.
 const INSPECT_BATCH: usize = 32;
 
+/// # Listing locks
 impl Redlock {
     /// Starts a request to list the held locks whose names match `pattern`, in which `*` matches any bytes and `?` one
     /// byte.

@@ -1,15 +1,22 @@
 //! The public API: the client, its requests, guards, reports and errors.
 
-pub(crate) mod address;
+// Rustdoc lists methods in the order of their modules. The blank lines keep rustfmt from sorting these.
 pub(crate) mod builder;
-mod connect;
 mod connection_options;
+mod fallible;
+pub(crate) mod guard;
+pub(crate) mod request;
+
+pub(crate) mod primitives;
+pub(crate) mod resume;
+pub(crate) mod with_lock;
+
+pub(crate) mod address;
+mod connect;
 pub(crate) mod diagnostics;
 mod epochs;
 pub(crate) mod error;
-mod fallible;
 mod format;
-pub(crate) mod guard;
 pub(crate) mod guards;
 mod holder;
 mod inspect;
@@ -18,10 +25,7 @@ mod listing;
 mod lists;
 mod options;
 pub(crate) mod parts;
-pub(crate) mod primitives;
 pub(crate) mod report;
-pub(crate) mod request;
-pub(crate) mod resume;
 mod revoke;
 #[cfg(feature = "serde")]
 pub(crate) mod settings;
@@ -29,7 +33,6 @@ pub(crate) mod start;
 pub(crate) mod status;
 mod target;
 mod topology;
-pub(crate) mod with_lock;
 
 use std::fmt;
 use std::sync::Arc;
@@ -69,49 +72,32 @@ pub use status::{
 
 /// A client that takes locks on a majority of independent nodes.
 ///
-/// Build one client per process and clone it: clones are cheap and share one connection per node. After a `fork`, build
-/// a new client in the child, which has a copy of the client but not its thread.
-///
-/// Connections, timers and renewal run on a thread of the client, named `redquorum`, so work that blocks your runtime does not
-/// cost a lock. Any executor can poll the client's futures, and the client outlives the runtime in which it was built.
-/// [`RedlockBuilder::on_current_runtime`] does without the thread.
-///
-/// When the last clone and guard are dropped, the thread spends up to 500 ms on outstanding releases and then ends. The end of the
-/// program waits for them [as a best effort](crate::docs::limits#threads-and-exit), so the guards that `main` and its tasks drop
-/// are released. Call [`Redlock::close`] to let work finish first, to learn whether all locks were released, and before
-/// [`std::process::exit`].
-///
-/// | To | Use |
-/// | --- | --- |
-/// | Run work under a lock, and stop it if the lock is lost | [`run`](Redlock::run), [`with_lock`](Redlock::with_lock) |
-/// | Get a guard, with the client's settings | [`acquire`](Redlock::acquire), [`try_acquire`](Redlock::try_acquire) |
-/// | Set the TTL, wait, fencing or renewal of one lock | [`lock`](Redlock::lock), then `.await` |
-/// | Examine or end other clients' locks | [`inspect`](Redlock::inspect), [`list`](Redlock::list), [`revoke`](Redlock::revoke) |
-///
-/// The [crate's front page](crate#primitives) lists the other primitives.
+/// Build one client per process and clone it: clones are cheap and share one connection per node.
 ///
 /// ```no_run
+/// # async fn pay(_invoice: u32) -> std::io::Result<()> { Ok(()) }
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use std::time::Duration;
+/// let redlock = redquorum::Redlock::connect("redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3").await?;
 ///
-/// use redquorum::Redlock;
-///
-/// let redlock = Redlock::builder()
-///     .nodes(["redis://127.0.0.1:7101", "redis://127.0.0.1:7102", "redis://127.0.0.1:7103"])
-///     .build()
-///     .await?;
-///
-/// let guard = redlock.lock("invoice:4711").ttl(Duration::from_secs(5)).await?;
-/// // … the work …
-/// guard.release().await?;
+/// // Waits for the lock, renews it during the work, and releases it.
+/// redlock.run("invoice:4711", async |_guard| pay(4711).await).await?;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// | To | Use |
+/// | --- | --- |
+/// | Run work under a lock | [`run`](Self::run) |
+/// | Skip the work if the lock is held | [`try_run`](Self::try_run) |
+/// | Wait with a limit, or set other options | [`lock`](Self::lock), then [`wait`](LockRequest::wait) and [`run`](LockRequest::run) |
+/// | Keep a renewed guard | [`lock`](Self::lock), then [`keep_alive`](LockRequest::keep_alive) and `.await` |
+/// | Shut down | [`close`](Self::close) |
 #[derive(Clone)]
 pub struct Redlock {
     epochs: Arc<Epochs>,
 }
 
+/// # Inspecting locks and nodes
 impl Redlock {
     /// Reads the holder, remaining TTL and number of waiters of the lock `key` from every node. Changes nothing.
     ///
@@ -185,7 +171,10 @@ impl Redlock {
     pub fn client_name(&self) -> String {
         self.epochs.client_name()
     }
+}
 
+/// # Changing the nodes
+impl Redlock {
     /// Switches this client and all its clones to new node lists while it is in use. The arguments are what a new
     /// client would get as [`nodes`](RedlockBuilder::nodes) and [`next_nodes`](RedlockBuilder::next_nodes); pass an
     /// empty `next` for a single list.
@@ -249,8 +238,20 @@ impl Redlock {
         self.epochs.first_connections().await;
         self.shared()
     }
+}
 
-    /// Closes the client and all its clones.
+/// # Shutdown, threads and forks
+///
+/// Connections, timers and renewal run on a thread of the client, named `redquorum`, so work that blocks your runtime does not
+/// cost a lock. Any executor can poll the client's futures, and the client outlives the runtime in which it was built.
+/// [`RedlockBuilder::on_current_runtime`] does without the thread. After a `fork`, build a new client in the child, which has
+/// no such thread.
+///
+/// When the last clone and guard are dropped, the thread spends up to 500 ms on outstanding releases and then ends. The end of the
+/// program waits for them [as a best effort](crate::docs::limits#threads-and-exit). Call [`Redlock::close`] to let work finish
+/// first, to learn whether all locks were released, and before [`std::process::exit`].
+impl Redlock {
+    /// Closes the client and all its clones. Drain your service's requests first.
     ///
     /// 1. Waiting and future acquires fail with [`AcquireError::Closed`].
     /// 2. The client waits up to `deadline` for all guards to be released and their keys deleted. It stops waiting for

@@ -19,7 +19,8 @@ use crate::runtime::shared::Shared;
 ///
 /// - Resume the parts exactly once. If two processes resume them, both hold the lock, and the client cannot detect it.
 /// - The lock is not renewed until it is resumed. If the parts are dropped, it expires with its TTL.
-/// - On the same machine and boot, the client knows the original deadline and rejects the parts after it.
+/// - On the same machine and boot, the client knows the original deadline and rejects the parts after it. That needs
+///   Linux with `/proc`; elsewhere, the same machine counts as another.
 /// - Another machine relies on a quorum still having the key, and accepts only [portable](LockParts::is_portable)
 ///   parts.
 ///

@@ -13,11 +13,26 @@ use crate::client::options::Options;
 use crate::client::target::{Acquired, Kind, Target};
 use crate::protocol::wait_strategy::Wait;
 
+/// # Options and guards
 impl Redlock {
-    /// Acquires the lock `key` with the client's settings, waiting for up to 30 s by default.
+    /// Starts a request for the lock `key`. Set its options, then end it with [`run`](LockRequest::run) or
+    /// [`try_run`](LockRequest::try_run). For a guard, add [`keep_alive`](LockRequest::keep_alive) and `.await` it.
     ///
-    /// This is short for `redlock.lock(key).await`. Use [`Redlock::lock`] to set options for one lock, or
-    /// [`Redlock::run`] to have the lock renewed and released around your work.
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # use std::time::Duration;
+    /// let guard = redlock.lock("report").wait(Duration::from_secs(3)).keep_alive().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
+        LockRequest::of(self.clone(), key.as_ref().into(), Kind::Plain, |acquired| acquired.first)
+    }
+
+    /// For work that ends well within the TTL: waits for the lock `key`, and returns a guard that is **not renewed** by default.
+    ///
+    /// This is short for `redlock.lock(key).await`, and waits for up to 30 s by default. Otherwise prefer [`Redlock::run`], or
+    /// a guard with [`keep_alive`](LockRequest::keep_alive).
     ///
     /// # Errors
     ///
@@ -36,7 +51,7 @@ impl Redlock {
     /// ```no_run
     /// # async fn tick() {}
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::AcquireError> {
-    /// let mut acquire = std::pin::pin!(redlock.acquire("orders"));
+    /// let mut acquire = std::pin::pin!(redlock.lock("orders").keep_alive().into_future());
     /// let guard = loop {
     ///     tokio::select! {
     ///         guard = &mut acquire => break guard?,
@@ -61,9 +76,12 @@ impl Redlock {
         self.lock(key).await
     }
 
-    /// Acquires the lock `key` unless somebody holds it, is about to, or waits for it. It never waits for a holder.
+    /// Like [`acquire`](Self::acquire), but never waits for a holder. Prefer [`try_run`](Self::try_run) unless you need the guard.
     ///
-    /// That usually takes one round trip. If clients try at the same moment, one of them wins, after at most about twelve.
+    /// It acquires the lock `key` unless somebody holds it, is about to, or waits for it.
+    ///
+    /// That usually takes one round trip. If clients try at the same moment, one of them wins, usually after two or three,
+    /// and at most about twelve. A client that last saw waiters for the key asks their queue first, which takes one more.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -93,31 +111,19 @@ impl Redlock {
     pub async fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
         self.lock(key).without_waiting().await
     }
-
-    /// Starts a request for the lock `key`. Set its options, then `.await` it for a guard, or end it with
-    /// [`run`](LockRequest::run) or [`with`](LockRequest::with).
-    ///
-    /// ```no_run
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// # use std::time::Duration;
-    /// let guard = redlock.lock("report").ttl(Duration::from_secs(3)).fenced().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
-        LockRequest::of(self.clone(), key.as_ref().into(), Kind::Plain, |acquired| acquired.first)
-    }
 }
 
-/// A request for a lock. Set its options, then `.await` it, or end it with [`run`](Self::run) or [`with`](Self::with).
+/// A request for a lock. Set its options, then end it with [`run`](Self::run) or [`try_run`](Self::try_run). For a guard,
+/// add [`keep_alive`](Self::keep_alive) and `.await` it.
 ///
 /// Multi-key locks, semaphores, read-write locks and elections use the same request. `G` is the guard that it yields.
 ///
 /// ```no_run
-/// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::AcquireError> {
+/// # async fn publish() -> std::io::Result<()> { Ok(()) }
+/// # async fn example(redlock: redquorum::Redlock) -> std::io::Result<()> {
 /// use std::time::Duration;
 ///
-/// let guard = redlock.lock("report").ttl(Duration::from_secs(2)).wait(Duration::from_millis(500)).await?;
+/// redlock.lock("report").wait(Duration::from_millis(500)).run(async |_guard| publish().await).await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -152,27 +158,14 @@ impl<G> LockRequest<G> {
         self.target.options.wait.get_or_insert(Wait::No);
         self
     }
+}
 
-    /// The TTL of this lock, rounded down to milliseconds. Default: the client's [`ttl`](crate::RedlockBuilder::ttl).
-    ///
-    /// It must exceed the drift allowance and may not exceed the client's [`max_ttl`](crate::RedlockBuilder::max_ttl).
-    /// A shorter TTL frees the lock sooner after a crash; a longer one survives longer pauses.
-    pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.target.options.ttl = Some(ttl);
-        self
-    }
-
+/// # Waiting
+impl<G> LockRequest<G> {
     /// How long to wait for the lock. Zero means one attempt. The last attempt starts within the limit and may end
     /// after it.
     pub fn wait(mut self, limit: Duration) -> Self {
         self.target.options.wait = Some(Wait::AtMost(limit));
-        self
-    }
-
-    /// Adds the label `kind` to this lock's metrics, such as `"invoice"` for all invoice locks. The string is `'static`
-    /// because each value creates new time series. Has no effect without the `metrics` feature.
-    pub fn metrics_kind(mut self, kind: &'static str) -> Self {
-        self.target.options.metrics_kind = Some(kind);
         self
     }
 
@@ -182,13 +175,18 @@ impl<G> LockRequest<G> {
         self
     }
 
-    /// Makes a single attempt, like [`Redlock::try_acquire`]. A failure is reported directly, such as
+    /// Makes a single attempt, for a guard, or if a held lock is an error. To skip work, prefer [`try_run`](Self::try_run).
+    ///
+    /// A failure is reported directly, such as
     /// [`AcquireError::Held`], not as [`AcquireError::TimedOut`].
     pub fn without_waiting(mut self) -> Self {
         self.target.options.wait = Some(Wait::No);
         self
     }
+}
 
+/// # Holding
+impl<G> LockRequest<G> {
     /// Renews the lock in the background, about every third of its TTL, until the guard is released or dropped, the
     /// lock is lost, or the client is closed. A failed renewal is retried while the lock is valid.
     ///
@@ -220,12 +218,37 @@ impl<G> LockRequest<G> {
         self
     }
 
+    /// Keeps the lock for at least this long after it was acquired, even if the guard ends earlier. The duration may
+    /// not exceed the TTL minus the drift allowance, or `max_hold`.
+    ///
+    /// An earlier release returns `Ok` immediately, and the client deletes the keys when the time is up. If the client
+    /// is closed or dropped first, they expire with their TTL. An earlier `into_parts` fails.
+    ///
+    /// Waiters get the lock afterwards, so end a scheduled job with [`try_run`](Self::try_run). For
+    /// longer times, use [`once_per`](LockRequest::once_per).
+    pub fn hold_at_least(mut self, duration: Duration) -> Self {
+        self.target.options.min_hold = duration;
+        self
+    }
+
+    /// The TTL of this lock, rounded down to milliseconds. Default: the client's [`ttl`](crate::RedlockBuilder::ttl).
+    ///
+    /// It must exceed the drift allowance and may not exceed the client's [`max_ttl`](crate::RedlockBuilder::max_ttl).
+    /// A shorter TTL frees the lock sooner after a crash; a longer one survives longer pauses.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.target.options.ttl = Some(ttl);
+        self
+    }
+
     /// Turns renewal off for this lock, on a client built with [`keep_alive`](crate::RedlockBuilder::keep_alive).
     pub fn without_keep_alive(mut self) -> Self {
         self.target.options.do_not_keep();
         self
     }
+}
 
+/// # Fencing and labels
+impl<G> LockRequest<G> {
     /// Asks for a fencing token with the lock ([`LockGuard::fencing_token`](crate::LockGuard::fencing_token)): a number
     /// greater than that of every earlier fenced holder of this key.
     ///
@@ -238,26 +261,13 @@ impl<G> LockRequest<G> {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.lock("report").fenced().await?;
+    /// let guard = redlock.lock("report").fenced().keep_alive().await?;
     /// let token = guard.fencing_token(); // goes with every write
     /// # Ok(())
     /// # }
     /// ```
     pub fn fenced(mut self) -> Self {
         self.target.options.fenced = true;
-        self
-    }
-
-    /// Keeps the lock for at least this long after it was acquired, even if the guard ends earlier. The duration may
-    /// not exceed the TTL minus the drift allowance, or `max_hold`.
-    ///
-    /// An earlier release returns `Ok` immediately, and the client deletes the keys when the time is up. If the client
-    /// is closed or dropped first, they expire with their TTL. An earlier `into_parts` fails.
-    ///
-    /// Waiters get the lock afterwards, so a scheduled job also needs [`without_waiting`](Self::without_waiting). For
-    /// longer times, use [`once_per`](LockRequest::once_per).
-    pub fn hold_at_least(mut self, duration: Duration) -> Self {
-        self.target.options.min_hold = duration;
         self
     }
 
@@ -268,6 +278,13 @@ impl<G> LockRequest<G> {
     /// who holds the lock, and is not included in [`LockParts`](crate::LockParts).
     pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
         self.target.metadata = Some(metadata.into().into());
+        self
+    }
+
+    /// Adds the label `kind` to this lock's metrics, such as `"invoice"` for all invoice locks. The string is `'static`
+    /// because each value creates new time series. Has no effect without the `metrics` feature.
+    pub fn metrics_kind(mut self, kind: &'static str) -> Self {
+        self.target.options.metrics_kind = Some(kind);
         self
     }
 }

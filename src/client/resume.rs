@@ -15,12 +15,13 @@ use crate::protocol::fencing::{Carry, FencingToken};
 use crate::runtime::loss::Lost;
 use crate::runtime::resume::{self, NotResumed};
 
+/// # Passing the lock to another process
 impl LockGuard {
     /// Converts the guard into [`LockParts`] without releasing the lock, so that another process can resume it. Renewal
     /// stops.
     ///
     /// Waits up to one reply timeout for outstanding replies, or two if the lock was taken from a queue. If some are
-    /// still missing, only this machine can resume the lock ([`LockParts::is_portable`]).
+    /// still missing, only this machine can resume the lock, and only on Linux ([`LockParts::is_portable`]).
     ///
     /// To keep a lock until its TTL ends, take the parts and drop them.
     ///
@@ -54,6 +55,7 @@ impl LockGuard {
     }
 }
 
+/// # Taking a lock over from another process
 impl Redlock {
     /// Starts a request to resume a lock from its parts. Awaiting it extends the lock, and yields a guard once a quorum
     /// has confirmed.

@@ -25,6 +25,7 @@ pub struct Revoked {
     pub free_in: Duration,
 }
 
+/// # Revoking locks
 impl Redlock {
     /// Stops the holder with this `value` from extending the lock `key`, which then ends with its current TTL, or
     /// when that holder releases it.

@@ -11,11 +11,9 @@ use crate::client::{LockRequest, Redlock};
 use crate::protocol::time::Instant;
 use crate::runtime::loss::Lost;
 
+/// # Keeping the work's result apart
 impl Redlock {
-    /// Acquires the lock `key`, renews it while `work` runs, releases it, and returns the work's output.
-    ///
-    /// Prefer [`run`](Self::run). Use this if the work's error type cannot hold a lock error, or if you need the output of
-    /// work that finished after its lock was lost.
+    /// Like [`run`](Self::run), for work whose error type cannot hold a lock error, or whose output you need even after a loss.
     ///
     /// The work runs in the caller's task. If the lock is lost, the work is dropped at its next `await`; code between
     /// two `await`s cannot be interrupted. If the work finishes after the lock has ended, the error contains its
@@ -88,10 +86,9 @@ impl Redlock {
     }
 }
 
+/// # Keeping the work's result apart
 impl<G: Guard> LockRequest<G> {
-    /// Acquires the lock, renews it while `work` runs, and releases it.
-    ///
-    /// Prefer [`run`](Self::run). [`Redlock::with_lock`] says when this form is needed.
+    /// Like [`run`](Self::run), for work whose error type cannot hold a lock error. See [`Redlock::with_lock`].
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -123,9 +120,7 @@ impl<G: Guard> LockRequest<G> {
         })
         .await
     }
-}
 
-impl<G: Guard> LockRequest<G> {
     /// Like [`LockRequest::with`], for work that returns a boxed future. It is needed only in generic functions and trait
     /// objects that must have a [`Send`] future. Elsewhere, prefer [`run`](Self::run).
     ///

@@ -57,7 +57,8 @@ pub enum ResumeError {
         /// The key on the servers.
         key: Key,
     },
-    /// The parts come from another machine or an earlier boot, and are not [portable](LockParts::is_portable).
+    /// The parts come from another machine or an earlier boot, and are not [portable](LockParts::is_portable). Only Linux with
+    /// `/proc` can tell that a machine is the same.
     NotPortable {
         /// The key on the servers.
         key: Key,
@@ -86,7 +87,8 @@ impl fmt::Display for ResumeError {
             Self::NotPortable { key } => {
                 write!(
                     f,
-                    "lock \"{key}\" can be resumed only by the machine that took it apart, before its restart"
+                    "lock \"{key}\" cannot be resumed here: a node had not replied when its parts were made, so they are \
+                     valid only on the same Linux machine, with /proc, until it restarts"
                 )
             }
             Self::Closed => f.write_str("the client is closed"),

@@ -23,6 +23,7 @@ const MAX_LEADER_READS: u32 = 4;
 
 const LEADER_READ_PAUSE: Duration = Duration::from_millis(25);
 
+/// # Leader election
 impl Redlock {
     /// The election `name`. This sends nothing.
     ///

@@ -80,6 +80,7 @@ impl fmt::Display for JobRun {
     }
 }
 
+/// # Scheduled jobs
 impl Redlock {
     /// The last attempt of up to ten periods of the job under the lock `key`, newest first.
     ///

@@ -9,6 +9,7 @@ use crate::protocol::fencing::FencingToken;
 use crate::protocol::message::Key;
 use crate::protocol::request::MAX_KEYS;
 
+/// # Several keys
 impl Redlock {
     /// A request for 1 to 256 locks: the caller gets all of them or none. Duplicates count once.
     ///

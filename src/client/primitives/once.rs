@@ -64,6 +64,7 @@ pub enum OnceStart {
     InProgress,
 }
 
+/// # Scheduled jobs
 impl LockRequest {
     /// A request to run a job under this lock until it has succeeded once in `period`.
     ///
@@ -93,9 +94,9 @@ impl LockRequest {
         }
     }
 
-    /// Like [`OnceRequest::run`], but keeps the work's result apart from the lock's errors, as [`with`](Self::with) does.
+    /// Like [`OnceRequest::run`], for work whose error type cannot hold a lock error.
     ///
-    /// Prefer [`once_per`](Self::once_per), which has more options. Use this if the work's error type cannot hold a lock error.
+    /// Prefer [`once_per`](Self::once_per), which has more options.
     /// It waits for a run in progress only if the request sets [`wait`](Self::wait) or [`wait_forever`](Self::wait_forever).
     ///
     /// # Errors
@@ -110,9 +111,9 @@ impl LockRequest {
         run_if_due(self.begin_once(period, retention).await?, work, error_type).await
     }
 
-    /// Like [`OnceRequest::begin`], but waits only as [`once`](Self::once) does.
+    /// Prefer [`once_per`](Self::once_per) with [`without_waiting`](OnceRequest::without_waiting), which can do the same.
     ///
-    /// New code does not need it: use [`once_per`](Self::once_per) with [`without_waiting`](OnceRequest::without_waiting).
+    /// Like [`OnceRequest::begin`], but waits only as [`once`](Self::once) does.
     ///
     /// # Errors
     ///

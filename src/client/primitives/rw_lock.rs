@@ -4,6 +4,7 @@ use crate::client::guards::impl_guard;
 use crate::client::target::Kind;
 use crate::client::{LockGuard, LockRequest, Redlock};
 
+/// # Readers and writers
 impl Redlock {
     /// The read-write lock `name`. This sends nothing.
     ///

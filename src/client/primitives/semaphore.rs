@@ -6,6 +6,7 @@ use crate::client::{LockGuard, LockRequest, Redlock};
 use crate::protocol::fencing::FencingToken;
 use crate::protocol::primitives::slots;
 
+/// # Semaphores
 impl Redlock {
     /// The semaphore `name` with 1 to 256 permits. This sends nothing; invalid arguments fail its requests.
     ///
@@ -30,7 +31,7 @@ impl Redlock {
 /// # Fairness
 ///
 /// Waiters share one queue and are served in the order of arrival, as for a lock. A released permit goes to the first of
-/// them. While plain locks or clients before 0.1.1 wait for single slots, the order holds only for each slot.
+/// them. While plain locks wait for single slots, the order holds only for each slot.
 #[derive(Clone, Debug)]
 pub struct Semaphore {
     redlock: Redlock,
