@@ -3,6 +3,7 @@
 #
 #   scripts/bench-docs.sh [SECONDS]   SECONDS is the length of a round, 0.5 by default
 #   scripts/bench-docs.sh --quick     only shows that everything works, and writes target/bench/page/benchmarks.md instead
+#   scripts/bench-docs.sh --build     only fetches and builds, which needs no idle machine
 
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -27,6 +28,7 @@ cargo build --locked --release --package redquorum-cli
 own --no-run
 peers --no-run
 built=$SECONDS
+[ "$1" != --build ] || exit 0
 
 rm -rf "$figures"
 peers -- "$@"

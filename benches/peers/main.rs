@@ -104,13 +104,13 @@ async fn latency(settings: &Settings) -> Result<Vec<Row>, Box<dyn Error>> {
 
     let everybody = Everybody::connect(&plain.urls(N), None).await?;
     let mut entrants = everybody.entrants(HEALTHY);
+    // The plot compares the baseline, this library and rslock.
+    entrants.extend(Everybody::connect(&durable.urls(N), None).await?.entrants(DURABLE).into_iter().take(3));
     for (situation, urls) in [
-        (DURABLE, durable.urls(N)),
         (DISTANT, proxies.iter().map(Proxy::url).collect()),
         (&format!("Valkey {}.{}", version.major, version.minor), valkey.urls(N)),
     ] {
-        // The baseline, this library and rslock.
-        entrants.extend(Everybody::connect(&urls, None).await?.entrants(situation).into_iter().take(3));
+        entrants.push(Entrant::new(OURS, situation, N, Ours::connect(&urls, How::Plain).await?));
     }
     entrants.push(Entrant::new(OURS, FENCED, N, everybody.ours.used(How::Fenced)));
     entrants.push(Entrant::new(
@@ -134,11 +134,7 @@ async fn faults(settings: &Settings) -> Result<Vec<Row>, String> {
     // Some clients connect on first use.
     interleave(&nodes, RUNTIMES[0], &entrants, 1, &settings.brief()).await;
     nodes.strike();
-    let mut rows = interleave(&nodes, RUNTIMES[0], &entrants, 1, settings).await;
-    rows.extend(
-        interleave(&nodes, RUNTIMES[0], &[Entrant::new(OURS, HUNG, N, hung.ours)], 64, settings).await,
-    );
-    Ok(rows)
+    Ok(interleave(&nodes, RUNTIMES[0], &entrants, 1, settings).await)
 }
 
 /// All clients, connected to the same nodes.

@@ -1,7 +1,7 @@
 //! The tables of the comparison.
 
 use redquorum_bench::nodes::N;
-use redquorum_bench::results::{DEAD, HEALTHY, HUNG, OURS, Row, ratio};
+use redquorum_bench::results::{DEAD, HEALTHY, HUNG, OURS, Row};
 use redquorum_bench::table::{self, Table, count, time};
 
 use crate::etcd;
@@ -9,11 +9,10 @@ use crate::machine::Machine;
 use crate::run::Run;
 
 /// The tables, by their names in `docs/benchmarks.md`.
-pub fn all(run: &Run) -> [(&'static str, Table); 7] {
+pub fn all(run: &Run) -> [(&'static str, Table); 6] {
     [
         ("machine", machine(run)),
         ("latency", latency(run)),
-        ("overhead", overhead(run)),
         ("peers", peers(run)),
         ("peers-contention", table::contention(&run.contention)),
         ("leftovers", leftovers(run)),
@@ -21,52 +20,29 @@ pub fn all(run: &Run) -> [(&'static str, Table); 7] {
     ]
 }
 
-/// This library's rows for one task on five nodes, each with its name in a table.
-fn situations(run: &Run) -> impl Iterator<Item = (String, &Row)> {
-    let rows = run.rows.iter().filter(|row| (&*row.who, row.nodes, row.tasks) == (OURS, N, 1));
-    rows.map(|row| (row.situation.replace(HEALTHY, "no persistence"), row))
-}
-
+/// This library on five healthy nodes of each kind.
 fn latency(run: &Run) -> Table {
     let mut table = Table::new([
         "five nodes",
         "acquire p50",
         "acquire p99",
-        "with the release, p50",
+        "cycle p50",
+        "CPU",
         "cycles/s, 64 tasks",
+        "CPU, 64 tasks",
     ]);
-    for (name, row) in situations(run).filter(|(_, row)| row.situation != DEAD) {
+    let rows = run.rows.iter().filter(|row| (&*row.who, row.nodes, row.tasks) == (OURS, N, 1));
+    for row in rows.filter(|row| ![HUNG, DEAD].contains(&&*row.situation)) {
+        let many_tasks = run.row(OURS, &row.situation, N, 64);
         table.push([
-            name,
+            row.situation.replace(HEALTHY, "no persistence"),
             cell(Some(row), |row| time(row.acquire.p50)),
             time(row.acquire.p99),
             time(row.cycle.p50),
-            cell(run.row(OURS, &row.situation, N, 64), |row| count(row.rate)),
+            time(row.cpu),
+            cell(many_tasks, |row| count(row.rate)),
+            cell(many_tasks, |row| time(row.cpu)),
         ]);
-    }
-    table
-}
-
-fn overhead(run: &Run) -> Table {
-    let mut table = Table::new([
-        "redquorum; rslock",
-        "rate over the baseline's, 1 task",
-        "64 tasks",
-        "client CPU for a cycle, 1 task",
-        "64 tasks",
-    ]);
-    let rate = |row: &Row| {
-        let ratio =
-            table::baseline_of(&run.rows, row).map(|baseline| ratio(row, baseline, |round| round.rate));
-        format!("{:.2}", ratio.unwrap_or(f64::NAN))
-    };
-    for (name, row) in situations(run).filter(|(_, row)| ![HUNG, DEAD].contains(&&*row.situation)) {
-        let of_both = |tasks, figure: &dyn Fn(&Row) -> String| {
-            let rows = [OURS, "rslock"].into_iter().filter_map(|who| run.row(who, &row.situation, N, tasks));
-            rows.map(figure).collect::<Vec<_>>().join("; ")
-        };
-        let cpu = |row: &Row| time(row.cpu);
-        table.push([name, of_both(1, &rate), of_both(64, &rate), of_both(1, &cpu), of_both(64, &cpu)]);
     }
     table
 }

@@ -10,7 +10,7 @@ use redquorum_bench::load::{Callers, LOOPBACK, PATIENT, THIN_LINKS, Workload};
 use redquorum_bench::ours::{How, Ours};
 use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
-use redquorum_bench::table::{Table, count, percent};
+use redquorum_bench::table::{Table, percent};
 
 const HELD_LOCKS: usize = 100;
 /// Shorter than a measurement, so that the held locks need their renewals.
@@ -52,6 +52,7 @@ pub fn run(settings: &Settings) -> crate::Outcome {
 
 fn compare(table: &mut Table, bottleneck: &str, workload: Workload, length: Duration) -> crate::Outcome {
     let (capacity, _) = measure(workload, |callers| callers.capacity(length))?;
+    println!("{bottleneck}: {capacity:.0} locks a second");
     for (name, limit, goal) in
         [("wait", PATIENT, 0.9), ("cancel after 500 ms", Duration::from_millis(500), 0.8)]
     {
@@ -63,7 +64,7 @@ fn compare(table: &mut Table, bottleneck: &str, workload: Workload, length: Dura
             shares.push(served.0 / capacity);
             lost += served.1;
         }
-        let mut row = vec![format!("{bottleneck}: {} a second", count(capacity)), name.to_owned()];
+        let mut row = vec![bottleneck.to_owned(), name.to_owned()];
         row.extend(shares.iter().copied().map(percent));
         row.extend([format!("{lost} of {}", LOADS.len() * HELD_LOCKS), Goal::AtLeast(goal).judge(&shares)]);
         table.push(row);

@@ -39,9 +39,14 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
 
     let long = hand_over(turns).await?;
     let short = hand_over(queue(&redlock, "short", 100).await?.1).await?;
-    row(&format!("hand-over p50, {many} waiters over 100"), long.div_duration_f64(short), 2, 2.0);
+    row(
+        &format!("median hand-over time with {many} waiters, relative to 100 waiters"),
+        long.div_duration_f64(short),
+        2,
+        2.0,
+    );
     let first = first_grant(&cluster, many / 50).await?;
-    row("first grant p99 in ms, 32 tasks at the same instant", first.as_secs_f64() * 1e3, 1, 50.0);
+    row("ms until one of 32 simultaneous requests has the lock, p99", first.as_secs_f64() * 1e3, 1, 50.0);
     publish("capacity", &table)?;
     Ok(())
 }

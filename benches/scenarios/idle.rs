@@ -19,8 +19,7 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
     let title = format!("{count} idle clients");
-    let mut table =
-        Table::new([&title, "commands/s", "KB/s in and out", "% of a core", "KB of memory per client"]);
+    let mut table = Table::new([&title, "KB/s in and out", "% of a core", "KB of memory per client"]);
     for (name, server) in
         [("no persistence", Server::builder()), ("fsync on every write", Server::builder().aof())]
     {
@@ -35,19 +34,18 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
         tokio::time::sleep(window).await;
         let (after, seconds) = (totals(&server), began.elapsed().as_secs_f64());
 
-        let [commands, bytes, cpu] = std::array::from_fn(|index| (after[index] - before[index]) / seconds);
+        let [bytes, cpu] = std::array::from_fn(|index| (after[index] - before[index]) / seconds);
         let memory = (number(&server, "memory", "used_memory") - empty) / clients.len() as f64;
-        let figures = [commands, bytes / 1e3, cpu * 100.0, memory / 1e3].map(|figure| format!("{figure:.1}"));
+        let figures = [bytes / 1e3, cpu * 100.0, memory / 1e3].map(|figure| format!("{figure:.1}"));
         table.push([name.to_owned()].into_iter().chain(figures));
     }
     publish("idle", &table)?;
     Ok(())
 }
 
-/// The server's commands, network bytes and CPU seconds so far.
-fn totals(server: &Server) -> [f64; 3] {
+/// The server's network bytes and CPU seconds so far.
+fn totals(server: &Server) -> [f64; 2] {
     [
-        number(server, "stats", "total_commands_processed"),
         number(server, "stats", "total_net_input_bytes") + number(server, "stats", "total_net_output_bytes"),
         number(server, "cpu", "used_cpu_sys") + number(server, "cpu", "used_cpu_user"),
     ]

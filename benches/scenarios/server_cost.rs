@@ -89,12 +89,12 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     let confirmed = format!("{}?confirm=1", group[0].url());
     let (plain, confirmed) =
         try_join(measure(&server, server.url(), settings), measure(&group[0], confirmed, settings)).await?;
-    let mut table =
-        Table::new(["one client", "commands", "cache misses", "changes", "the same with `confirm=1`"]);
+    let mut table = Table::new(["one client", "commands", "cache misses", "changes"]);
     let names = ["starts, and takes one lock", "idles for a day", "renews one lock for a day"];
     let cells = |cost: Cost| [cost.commands, cost.misses, cost.changes].map(|number| count(number as f64));
     for ((name, plain), confirmed) in names.into_iter().zip(plain).zip(confirmed) {
-        table.push([name.to_owned()].into_iter().chain(cells(plain)).chain([cells(confirmed).join("; ")]));
+        table.push([name.to_owned()].into_iter().chain(cells(plain)));
+        table.push(["the same with `confirm=1`".to_owned()].into_iter().chain(cells(confirmed)));
     }
     Ok(publish("server-cost", &table)?)
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use harness::{Mode, Proxy, ServerSet, eventually};
 use redquorum::{Health, Redlock};
-use redquorum_bench::page::publish;
+use redquorum_bench::page::{publish, publish_sentence};
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
 
@@ -16,25 +16,24 @@ const fn ms(millis: u64) -> Duration {
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(settings: &Settings) -> crate::Outcome {
     let (cluster, rounds) = (ServerSet::start(5), if settings.quick { 2 } else { 20 });
-    let mut table =
-        Table::new(["round trip, 30 % jitter", "TTL", "free locks refused", "renewed locks lost"]);
+    let mut failures = Vec::new();
+    let attempts = 50 * rounds;
     for trip in [1, 10, 30, 70, 150, 300].map(ms) {
         let ttl = (10 * trip).max(ms(100));
         let (redlock, _proxies) = connect(&cluster, [Mode::Jitter(trip); 5], ttl).await?;
         let renewed = (0..20).map(|key| redlock.lock(format!("{trip:?}:{key}")).keep_alive().into_future());
         let renewed = futures::future::try_join_all(renewed).await?;
-        let attempts = 50 * rounds;
         let refused = attempts - acquire_times(&redlock, 50, rounds).await.len();
         tokio::time::sleep(2 * ttl).await;
         let lost = renewed.iter().filter(|guard| !guard.is_valid()).count();
-        table.push([
-            format!("{trip:?}"),
-            format!("{ttl:?}"),
-            format!("{refused} of {attempts}"),
-            format!("{lost} of 20"),
-        ]);
+        if refused + lost > 0 {
+            failures.push(format!("{refused} were refused and {lost} lost at {trip:?}"));
+        }
     }
-    publish("wide-area-timeouts", &table)?;
+    let result =
+        if failures.is_empty() { "none was refused or lost".to_owned() } else { failures.join("; ") };
+    let sentence = format!("Of {attempts} free locks and 20 renewed ones at each distance, {result}.");
+    publish_sentence("wide-area-timeouts", &sentence)?;
 
     let mut table =
         Table::new(["nodes at 2, 30, 70, 110, 150 ms", "acquire p50 / 70 ms", "p99 / p99 with none hung"]);

@@ -99,6 +99,20 @@ impl Locker for Ours {
     }
 }
 
+/// Calls `run` with empty work. The whole call counts as the acquire, so only the figures of a cycle have a meaning.
+#[derive(Clone)]
+pub struct WholeRun(pub Ours);
+
+impl Locker for WholeRun {
+    type Held = ();
+
+    async fn acquire(&self, key: &str) -> Option<()> {
+        self.0.redlock.lock(key).run(async |_guard| Ok::<_, redquorum::Error>(())).await.ok()
+    }
+
+    async fn release(&self, (): ()) {}
+}
+
 /// How many keys [`How::AmongHeld`] expects to be held.
 pub const HELD_KEYS: usize = 10_000;
 

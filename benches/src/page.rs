@@ -17,3 +17,9 @@ pub fn publish(name: &str, table: &Table) -> io::Result<()> {
     println!("{table}");
     fs::write(folder()?.join(format!("{name}.md")), table.markdown())
 }
+
+/// The same for a result that needs only a sentence.
+pub fn publish_sentence(name: &str, sentence: &str) -> io::Result<()> {
+    println!("{sentence}");
+    fs::write(folder()?.join(format!("{name}.md")), format!("{sentence}\n"))
+}

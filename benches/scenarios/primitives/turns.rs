@@ -52,19 +52,23 @@ pub fn turns(settings: &Settings) -> crate::Outcome {
         let rates = [permits_to_locks(twelve, 8, time).await?, permits_to_locks(twelve, 100, time).await?];
         drop(clients);
         let idle = idle_commands(cluster, time).await?;
-        let row = |measure, figures: &[f64], goal: Goal| {
-            let shown: Vec<_> = figures.iter().map(|figure| format!("{figure:.2}")).collect();
-            (measure, shown.join("; "), goal.judge(figures))
-        };
+        let row = |measure, figure: f64, goal: Goal| (measure, format!("{figure:.2}"), goal.judge(&[figure]));
         Ok(vec![
-            row("round trips for a turn: plain lock", &[in_trips(plain)], AtMost(2.1)),
-            row("a holder that did not wait", &[in_trips(percentile(first, 50))], AtMost(2.2)),
-            row("twelve tasks of one client", &[in_trips(within)], AtMost(1.2)),
-            row("one of three permits", &[in_trips(3 * permit)], AtMost(2.3)),
-            row("a writer; two keys", &[writer, pair].map(in_trips), AtMost(2.3)),
-            row("round trips from a writer's release until 12; 100 clients read", &readers, AtMost(4.0)),
-            row("rate of 8; 100 permits to as many locks", &rates, AtLeast(0.9)),
-            row("commands/s on the busiest node, 1,000 waiters on 256 permits", &[idle], AtMost(500.0)),
+            row("round trips per turn: a lock", in_trips(plain), AtMost(2.1)),
+            row(
+                "round trips per turn: after a holder that did not wait",
+                in_trips(percentile(first, 50)),
+                AtMost(2.2),
+            ),
+            row("round trips per turn: twelve tasks of one client", in_trips(within), AtMost(1.2)),
+            row("round trips per turn: one of three permits", in_trips(3 * permit), AtMost(2.3)),
+            row("round trips per turn: a writer", in_trips(writer), AtMost(2.3)),
+            row("round trips per turn: two keys", in_trips(pair), AtMost(2.3)),
+            row("round trips from a writer's release until 12 clients read", readers[0], AtMost(4.0)),
+            row("round trips from a writer's release until 100 clients read", readers[1], AtMost(4.0)),
+            row("throughput of 8 permits, relative to 8 separate locks", rates[0], AtLeast(0.9)),
+            row("throughput of 100 permits, relative to 100 separate locks", rates[1], AtLeast(0.9)),
+            row("commands/s on the busiest node, 1,000 waiters on 256 permits", idle, AtMost(500.0)),
         ])
     })?;
     Ok(publish("turns", &table)?)

@@ -1,0 +1,50 @@
+//! Free locks on a single server: `run` beside rslock's `lock` and `unlock`.
+
+use std::error::Error;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use comparison::rslock::Rslock;
+use harness::{Mode, Proxy};
+use redquorum_bench::measure::{Entrant, interleave};
+use redquorum_bench::nodes::Nodes;
+use redquorum_bench::ours::{How, Ours, WholeRun};
+use redquorum_bench::page::publish;
+use redquorum_bench::results::RUNTIMES;
+use redquorum_bench::settings::{Settings, step};
+use redquorum_bench::table::{Table, client, count, time};
+
+fn main() -> ExitCode {
+    redquorum_bench::ended("one-server", compare().map_err(|error| error.to_string()))
+}
+
+#[tokio::main]
+async fn compare() -> Result<(), Box<dyn Error>> {
+    let settings = Settings::read(std::env::args().skip(1).filter(|argument| argument != "--bench"))?;
+    let nodes = Nodes::start()?;
+    let proxy = Proxy::start(&nodes.healthy()[0]);
+    proxy.replies(Mode::Delay(Duration::from_millis(1)));
+
+    let mut entrants = Vec::new();
+    for (link, urls) in [("loopback", nodes.urls(1)), ("1 ms proxy", vec![proxy.url()])] {
+        let on_thread = Ours::connect(&urls, How::Plain).await?;
+        let on_runtime = Ours::connect_on_current_runtime(&urls).await?;
+        entrants.extend([
+            Entrant::new("rslock", link, 1, Rslock::connect(&urls, None)),
+            Entrant::new("`run`", link, 1, WholeRun(on_thread)),
+            Entrant::new("`run` with `on_current_runtime`", link, 1, WholeRun(on_runtime)),
+        ]);
+    }
+    step("one server");
+    let one_task = interleave(&nodes, RUNTIMES[0], &entrants, 1, &settings).await;
+    let many_tasks = interleave(&nodes, RUNTIMES[0], &entrants, 64, &settings).await;
+    if let Some(row) = one_task.iter().chain(&many_tasks).find(|row| row.stuck || row.failures > 0) {
+        return Err(client(row).into());
+    }
+
+    let mut table = Table::new(["one server", "cycle p50, 1 task", "cycles/s, 1 task", "cycles/s, 64 tasks"]);
+    for (one, many) in one_task.iter().zip(&many_tasks) {
+        table.push([client(one), time(one.cycle.p50), count(one.rate), count(many.rate)]);
+    }
+    Ok(publish("one-server", &table)?)
+}
