@@ -2,10 +2,10 @@
 //!
 //! | Part | Pages |
 //! | --- | --- |
-//! | Start | [concepts] |
-//! | Tasks | [guide], [jobs], [primitives], [fencing], [failover], [operations], [migrating], [troubleshooting] |
+//! | Start | [concepts], [guide], [migrating] |
+//! | Tasks | [jobs], [primitives], [fencing], [failover], [operations], [troubleshooting] |
 //! | Reference | [cli], [addresses], [defaults], [errors], [limits], [safety], [security], [servers], [acl], [keys], [metrics], [clients], [benchmarks], [changelog] |
-//! | Internals | [design], [testing] |
+//! | Contributing | [design], [testing] |
 //!
 //! These modules exist only in the documentation. Diagrams appear as their source text, and plots only as their captions;
 //! a Git host renders both.
@@ -23,6 +23,7 @@ macro_rules! document {
         /// [addresses.md#replicated-groups]: crate::docs::addresses#replicated-groups
         /// [benchmarks.md]: crate::docs::benchmarks
         /// [benchmarks.md#failover]: crate::docs::benchmarks#failover
+        /// [benchmarks.md#one-server]: crate::docs::benchmarks#one-server
         /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
         /// [benchmarks.md#what-a-client-costs-a-server]: crate::docs::benchmarks#what-a-client-costs-a-server
         /// [cli.md#bench]: crate::docs::cli#bench
@@ -91,6 +92,8 @@ macro_rules! document {
         /// [metrics.md]: crate::docs::metrics
         /// [metrics.md#logs-and-traces]: crate::docs::metrics#logs-and-traces
         /// [migrating.md]: crate::docs::migrating
+        /// [migrating.md#behaviour-that-differs]: crate::docs::migrating#behaviour-that-differs
+        /// [migrating.md#deploy-it]: crate::docs::migrating#deploy-it
         /// [operations.md#alerts]: crate::docs::operations#alerts
         /// [operations.md#change-the-nodes]: crate::docs::operations#change-the-nodes
         /// [operations.md#raise-a-ttl]: crate::docs::operations#raise-a-ttl

@@ -3,6 +3,9 @@
 #[expect(dead_code, reason = "only compiled")]
 #[path = "migrated.rs"]
 mod migrated;
+#[expect(dead_code, reason = "only compiled")]
+#[path = "readme_calls.rs"]
+mod readme_calls;
 
 use super::*;
 
@@ -35,6 +38,29 @@ fn work_under_run_stops_when_it_is_dropped() {
     }
     let goes_on = regex(r"fs::|spawn_blocking");
     all(blocks, |code| !(code.contains(".run(") && goes_on.is_match(code)));
+}
+
+/// Except with glibc, `process::exit` does not wait for the releases of dropped guards.
+#[test]
+fn programs_return_from_main() {
+    let mut programs = found(r"(?s)```rust[^\n]*\n(.*?)```", |page| page.text.clone());
+    for path in files("examples", &["rs"]) {
+        let source = fs::read_to_string(top().join(&path)).expect("a source");
+        programs.push((path, source));
+    }
+    all(programs, |code| !code.contains("exit("));
+}
+
+/// Rustdoc does not compile a table, so the calls are repeated in a module of this test.
+#[test]
+fn the_calls_in_the_readmes_tables_compile() {
+    let readme = fs::read_to_string(top().join("README.md")).expect("the README");
+    let call = regex(r"(?m)^\|[^|]*\| `([^`]*\([^`]*)`");
+    let calls: Vec<_> =
+        call.captures_iter(&readme).map(|row| ("README.md".into(), row[1].to_owned())).collect();
+
+    assert!(calls.len() > 10, "{calls:?}");
+    all(calls, |call| include_str!("readme_calls.rs").contains(call));
 }
 
 #[test]
