@@ -142,6 +142,12 @@ impl fmt::Display for AcquireError {
             {
                 write!(f, "lock \"{key}\" is held by readers")?;
             }
+            Self::Held { key, report } if report.is_own() => {
+                write!(
+                    f,
+                    "lock \"{key}\" is held by this client, in this or another task (locks are not reentrant)"
+                )?;
+            }
             Self::Held { key, .. } => write!(f, "lock \"{key}\" is held by another")?,
             Self::NoQuorum { key, report } if report.is_overload => {
                 write!(

@@ -138,10 +138,11 @@ async fn waiting_for_a_lock_held_by_the_same_client_is_reported() {
     let passed = redlock.try_acquire(KEY).await.unwrap_err();
 
     for own in [once, waited, long] {
-        assert!(own.is_held_by_this_client() && own.to_string().contains("is held by another"), "{own}");
+        assert!(own.is_held_by_this_client() && own.to_string().contains("is held by this client"), "{own}");
     }
     for foreign in [others, passed] {
         assert!(!foreign.is_held_by_this_client() && foreign.is_contention(), "{foreign}");
+        assert!(foreign.to_string().contains("is held by another"), "{foreign}");
     }
     assert_eq!(logs.text().matches("holds itself").count(), 1, "{}", logs.text());
     redlock.resume(passed_on).await.unwrap().release().await.unwrap();
