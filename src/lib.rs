@@ -123,7 +123,7 @@ pub mod testing;
 
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
-pub use client::diagnostics::SeedReport;
+pub use client::diagnostics::{ConnectFault, SeedReport};
 #[cfg(feature = "runtime")]
 pub use client::error::Error;
 #[cfg(feature = "serde")]

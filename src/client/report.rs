@@ -7,9 +7,7 @@ use std::time::Duration;
 use crate::client::format::rounded;
 use crate::client::holder::HolderInfo;
 use crate::node::Node;
-#[cfg(feature = "blocking")]
-use crate::protocol::message::NotSent;
-use crate::protocol::message::{Found, Holder, HolderValue, Key, Reply, Uncounted};
+use crate::protocol::message::{Found, Holder, HolderValue, Key, NotSent, Reply, Uncounted};
 use crate::protocol::primitives::holder::{Occupancy, value_in};
 use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
@@ -54,6 +52,8 @@ pub struct NodeReport {
     pub outcome: Outcome,
     /// The time from the start of the round until the client read the reply or gave up on it.
     pub elapsed: Duration,
+    /// Whether the request was not sent for lack of a connection.
+    is_down: bool,
 }
 
 /// The state of one lock on all nodes, from [`Redlock::inspect`](crate::Redlock::inspect). It may have changed since
@@ -331,6 +331,7 @@ impl Report {
         if let Some(report) = nodes.get_mut(node.index()) {
             report.outcome = Outcome::new(&Reply::Held(holder), Instant::default());
             report.elapsed = elapsed;
+            report.is_down = false;
         }
         Self { nodes: nodes.into(), ..self.clone() }
     }
@@ -386,8 +387,8 @@ impl Report {
 
     /// A clause that names the nodes without a connection, if they alone rule out a quorum.
     pub(crate) fn unconnected(&self) -> Option<String> {
-        let down =
-            self.who(|outcome| matches!(outcome, Outcome::NotSent(why) if why.starts_with("not connected")));
+        let down = self.nodes.iter().enumerate().filter(|(_, node)| node.is_down);
+        let down: NodeSet = down.map(|(index, _)| NodeId::new(index)).collect();
         let names: Vec<_> = down.map(|node| node.to_string()).collect();
         let (last, others) = names.split_last().filter(|_| !self.quorum.is_reached_without(down))?;
         Some(match others {
@@ -410,12 +411,13 @@ impl NodeReport {
     fn new(vote: Vote<'_>, node: &Node, started: Instant) -> Self {
         let answered = started.after(vote.elapsed);
         let outcome = vote.reply.map_or(Outcome::Pending, |reply| Outcome::new(reply, answered));
-        Self { address: node.address().clone(), outcome, elapsed: vote.elapsed }
+        let is_down = matches!(vote.reply, Some(Reply::NotSent(NotSent::Down(_))));
+        Self { address: node.address().clone(), outcome, elapsed: vote.elapsed, is_down }
     }
 
     /// Formats the result, with `done` as the verb for success.
     fn tell(&self, f: &mut fmt::Formatter<'_>, done: &str) -> fmt::Result {
-        let Self { address, outcome, elapsed } = self;
+        let Self { address, outcome, elapsed, .. } = self;
         match outcome {
             Outcome::Granted => write!(f, "{address} {done} after {elapsed:.1?}"),
             Outcome::TooYoung { .. } | Outcome::NonVoting(_) | Outcome::NotOurs | Outcome::Held { .. } => {
@@ -542,6 +544,7 @@ mod tests {
                 address: "node".into(),
                 outcome: (*outcome).clone(),
                 elapsed: Duration::ZERO,
+                is_down: false,
             };
             let report = of_nodes(outcomes.iter().map(node).collect());
 
@@ -570,6 +573,7 @@ mod tests {
             address: "node".into(),
             outcome: Outcome::Granted,
             elapsed: Duration::from_millis(2),
+            is_down: false,
         };
         let of = of_nodes(vec![node]);
         for (report, word) in [
@@ -588,7 +592,12 @@ mod tests {
     #[test]
     fn a_report_distinguishes_the_remaining_ttl_from_the_reply_time() {
         let held = Outcome::Held { holder: None, remaining: Some(Duration::from_secs(9)) };
-        let node = NodeReport { address: "node".into(), outcome: held, elapsed: Duration::from_millis(2) };
+        let node = NodeReport {
+            address: "node".into(),
+            outcome: held,
+            elapsed: Duration::from_millis(2),
+            is_down: false,
+        };
         assert_eq!(node.to_string(), "node held by another client (9.0s left), answered after 2.0ms");
     }
 }

@@ -9,7 +9,7 @@ use crate::node::{Node, State};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::restart::{self, Eligibility};
 use crate::protocol::time::Instant;
-use crate::registry::{GroupInfo, ScriptUse, ServerInfo};
+use crate::registry::{ConnectFault, GroupInfo, ScriptUse, ServerInfo};
 use crate::runtime::shared::Shared;
 
 /// The status of one node, from [`Redlock::nodes`](crate::Redlock::nodes). A field is `None` if the node was never
@@ -59,6 +59,9 @@ pub struct NodeStatus {
     pub round_trip: Option<Duration>,
     /// The node's primary and replicas, if its address names a group or its server has replicas.
     pub group: Option<GroupStatus>,
+    /// Why the last attempt to connect failed, for the CLI.
+    #[doc(hidden)]
+    pub connect_fault: Option<ConnectFault>,
 }
 
 /// The primary and replicas of a [replicated group](crate::docs::failover), as of the client's last contact.
@@ -246,9 +249,12 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
     let time = shared.node_table.time(id, now);
     let marker_age =
         time.zip(marker_date).map(|(time, date)| Duration::from_micros(time.saturating_sub(date)));
+    // The state is read first, since it is written after the fault.
+    let state = node.state().borrow().clone();
+    let group = shared.node_table.group(id);
     NodeStatus {
         address: node.address().clone(),
-        health: match &*node.state().borrow() {
+        health: match state {
             State::Connecting => Health::Connecting,
             State::Up => Health::Up,
             State::Suspect => Health::Suspect,
@@ -292,7 +298,8 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             ScriptUse::Missing => Scripts::Missing,
         }),
         round_trip: shared.node_table.round_trip(id).smoothed(),
-        group: GroupStatus::of(shared.node_table.group(id)),
+        connect_fault: group.connect_fault,
+        group: GroupStatus::of(group),
     }
 }
 

@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use redquorum::{BuildError, Health, NodeAddress, NodeList, NodeStatus, NodeVote, Outcome, Redlock, Scripts};
+use redquorum::{
+    BuildError, ConnectFault, Health, NodeAddress, NodeList, NodeStatus, NodeVote, Outcome, Redlock, Scripts,
+};
 
 use crate::config::Config;
 use crate::config::endpoint::is_auth_error;
@@ -149,7 +151,7 @@ pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<Stri
     // Build a client only if a node's status suggests such a problem. If the nodes are merely down, building would take
     // a whole connect timeout.
     let is_suspect = |node: &NodeProbe| match &node.status.health {
-        Health::Down(why) => why.contains("is a Sentinel"),
+        Health::Down(_) => node.status.connect_fault == Some(ConnectFault::Sentinel),
         _ => node.status.vote == NodeVote::Replica,
     };
     nodes.iter().find(|node| is_suspect(node))?;

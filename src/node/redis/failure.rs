@@ -7,6 +7,7 @@ use crate::node::redis::query::is_unknown_command;
 use crate::node::redis::server_error;
 use crate::protocol::message::ServerMessage;
 use crate::protocol::reconnect::Failure;
+use crate::registry::ConnectFault;
 
 /// The hint that is appended to every authentication error. Other code recognises such errors by this text.
 pub(crate) const REJECTED: &str = " (authentication failed: check the user and the password)";
@@ -21,6 +22,7 @@ pub(crate) struct Failed {
     /// Whether the address can never work as configured, so that a starting client need not wait
     /// for it.
     pub(crate) is_misconfigured: bool,
+    pub(crate) fault: Option<ConnectFault>,
 }
 
 /// Why a handshake ended without a usable connection.
@@ -38,7 +40,13 @@ impl From<RedisError> for Aborted {
 
 impl Failed {
     pub(crate) fn refused(reason: ServerMessage) -> Self {
-        Self { reason, failure: Failure::Refused, nobody_listens: false, is_misconfigured: false }
+        Self {
+            reason,
+            failure: Failure::Refused,
+            nobody_listens: false,
+            is_misconfigured: false,
+            fault: None,
+        }
     }
 
     pub(crate) fn away(reason: String) -> Self {
@@ -47,6 +55,10 @@ impl Failed {
 
     pub(crate) fn misconfigured(reason: String) -> Self {
         Self { is_misconfigured: true, ..Self::refused(reason.into()) }
+    }
+
+    pub(crate) fn with_fault(self, fault: ConnectFault) -> Self {
+        Self { fault: Some(fault), ..self }
     }
 
     pub(crate) fn is_rejected(&self) -> bool {
@@ -81,7 +93,8 @@ impl Failed {
         };
         let failure =
             if is_unresolved || is_rejected || is_refusal(error) { Failure::Refused } else { Failure::Away };
-        Self { reason: format!("{text}{hint}").into(), failure, nobody_listens, is_misconfigured: false }
+        let fault = (is_protocol_mismatch && address.is_plain_tcp()).then_some(ConnectFault::MayNeedTls);
+        Self { failure, nobody_listens, fault, ..Self::refused(format!("{text}{hint}").into()) }
     }
 }
 

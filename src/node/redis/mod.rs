@@ -93,7 +93,10 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
         };
         calls_wait = false;
         let is_misconfigured = connected.as_ref().is_err_and(|failed| failed.is_misconfigured);
-        settings.node_table.update_group(node, |group| group.is_misconfigured = is_misconfigured);
+        settings.node_table.update_group(node, |group| {
+            group.is_misconfigured = is_misconfigured;
+            group.connect_fault = connected.as_ref().err().and_then(|failed| failed.fault);
+        });
         let (reason, failure) = match connected {
             Ok(link) => {
                 backoff.handle_connected();

@@ -9,6 +9,7 @@ use crate::protocol::group::Confirmation;
 use crate::protocol::message::ServerMessage;
 use crate::protocol::quorum::NodeId;
 use crate::protocol::time::Instant;
+use crate::registry::ConnectFault;
 
 /// What is known of a node's replication.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +24,8 @@ pub(crate) struct GroupInfo {
     pub(crate) unconfirmed: Option<ServerMessage>,
     /// Whether the last connection attempt showed that the address cannot work as written.
     pub(crate) is_misconfigured: bool,
+    /// Why that attempt failed, if it is of a known kind.
+    pub(crate) connect_fault: Option<ConnectFault>,
     /// If the address leads to a Sentinel, the groups that it monitors.
     pub(crate) monitored: Option<Vec<Arc<str>>>,
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redquorum::{Health, NodeVote, Scripts};
+use redquorum::{ConnectFault, Health, NodeVote, Scripts};
 
 use super::model::{Finding, Fix, Survey};
 use super::probe::{Administrator, ProbeError, ServerInfo, is_denial};
@@ -178,10 +178,11 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
     });
     for finding in &mut found {
         // Prefer the library's error, which is more specific for some failures such as TLS.
-        let probes = finding.node.and_then(|index| survey.probes.get(index)).map(|node| &node.status.health);
-        if let Some(Health::Down(why)) = probes {
+        let Some(node) = finding.node.and_then(|index| survey.probes.get(index)) else { continue };
+        if let Health::Down(why) = &node.status.health {
             finding.what = format!("cannot be reached: {why}");
-            if finding.what.contains("speak TLS?") {
+            if matches!(node.status.connect_fault, Some(ConnectFault::MayNeedTls | ConnectFault::TlsTimeout))
+            {
                 finding.fix = Fix::advice(
                     "begin the address with rediss:// for a port with TLS, with redis:// for one without; if that is \
                      right, start the server, or check the firewall and the route",

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redquorum::{Health, NodeVote};
+use redquorum::{ConnectFault, Health, NodeVote};
 
 use super::model::{Finding, Fix, Survey};
 use super::node_checks::is_replica;
@@ -225,7 +225,8 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
         };
         let fix = if why.contains("LOADING") {
             "wait until it has loaded its data"
-        } else if why.contains("no connection within") {
+        } else if matches!(node.status.connect_fault, Some(ConnectFault::Timeout | ConnectFault::TlsTimeout))
+        {
             "set a longer connect timeout, or use a nearer node"
         } else {
             "fix the cause that the server names; its log may have details"

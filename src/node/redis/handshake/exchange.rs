@@ -30,6 +30,7 @@ use crate::node::redis::query::{Response, command, is_forbidden, query, query_al
 use crate::node::redis::settings::Settings;
 use crate::protocol::message::ServerMessage;
 use crate::protocol::restart::{Adoption, Role};
+use crate::registry::ConnectFault;
 
 /// If only some nodes have a marker, wait this long before writing a missing one. Another client may be in the middle
 /// of writing them all.
@@ -218,7 +219,8 @@ async fn check_role(
         _ if info.is_sentinel => Failed::misconfigured(
             "this is a Sentinel, which stores no locks: use one redis+sentinel://host:port/NAME address"
                 .into(),
-        ),
+        )
+        .with_fault(ConnectFault::Sentinel),
         // With Sentinel or cluster discovery, the new primary will soon be found, so retry quickly. A fixed address may
         // keep leading to the replica, so back off.
         Some(Role::Replica) if topology.discovery.is_some() => Failed::away("the server is a replica".into()),

@@ -29,6 +29,7 @@ use super::settings::Settings;
 use crate::config::LONGEST_CONNECT;
 use crate::protocol::reconnect::Failure;
 use crate::protocol::restart::Id;
+use crate::registry::ConnectFault;
 
 /// The maximum number of servers that one attempt tries, following `MOVED` errors or a newly
 /// announced primary.
@@ -96,7 +97,7 @@ impl Connector {
             address = self.credentials.address(settings) => address.map_err(Failed::refused)?,
             () = &mut deadline => {
                 let reason = format!("no connection within {overall:?} (the credentials provider has not returned)");
-                return Err(Failed::away(reason));
+                return Err(Failed::away(reason).with_fault(ConnectFault::Timeout));
             }
         };
         let attempt = async {
@@ -250,18 +251,21 @@ impl Connector {
     }
 
     fn timed_out(&self, settings: &Settings, limit: Duration) -> Failed {
-        let hint = if self.dialer.resolver.is_pending() {
-            " (the name lookup has not returned)"
+        let (fault, hint) = if self.dialer.resolver.is_pending() {
+            (ConnectFault::Timeout, " (the name lookup has not returned)")
         } else if settings.address.is_tls() && !self.has_connected && self.dialer.is_accepted {
             // A plain-text server reads a TLS hello as an incomplete command, and never replies.
-            " (does this port speak TLS? servers have one of their own for it, tls-port)"
+            (
+                ConnectFault::TlsTimeout,
+                " (does this port speak TLS? servers have one of their own for it, tls-port)",
+            )
         } else {
-            ""
+            (ConnectFault::Timeout, "")
         };
         // Back off if the server accepted the connection. It may be overloaded, and immediate
         // retries from all clients would keep it so.
         let failure = if self.dialer.is_accepted { Failure::Refused } else { Failure::Away };
-        Failed { failure, ..Failed::away(format!("no connection within {limit:?}{hint}")) }
+        Failed { failure, ..Failed::away(format!("no connection within {limit:?}{hint}")).with_fault(fault) }
     }
 
     async fn negotiate(
