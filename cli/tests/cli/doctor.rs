@@ -609,6 +609,32 @@ fn clock_offset_and_drift_are_reported() {
     assert_found(&two, &[], 2, &["fencing-clocks", "clock-offset", "client-clock"]);
 }
 
+/// A single node always agrees with the nodes' median.
+#[test]
+fn the_clock_rate_of_a_single_node_is_compared_with_this_machine() {
+    let cluster = ServerSet::start_with(1, |_| good());
+    let fast = ClockProxy::start(&cluster[0], 0.0, 0.2).url();
+    let reports =
+        |url| diagnose(&[url], &["--clocks", "1s", "--only", "clock-rate"]).1.contains("clock-rate");
+    assert!(!reports(cluster[0].url()));
+    assert!(reports(fast));
+}
+
+#[test]
+fn a_port_that_replies_with_a_tls_alert_gets_advice_on_the_scheme() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("redis://{}", listener.local_addr().expect("an address"));
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let _ = stream.write_all(b"\x15\x03\x01\x00\x02\x02\x46");
+        }
+    });
+
+    let (.., value) = diagnose(&[url], &["--only", "unreachable"]);
+
+    assert!(value["findings"][0]["mend"].as_str().is_some_and(|fix| fix.contains("rediss://")), "{value:#}");
+}
+
 #[test]
 fn the_list_flag_shows_every_check() {
     let shown = out(&run_to_end(cli_without_nodes(&["doctor", "--list"])));

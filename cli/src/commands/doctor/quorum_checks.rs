@@ -114,7 +114,16 @@ pub fn clock_rate(survey: &Survey) -> Vec<Finding> {
             fix: synchronise(survey, index),
         })
     });
-    off.collect()
+    let mut findings: Vec<_> = off.collect();
+    // The median hides the drift of a single node, and a drift that all nodes share.
+    if median.abs() > MAX_DRIFT + median_uncertainty {
+        let way = if median > 0.0 { "faster" } else { "slower" };
+        findings.extend(quorum_finding(
+            format!("the nodes' clocks run {:.1} % {way} than this machine's", median.abs() * 100.0),
+            "synchronise the nodes and this machine with NTP; if a clock is just being corrected, check again later",
+        ));
+    }
+    findings
 }
 
 /// Reports a quorum of nodes whose clocks are behind. A client that reaches only those nodes would propose fencing
