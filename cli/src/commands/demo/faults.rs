@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use redquorum::{AcquireError, Health, Outcome, Redlock};
 
 use super::nodes::Node;
-use super::steps::{Demo, Result, eventually, release};
+use super::steps::{Demo, Result, before, eventually, release};
 use crate::output::format::{count, time};
 
 /// The number of acquires from which a median is taken.
@@ -33,6 +33,7 @@ pub async fn lost_replies(demo @ Demo { console, nodes, a, .. }: &Demo) -> Resul
     lossy.iter().for_each(Node::lose_replies);
     let guard = a.acquire("payment").await?;
     let key = guard.key().clone();
+    let expiry = Instant::now() + guard.remaining();
     demo.check(
         eventually(async || Ok(nodes.count(&key).await? == nodes.len())).await?,
         format!("all nodes grant \"payment\", but worker-a hears nothing from {} of them", lossy.len()),
@@ -50,8 +51,9 @@ pub async fn lost_replies(demo @ Demo { console, nodes, a, .. }: &Demo) -> Resul
 
     let healed = Instant::now();
     demo.settle().await?;
+    let is_deleted = before(expiry, async || Ok(nodes.count(&key).await? == 0)).await?;
     demo.check(
-        eventually(async || Ok(a.pending_cleanups() == 0 && nodes.count(&key).await? == 0)).await?,
+        is_deleted && eventually(async || Ok(a.pending_cleanups() == 0)).await?,
         format!("{} after the network is back, worker-a has cleaned up", time(healed.elapsed())),
     )
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use redquorum::Lost;
 
-use super::steps::{Demo, Result, eventually, release};
+use super::steps::{Demo, Result, before, eventually, release};
 use crate::output::format::time;
 
 pub async fn uncontended(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result {
@@ -21,8 +21,9 @@ pub async fn uncontended(demo @ Demo { console, nodes, a, .. }: &Demo) -> Result
         format!("it is valid for {}: the TTL, less latency and a drift allowance", time(left)),
     )?;
 
+    let expiry = Instant::now() + guard.remaining();
     release(guard).await?;
-    let is_gone = eventually(async || Ok(nodes.count(&key).await? == 0)).await?;
+    let is_gone = before(expiry, async || Ok(nodes.count(&key).await? == 0)).await?;
     demo.check(is_gone, "after the release, no node has the key")
 }
 
@@ -44,10 +45,11 @@ pub async fn contended(demo @ Demo { console, a, b, .. }: &Demo) -> Result {
     }
 
     let released = Instant::now();
+    let until_expiry = guard.remaining();
     release(guard).await?;
     let next = waiter.await??;
     demo.check(
-        next.is_valid(),
+        next.is_valid() && released.elapsed() < until_expiry,
         format!("worker-b has the lock {} after the release", time(released.elapsed())),
     )?;
     release(next).await

@@ -1,10 +1,10 @@
 //! One step for each primitive other than the plain lock.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use redquorum::{Once, Redlock};
 
-use super::steps::{Demo, Result, eventually, release};
+use super::steps::{Demo, Result, before, eventually, release};
 
 const ELECTION: &str = "scheduler";
 const JOB: &str = "billing";
@@ -25,11 +25,12 @@ pub fn records(prefix: &str) -> [String; 5] {
 pub async fn multi_key(demo @ Demo { console, nodes, a, b }: &Demo) -> Result {
     console.step("Several keys: all or none");
     let guard = a.lock_all(["account:1", "account:2"]).await?;
+    let expiry = Instant::now() + guard.remaining();
     let overlapping = b.lock_all(["account:2", "account:3"]).without_waiting().await;
     demo.check_refused(overlapping, "worker-a holds accounts 1 and 2, so worker-b cannot lock 2 and 3")?;
 
     let key = a.inspect("account:3").await?.key().clone();
-    demo.check(eventually(async || Ok(nodes.count(&key).await? == 0)).await?, "account 3 stays free")?;
+    demo.check(before(expiry, async || Ok(nodes.count(&key).await? == 0)).await?, "account 3 stays free")?;
     release(guard).await
 }
 

@@ -85,10 +85,27 @@ pub async fn eventually(mut holds: impl AsyncFnMut() -> Result<bool>) -> Result<
     Ok(true)
 }
 
+/// Like [`eventually`], for a condition that a key's expiry would also bring about. It must hold before `expiry`.
+pub async fn before(expiry: Instant, holds: impl AsyncFnMut() -> Result<bool>) -> Result<bool> {
+    Ok(eventually(holds).await? && Instant::now() < expiry)
+}
+
 /// Releases a lock. If slow nodes do not confirm that in time, the client completes it in the background.
 pub async fn release(guard: impl Guard) -> Result {
     match guard.release().await {
         Ok(()) | Err(ReleaseError::Unconfirmed { .. }) => Ok(()),
         Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_key_that_merely_expires_does_not_count_as_deleted() {
+        let expiry = Instant::now() + Duration::from_millis(20);
+        assert!(!before(expiry, async || Ok(Instant::now() >= expiry)).await.unwrap());
+        assert!(before(expiry + TIMEOUT, async || Ok(true)).await.unwrap());
     }
 }
