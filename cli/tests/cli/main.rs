@@ -7,6 +7,7 @@ mod bench;
 mod config;
 mod defaults;
 mod demo;
+mod descendants;
 mod doctor;
 mod doctor_fixes;
 mod documentation;

@@ -14,7 +14,8 @@ pub struct Terminal {
 impl Terminal {
     /// `None` if there is no tmux.
     pub fn open(mut command: Command) -> Option<Self> {
-        let socket = format!("redquorum-{}-{}", std::process::id(), thread_name());
+        // A test's name can be too long for the path of a socket.
+        let socket = format!("redquorum-{:016x}", rand::random::<u64>());
         let args = command
             .get_args()
             .map(|arg| format!("'{}'", arg.to_string_lossy()))
@@ -27,7 +28,8 @@ impl Terminal {
         command = Command::new("tmux");
         command.args(["-L", &socket, "-f", "/dev/null", "new-session", "-d", "-x", "80", "-y", "24", &line]);
         let status = command.env_remove("TMUX").envs(variables).status().ok()?;
-        status.success().then_some(Self { socket })
+        assert!(status.success(), "tmux failed: {status}");
+        Some(Self { socket })
     }
 
     pub fn tmux(&self, args: &[&str]) -> Output {
@@ -57,8 +59,4 @@ impl Drop for Terminal {
     fn drop(&mut self) {
         self.tmux(&["kill-server"]);
     }
-}
-
-fn thread_name() -> String {
-    thread::current().name().unwrap_or("test").replace("::", "-")
 }

@@ -72,7 +72,8 @@ pub struct ProcessGroup {
     mark: Option<String>,
     /// The watchdog is a child of `run` too, and must not be mistaken for part of the command.
     watchdog: Option<Pid>,
-    is_subreaper: bool,
+    /// Whether `run` adopts the command's orphans, and so gets SIGCHLD when they exit.
+    pub is_subreaper: bool,
     /// The leader's exit status, once it has been reaped.
     pub ended: Option<Ended>,
 }

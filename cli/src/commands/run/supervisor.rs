@@ -30,6 +30,12 @@ const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
 /// the cause.
 const SUSPEND_WINDOW: Duration = Duration::from_secs(1);
 
+/// How long the command's descendants may take to follow a stop signal before the wait for them is reported.
+const ANNOUNCE_DRAINING_AFTER: Duration = Duration::from_secs(1);
+
+/// How often the command's descendants are checked on systems where their exit causes no SIGCHLD.
+const SURVIVOR_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The upper limit of the default grace period after the nodes have lost the key. Another client with the default
 /// restart delay may acquire the lock one default TTL after such a loss, however long this client's TTL is. Two seconds of
 /// that are for noticing the loss and killing the command.
@@ -46,6 +52,9 @@ const TAKEOVER_ADVICE: &str =
     "find out who revoked, deleted or overwrote the key; all clients need the same nodes and prefix";
 const KEY_MISSING_ADVICE: &str = "find out who deleted the key, or why nodes lost their memory; `redquorum doctor` \
                                 checks each of them";
+
+const MAX_HOLD_ADVICE: &str =
+    "check for remote work, as of psql or ssh: it can outlive the command, and the lock no longer covers it";
 
 /// The outcome of supervision.
 pub enum End {
@@ -76,6 +85,10 @@ pub struct Supervisor<'a> {
     /// When `run` last received SIGTSTP.
     sigtstp_at: Option<Moment>,
     stopping: Option<Stopping>,
+    /// Whether the command has exited after a termination signal, and its descendants are awaited. A shell dies of such a
+    /// signal at once, while the program that it started may still be finishing its work.
+    is_draining: bool,
+    announce_draining_at: Option<Moment>,
 }
 
 /// The state between the stop signal and SIGKILL.
@@ -128,6 +141,8 @@ impl<'a> Supervisor<'a> {
             watchdog_started_at: began,
             sigtstp_at: None,
             stopping: None,
+            is_draining: false,
+            announce_draining_at: None,
         };
         supervisor.refresh_validity();
         supervisor
@@ -150,6 +165,9 @@ impl<'a> Supervisor<'a> {
         let mut lost = pin!(lost);
         let mut loss_handled = false;
         loop {
+            if !self.awaits_descendants() && self.was_interrupted(signals) {
+                self.start_draining();
+            }
             if self.has_exited() {
                 return self.handle_exit();
             }
@@ -203,8 +221,37 @@ impl<'a> Supervisor<'a> {
 
     /// Whether the command has exited, along with its descendants if those must be waited for.
     fn has_exited(&self) -> bool {
-        let wait_for_all = self.job.args.wait_for_all || self.stopping.is_some();
-        self.group.ended.is_some() && !(wait_for_all && self.group.has_survivors())
+        self.group.ended.is_some() && !(self.awaits_descendants() && self.group.has_survivors())
+    }
+
+    fn awaits_descendants(&self) -> bool {
+        self.job.args.wait_for_all || self.stopping.is_some() || self.is_draining
+    }
+
+    /// Whether the command has exited after a termination signal. One that `run` did not receive, such as Ctrl-C, shows
+    /// only in the exit status.
+    fn was_interrupted(&self, signals: &Signals) -> bool {
+        let Some(ended) = self.group.ended else { return false };
+        signals.stop_requested().is_some()
+            || ended.signal().is_some_and(|signal| TERMINATION_SIGNALS.contains(&signal))
+    }
+
+    fn start_draining(&mut self) {
+        self.is_draining = true;
+        self.announce_draining_at = Some(now() + ANNOUNCE_DRAINING_AFTER);
+        // The next Ctrl-C must reach this process.
+        if let Some(terminal) = self.terminal {
+            terminal.take_back();
+        }
+    }
+
+    fn announce_draining(&self) {
+        let text = format!(
+            "keeping the lock until the command's remaining processes have ended; another stop signal sends them SIGTERM, \
+             and `kill -KILL {}` makes the watchdog kill them",
+            std::process::id()
+        );
+        self.job.event(Event::Draining, &text);
     }
 
     fn next_deadline(&self) -> Moment {
@@ -212,7 +259,12 @@ impl<'a> Supervisor<'a> {
             Some(stopping) => stopping.kill_at,
             None => self.job.deadlines.stop_at(self.valid_until).min(self.max_hold_at),
         };
-        next.min(self.restart_watchdog_at.unwrap_or(Duration::MAX))
+        let must_poll = self.group.ended.is_some() && !self.group.is_subreaper;
+        let poll_at = must_poll.then(|| now() + SURVIVOR_POLL_INTERVAL);
+        [self.restart_watchdog_at, self.announce_draining_at, poll_at]
+            .into_iter()
+            .flatten()
+            .fold(next, Ord::min)
     }
 
     fn handle_deadline(&mut self) -> Option<End> {
@@ -224,6 +276,9 @@ impl<'a> Supervisor<'a> {
         let now = now();
         if self.restart_watchdog_at.is_some_and(|at| at <= now) {
             self.restart_watchdog();
+        }
+        if self.announce_draining_at.take_if(|at| *at <= now).is_some() {
+            self.announce_draining();
         }
         if let Some(stopping) = &self.stopping {
             return (stopping.kill_at <= now).then(|| self.kill());
@@ -412,7 +467,7 @@ impl<'a> Supervisor<'a> {
                     "the command ran for {}, the most that --max-hold allows, and was stopped",
                     self.max_hold_text()
                 );
-                Failure::new(exit::TIMED_OUT, "max_hold", what)
+                Failure::new(exit::TIMED_OUT, "max_hold", what).next(MAX_HOLD_ADVICE)
             }
             StopReason::Lock { reason, next } => {
                 let what = format!("lock \"{key}\" was lost: {reason}. The command ended {when}");
@@ -458,6 +513,10 @@ impl<'a> Supervisor<'a> {
                 {
                     self.restart_watchdog_at = Some(self.watchdog_started_at + WATCHDOG_RESTART_DELAY);
                 }
+            }
+            // Forwarding would not do: daemons have left the group, and a shell's background processes ignore SIGINT.
+            signal if self.is_draining && TERMINATION_SIGNALS.contains(&signal) => {
+                self.group.request_stop(Signal::SIGTERM);
             }
             signal => {
                 if signal == Signal::SIGTSTP {

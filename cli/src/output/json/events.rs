@@ -57,6 +57,8 @@ pub enum Event {
     ToolKilled,
     /// A killed process has not ended.
     Hanging,
+    /// The command has ended after a stop signal. The lock is held until the processes that it started have ended too.
+    Draining,
     /// Processes that the command started are still running, and are no longer protected by the lock.
     Left,
     /// The command has ended. `released` says whether a quorum confirmed the release.
