@@ -69,7 +69,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let mut request = wait
         .of(redlock.lock(&args.key), began)
         .without_keep_alive()
-        .metadata(identity(args.reason.as_deref()));
+        .metadata(identity(None, args.reason.as_deref()));
     if args.fenced {
         request = request.fenced();
     }

@@ -30,7 +30,8 @@ impl Wait {
 // description.
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub struct WaitArgs {
-    /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or `forever` [default: 30s, plus a restart delay]
+    /// How long to wait for the lock, and for nodes that are down: a time, 0 for one attempt, or `forever` [default: 30s, plus up
+    /// to 3m of restart delay]
     #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = parse_wait, default_value_if("nonblock", "true", "0"))]
     pub(super) wait: Option<Wait>,
 

@@ -362,3 +362,59 @@ fn each_run_that_is_skipped_because_cron_uses_another_zone_warns() {
     let second_host = hosts.run("America/New_York", "2027-01-05T17:05Z", &["--schedule", "0 9-17 * * *"]);
     assert!(!err(&second_host).contains("skipped by mistake"), "{second_host:?}");
 }
+
+#[test]
+fn a_run_that_is_skipped_for_another_schedule_of_its_name_warns() {
+    let Some(hosts) = Hosts::start() else { return };
+    let reason = "x".repeat(400);
+    let warns = |now, schedule| {
+        let output = hosts.run("UTC", now, &["-q", "--reason", &reason, "--schedule", schedule]);
+        err(&output).contains("give each job its own name")
+    };
+    assert!(!warns("2027-01-05T00:00Z", "@hourly"));
+    assert!(warns("2027-01-05T00:00Z", "@daily"));
+    assert!(!warns("2027-01-05T00:00Z", "0 0-23 * * *"), "another spelling is the same schedule");
+
+    assert!(!warns("2027-01-06T00:00Z", "@daily"), "nothing was skipped");
+    assert!(warns("2027-01-06T00:00Z", "@hourly"));
+
+    hosts.run("UTC", "2027-01-07T00:00Z", &["--once", "2027-01-07T00:00:00Z"]);
+    assert!(!warns("2027-01-07T00:00Z", "@daily"), "that run had no schedule");
+}
+
+#[test]
+fn another_schedule_that_is_running_or_has_used_up_the_attempts_causes_a_warning() {
+    let cluster = durable_node();
+    // The latest time of both schedules was two hours ago.
+    let hour = Timestamp::now().as_second() / 3_600;
+    let [past, future] = [hour - 2, hour + 6].map(|hour| hour % 24);
+    let run = |hours: &str| {
+        let mut command =
+            cli(&cluster, &["run", "-q", "--nonblock", "--attempts=1", "--zone=UTC", "--schedule"]);
+        command.arg(format!("0 {hours} * * *"));
+        command.args(["job", "--", "sh", "-c", "echo started >&2; exec sleep 60"]);
+        command
+    };
+    let mut first = spawn(run(&past.to_string()));
+    first.wait_for_stderr("started");
+
+    let in_progress = run_to_end(run(&format!("{past},{future}")));
+    crate::primitives::stop(first);
+    let exhausted = run_to_end(run(&format!("{past},{future}")));
+
+    for (output, expected) in [(in_progress, 75), (exhausted, 79)] {
+        assert!(code(&output) == expected && err(&output).contains("its own name"), "{output:?}");
+    }
+}
+
+#[test]
+fn years_quarters_and_compact_months_are_retained_for_three_years() {
+    let cluster = ServerSet::start(1);
+    for id in ["2020", "2020-Q1", "202001"] {
+        run_once(&cluster, id, id, "true");
+    }
+
+    let records = cluster[0].keys().into_iter().filter(|key| key.ends_with(":done"));
+    let days: Vec<_> = records.map(|key| cluster[0].pttl(&key).unwrap().as_secs().div_ceil(86_400)).collect();
+    assert_eq!(days, [3 * 366; 3]);
+}

@@ -12,18 +12,19 @@ use jiff::tz::TimeZone;
 use super::crontab::Crontab;
 use super::period::{Every, Period, Retention, parse_id, parse_retention};
 use super::zone::{local_zone, parse_zone};
-use crate::client::identity::parse_reason;
+use crate::client::identity::{identity, parse_reason};
 use crate::client::nested::Access;
 use crate::config::duration::{WaitArgs, parse_duration};
 use crate::exit::Failure;
 
 /// Runs a command while holding a lock.
 ///
-/// The lock is renewed for as long as the command runs, and released after it. The command runs in a process
-/// group of its own, to which redquorum forwards signals. If the lock cannot be renewed, the group gets
-/// --signal. The time from then to the end of the lock's validity is --grace. Before that end the group is
-/// killed, so that it does not act when the next holder begins. On Linux this includes processes that left
-/// the group.
+/// The lock is renewed for as long as the command runs, and released afterwards. Signals are forwarded to its
+/// process group. After a stop signal, such as TERM, the lock is held until everything that the command started
+/// has ended.
+///
+/// If the lock cannot be renewed, the command gets --signal, and is killed before the next holder can begin. On
+/// Linux this includes processes that left the group. Remote work, as of psql or ssh, can go on.
 ///
 /// The command finds the key in REDQUORUM_KEY, the TTL in milliseconds in REDQUORUM_TTL_MS, and with --fenced
 /// the fencing token in REDQUORUM_FENCING_TOKEN. Send the token with each write, so that the resource can
@@ -55,7 +56,7 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub max_hold: Option<Duration>,
 
-    /// Keeps the lock until everything that the command started has ended, too
+    /// Keeps the lock until everything that the command started has ended, even without a stop signal
     #[arg(long)]
     pub wait_for_all: bool,
 
@@ -71,7 +72,7 @@ pub struct Args {
     #[arg(short = 'E', long, alias = "conflict-exit-code", value_name = "CODE", default_value_t = crate::exit::HELD)]
     pub held_code: u8,
 
-    /// Prints errors only: no warnings, and nothing if the lock is held
+    /// Prints only errors, and warnings that a scheduled job may be skipped or repeated. Prints nothing if the lock is held
     #[arg(short, long)]
     pub quiet: bool,
 
@@ -100,7 +101,8 @@ pub struct Args {
     pub writer: bool,
 
     /// Skips the command, with exit code 0, if it has succeeded for the latest time of this crontab schedule, such as
-    /// '30 20 * * *' or @daily. It starts nothing: give the schedule of the cron job or timer that calls it
+    /// '30 20 * * *' or @daily. It starts nothing: give the schedule of the cron job or timer that calls it. Each job
+    /// needs its own KEY
     #[arg(long, value_name = "CRON", value_parser = Crontab::parse, groups = ["kind", "period", "calendar"], help_heading = JOBS)]
     pub schedule: Option<Crontab>,
 
@@ -153,7 +155,7 @@ impl Args {
         ("nonblock", "Exits with 75 at once if the lock is held"),
         ("fenced", "Sets REDQUORUM_FENCING_TOKEN for the command"),
         ("max_hold", "Stops the command after this time"),
-        ("quiet", "Prints errors only"),
+        ("quiet", "Prints only errors and a job's warnings"),
         ("schedule", "Runs once for each time of a cron schedule"),
         ("attempts", "Limits the starts for each such time"),
         ("nodes", "The nodes [env: REDQUORUM_NODES]"),
@@ -162,6 +164,11 @@ impl Args {
     /// The names of all locks, in the order given.
     pub fn keys(&self) -> impl Iterator<Item = &str> {
         [&self.key].into_iter().chain(&self.also).map(String::as_str)
+    }
+
+    /// The metadata with which this run describes itself on the nodes.
+    pub fn identity(&self) -> String {
+        identity(self.schedule.as_ref().map(Crontab::fingerprint), self.reason.as_deref())
     }
 
     pub fn access(&self) -> Access {

@@ -52,6 +52,11 @@ impl Crontab {
                         day of week"
                 .to_owned());
         };
+        if has_quartz_day(days, weekdays) {
+            return Err("L, W and # are not part of crontab(5): for a job that runs once a month, use --every month; \
+                        otherwise give --schedule every day on which it may start, such as 28-31 for the last one"
+                .to_owned());
+        }
         let weekday_values =
             Field { name: "day of week", min: 0, max: 7, names: WEEKDAYS }.parse(weekdays)?;
         let crontab = Self {
@@ -74,6 +79,16 @@ impl Crontab {
     pub fn wider_in_kubernetes(&self) -> Option<Self> {
         (self.is_either_day_in_kubernetes && !self.is_either_day)
             .then_some(Self { is_either_day: true, ..*self })
+    }
+
+    /// A hash that is the same for all spellings of the fields. It is stored with a job's runs, so it must not change.
+    pub fn fingerprint(&self) -> u32 {
+        const FNV_OFFSET_BASIS: u32 = 0x811c_9dc5;
+        const FNV_PRIME: u32 = 0x0100_0193;
+        let fields = [self.minutes, self.hours, self.days, self.months, self.weekdays];
+        let bytes =
+            fields.into_iter().flat_map(|field| field.0.to_le_bytes()).chain([u8::from(self.is_either_day)]);
+        bytes.fold(FNV_OFFSET_BASIS, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(FNV_PRIME))
     }
 
     pub fn fires_on(&self, date: Date) -> bool {
@@ -128,6 +143,14 @@ impl Crontab {
         let dates = std::iter::successors(Some(first), |date| date.tomorrow().ok());
         dates.take_while(move |date| *date < end).filter(|date| self.fires_on(*date))
     }
+}
+
+/// Whether a day field uses Quartz's syntax for the last day, the nearest weekday or the nth weekday of a month.
+fn has_quartz_day(days: &str, weekdays: &str) -> bool {
+    let is_quartz = |day: &str| {
+        day.trim_start_matches(char::is_numeric).eq_ignore_ascii_case("w") || day.starts_with(['L', 'l'])
+    };
+    days.split(',').any(is_quartz) || weekdays.contains(['L', 'l', '#'])
 }
 
 /// A set of numbers below 64.
@@ -219,6 +242,11 @@ mod tests {
     }
 
     #[test]
+    fn the_stored_fingerprint_stays_the_same() {
+        assert_eq!(parse("@daily").fingerprint(), 0x2e89_17c8);
+    }
+
+    #[test]
     fn day_of_month_or_weekday_may_match_unless_either_starts_with_a_star() {
         let days =
             |text| (1..=31).filter(|day| parse(text).fires_on(date(2027, 1, *day))).collect::<Vec<_>>();
@@ -239,7 +267,8 @@ mod tests {
             ("*/0 * * * *", "is no minute"),
             ("1,,2 * * * *", "is no minute"),
             ("0 22-2 * * *", "is no hour"),
-            ("0 0 L * *", "is no day of month"),
+            ("0 0 L * *", "--every month"),
+            ("0 0 wed * *", "is no day of month"),
             ("0 0 * é *", "is no month"),
             ("0 0 * * 8", "is no day of week"),
             ("0 0 30 feb *", "never fires"),

@@ -11,7 +11,6 @@ use redquorum::{
 use super::args::Args;
 use super::job::Job;
 use crate::client::errors::{describe_holder, refusal};
-use crate::client::identity::identity;
 use crate::client::nodes::warn_about_rejected_connections;
 use crate::config::duration::Wait;
 use crate::exit::{self, Failure};
@@ -70,6 +69,7 @@ impl Lock {
                     return Ok(None);
                 }
                 Ok(OnceStart::InProgress) => {
+                    job.warn_of_running_schedule(redlock, period).await;
                     let what = format!(
                         "job \"{key}\" is in progress{}",
                         describe_holder(redlock, key.as_bytes()).await
@@ -77,7 +77,12 @@ impl Lock {
                     return Err(Failure::new(exit::HELD, "held", what)
                         .next("that run may still fail: wait for it with --wait"));
                 }
-                Err(error) => Err(error),
+                Err(error) => {
+                    if let AcquireError::AttemptsExhausted { last: Some(run), .. } = &error {
+                        job.warn_of_other_schedule(run);
+                    }
+                    Err(error)
+                }
             }
         } else if let Some(permits) = args.permits {
             options.apply(redlock.semaphore(key, permits.into()).acquire()).await.map(Self::Permit)
@@ -166,10 +171,10 @@ struct Options<'a> {
 
 impl Options<'_> {
     fn apply<G>(&self, request: LockRequest<G>) -> LockRequest<G> {
-        let Args { fenced, shared, hold_at_least, reason, .. } = self.args;
+        let Args { fenced, shared, hold_at_least, .. } = self.args;
         let request =
             self.wait.of(request, self.began).keep_alive().hold_at_least(hold_at_least.unwrap_or_default());
         let request = if *fenced { request.fenced() } else { request };
-        if *shared { request } else { request.metadata(identity(reason.as_deref())) }
+        if *shared { request } else { request.metadata(self.args.identity()) }
     }
 }

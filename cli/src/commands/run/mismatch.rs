@@ -12,7 +12,7 @@ use super::period::{Calendar, Period, named_length};
 use super::schedule::{EARLY_START, Schedule};
 use super::zone::parse_zone;
 use crate::client::history::node_time;
-use crate::client::identity::identity;
+use crate::client::identity::schedule_in;
 use crate::client::period_id::{Form, PeriodId};
 use crate::output::format::{needs_escape, time};
 use crate::output::json::Event;
@@ -63,7 +63,7 @@ impl Job<'_> {
                 time(by)
             ));
         }
-        let this_runner = identity(self.args.reason.as_deref());
+        let this_runner = self.args.identity();
         let is_this_run = |run: &&JobRun| run.period == *id && this_runner.starts_with(&run.runner);
         let history = redlock.history(&self.args.key).await.unwrap_or_default();
         let previous = history.iter().filter(|run| !is_this_run(run)).find(|run| run.utc_offset.is_some());
@@ -96,6 +96,27 @@ impl Job<'_> {
                 "\"{id}\" is the same time as the recorded period \"{period}\", but IDs are compared as text, so the job runs \
                  for both: write --once {period}"
             ));
+        }
+    }
+
+    /// Warns if `run`, which keeps this one from starting, had another schedule. It is then probably another job.
+    pub fn warn_of_other_schedule(&self, run: &JobRun) {
+        let (Some(ours), Some(theirs)) = (&self.args.schedule, schedule_in(&run.runner)) else { return };
+        if ours.fingerprint() != theirs {
+            self.warn(&format!(
+                "two schedules share the name \"{}\", so this command is skipped for the other one's run of \"{}\" ({}). \
+                 Unless you have just changed the schedule, give each job its own name; to keep jobs from overlapping, nest \
+                 a second `redquorum run` with a common name",
+                self.args.key, run.period, run.runner
+            ));
+        }
+    }
+
+    /// Like [`Self::warn_of_other_schedule`], for the run that is in progress.
+    pub async fn warn_of_running_schedule(&self, redlock: &Redlock, period: &Period) {
+        let history = redlock.history(&self.args.key).await.unwrap_or_default();
+        if let Some(run) = history.iter().find(|run| run.period == period.id) {
+            self.warn_of_other_schedule(run);
         }
     }
 

@@ -4,20 +4,25 @@ use futures::future::join_all;
 use redquorum::Redlock;
 
 use super::job::Job;
-use crate::client::identity::identity;
 use crate::client::lock_view::{LockView, State};
+use crate::client::nodes::remaining_restart_delay;
 use crate::client::permits::{Permits, namesake_warning};
+use crate::output::format::time;
 use crate::output::json::Event;
 
 impl Job<'_> {
     /// Reports who holds the lock that this run is waiting for.
     pub async fn announce_wait(&self, redlock: &Redlock) {
+        let delay = match remaining_restart_delay(redlock) {
+            Some(left) if !redlock.has_quorum() => format!("; the restart delay ends within {}", time(left)),
+            _ => String::new(),
+        };
         if self.args.permits.is_some() {
             let Ok(permits) = Permits::fetch(redlock, &self.args.key).await else { return };
             let first = permits.held.first().map(|permit| &permit.lock);
             let state = first.map_or(State::Unknown, LockView::state).name();
             let holder = first.and_then(LockView::value).map(str::to_owned);
-            let text = format!("waiting for a permit of \"{}\": {}", self.args.key, permits.summary());
+            let text = format!("waiting for a permit of \"{}\": {}{delay}", self.args.key, permits.summary());
             return self.event(Event::Waiting { state, holder, waiting: permits.waiting() }, &text);
         }
         let views = join_all(self.args.keys().map(|key| LockView::fetch(redlock, key))).await;
@@ -31,13 +36,13 @@ impl Job<'_> {
         };
         let state = found.state().name();
         let holder = found.value().map(str::to_owned);
-        let text = match found.details().metadata == Some(identity(self.args.reason.as_deref())) {
+        let text = match found.details().metadata == Some(self.args.identity()) {
             true if self.period.is_some() => {
                 format!(
                     "job \"{key}\" has the lock, and is waiting for its start to be recorded: a node or replica is missing"
                 )
             }
-            _ => format!("waiting for lock \"{key}\": {}", found.summary()),
+            _ => format!("waiting for lock \"{key}\": {}{delay}", found.summary()),
         };
         self.event(Event::Waiting { state, holder, waiting: found.waiting() }, &text);
     }

@@ -83,7 +83,8 @@ pub struct Calendar {
 impl Period {
     /// The period of `--once`. The ID of a week or month gets the retention that `--every` gives it.
     pub fn named(id: &str, retention: Option<Duration>) -> Self {
-        let retention = retention.unwrap_or(default_retention(named_length(id).unwrap_or_default()));
+        let guess = if may_name_part_of_a_year(id) { YEAR } else { Duration::ZERO };
+        let retention = retention.unwrap_or(default_retention(named_length(id).unwrap_or(guess)));
         Self { id: id.to_owned(), retention, calendar: None }
     }
 
@@ -131,6 +132,14 @@ pub fn named_length(id: &str) -> Option<Duration> {
         Form::Month => Some(Every::Month.lengths()[1]),
         Form::Instant | Form::Day => None,
     }
+}
+
+/// Whether `id` has a year, followed by too few digits to name a day: `2027`, `2027-Q1` or `202701`. It could also be a
+/// serial number, but a record that stays too long costs only memory.
+fn may_name_part_of_a_year(id: &str) -> bool {
+    let numbers = id.split(|character: char| !character.is_ascii_digit());
+    let from_year = numbers.skip_while(|number| !(number.starts_with("20") && number.len() >= 4));
+    (4..=6).contains(&from_year.map(str::len).sum::<usize>())
 }
 
 /// The default retention for a job whose schedule is unknown, estimated from the gaps between its scheduled `times`.
@@ -262,11 +271,19 @@ mod tests {
     }
 
     #[test]
+    fn other_ids_with_a_year_but_no_day_get_a_retention_of_three_years() {
+        let days = |id| Period::named(id, None).retention.as_secs() / DAY;
+        for id in ["2027", "FY2027", "2027-Q1", "Q1-2027", "2027H2", "202701", "s3-202701", "2026-13"] {
+            assert_eq!(days(id), 3 * 366, "{id}");
+        }
+        for id in ["20270131", "20270131-2030", "2027-031", "4711", "20", "1798761600"] {
+            assert_eq!(days(id), 7, "{id}");
+        }
+    }
+
+    #[test]
     fn week_and_month_ids_get_a_retention_of_three_periods() {
         let days = |id| Period::named(id, None).retention.as_secs() / DAY;
-        assert_eq!(
-            ["2026-12", "bill-2026-12", "2026-W53", "2026-12-01", "2026-13", "x"].map(days),
-            [93, 93, 21, 7, 7, 7]
-        );
+        assert_eq!(["2026-12", "bill-2026-12", "2026-W53", "2026-12-01", "x"].map(days), [93, 93, 21, 7, 7]);
     }
 }

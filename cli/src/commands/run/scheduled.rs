@@ -45,6 +45,7 @@ impl Job<'_> {
         let text = format!("job \"{}\" is already done for \"{id}\"{details}", self.args.key);
         self.event(Event::AlreadyDone { period: id.clone(), run: run.as_ref().map(history::value) }, &text);
         if let Some(run) = &run {
+            self.warn_of_other_schedule(run);
             self.warn_of_old_success(period, run);
         }
         self.warn_of_other_reading(period);
