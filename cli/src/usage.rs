@@ -11,6 +11,8 @@ use crate::output::format::{escape_controls, may_be_secret};
 use crate::output::{Output, Verbosity, print_json_error, stderr};
 
 const NONBLOCK_HINT: &str = "-n is short for --nodes; for the -n of flock, use --nonblock";
+const REVOKE_HINT: &str =
+    "to end a lock by its name, use `redquorum revoke KEY`; `release` takes the file that `acquire` wrote";
 
 /// Parses the command line. If that prints help, the version or an error, returns the exit code instead.
 pub fn parse_args() -> Result<Cli, u8> {
@@ -159,9 +161,18 @@ fn hint(error: &clap::Error) -> Option<&'static str> {
         error.get(ContextKind::InvalidArg).is_some_and(|arg| arg.to_string().starts_with("--nodes"));
     if is_about_nodes && has_argument("-n") {
         Some(NONBLOCK_HINT)
+    } else if tries_to_unlock() {
+        Some(REVOKE_HINT)
     } else if has_argument("run") && !std::env::args_os().any(|arg| arg == "--") {
         Some("the command goes after two dashes: redquorum run KEY -- COMMAND")
     } else {
         None
     }
+}
+
+/// Whether the subcommand is `release`, or `unlock`, which does not exist.
+fn tries_to_unlock() -> bool {
+    let cli = Cli::command();
+    let subcommand = arguments().find(|arg| arg == "unlock" || cli.find_subcommand(arg).is_some());
+    matches!(subcommand.as_deref(), Some("unlock" | "release"))
 }

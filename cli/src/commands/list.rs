@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::exit::{self, Failure};
 use crate::output::Output;
-use crate::output::format::strip_errno;
+use crate::output::format::{escape_controls, shell_quote, strip_errno};
 use crate::output::json::{self, Event};
 use crate::output::style::Tone;
 use crate::output::table::{Table, cell, plain};
@@ -52,8 +52,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let listing = listing?;
     let nodes = redlock.nodes();
     // A pattern without wildcards may be the name of a semaphore.
-    let is_name = !args.pattern.contains(['*', '?']);
-    let permits = if is_name { Permits::fetch(&redlock, &args.pattern).await.ok() } else { None };
+    let permits =
+        if is_name(&args.pattern) { Permits::fetch(&redlock, &args.pattern).await.ok() } else { None };
     redlock.close(Duration::ZERO).await;
 
     let locks = listing.locks.into_iter().map(|lock| {
@@ -71,7 +71,7 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     if output.json {
         output.value(&json::List { locks: locks.into_iter().map(entry).collect(), truncated })?;
     } else if locks.is_empty() {
-        output.line("no locks are held")?;
+        output.line(escape_controls(&no_match(&args.pattern)))?;
     } else {
         output.show_records(&table(locks))?;
     }
@@ -87,6 +87,21 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         output.remark(&Event::Warning, None, "more locks match: narrow the pattern, or raise --limit");
     }
     Ok(exit::OK)
+}
+
+fn is_name(pattern: &str) -> bool {
+    !pattern.contains(['*', '?'])
+}
+
+fn no_match(pattern: &str) -> String {
+    if pattern == "*" {
+        return "no locks are held".to_owned();
+    }
+    let mut text = format!("no held lock matches \"{pattern}\"");
+    if is_name(pattern) {
+        text += &format!("; for names that begin with it, use {}", shell_quote(&format!("{pattern}*")));
+    }
+    text
 }
 
 fn table(locks: Vec<(String, LockView)>) -> Table {

@@ -18,7 +18,7 @@ use crate::output::Output;
 
 /// Releases a lock taken with `acquire`, and removes its file.
 ///
-/// A revoked lock is freed too, and the exit code is then 76.
+/// A revoked lock is freed too, and the exit code is then 76. To end a lock without its file, use `revoke`.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "\
 Exit codes: 0 released   69 no quorum confirmed it: try again   76 the lock was lost before: the work was not under it to its end")]

@@ -40,6 +40,9 @@ pub struct ConfigFile {
 impl ConfigFile {
     /// Reads the named file, or else the first of the [`candidates`] that exists.
     pub fn find(named: Option<PathBuf>) -> Result<Option<Self>, Failure> {
+        if named.is_none() {
+            check_home()?;
+        }
         let path = named.or_else(|| candidates().into_iter().find(|path| exists(path)));
         path.map(|path| Ok(Self { entries: read(&path)?, path })).transpose()
     }
@@ -48,11 +51,34 @@ impl ConfigFile {
 /// The default locations: the user's, then the system's. The current directory is excluded, because a stray
 /// file there could redirect locks to other nodes.
 pub fn candidates() -> Vec<PathBuf> {
-    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let user = set("XDG_CONFIG_HOME").or_else(|| set("HOME").map(|home| home.join(".config")));
-    let mut paths: Vec<_> = user.map(|dir| dir.join("redquorum/config.toml")).into_iter().collect();
+    let mut paths: Vec<_> = user_file().map(|(_, path)| path).into_iter().collect();
     paths.push("/etc/redquorum.toml".into());
     paths
+}
+
+/// The environment variable that locates the user's file, and that file's path.
+fn user_file() -> Option<(&'static str, PathBuf)> {
+    let places = [("XDG_CONFIG_HOME", "redquorum/config.toml"), ("HOME", ".config/redquorum/config.toml")];
+    places.into_iter().find_map(|(variable, file)| {
+        let directory = std::env::var_os(variable).filter(|value| !value.is_empty())?;
+        Some((variable, Path::new(&directory).join(file)))
+    })
+}
+
+/// Fails if this user may not see whether the user's file exists, as when a service has kept root's `HOME`.
+fn check_home() -> Result<(), Failure> {
+    let Some((variable, path)) = user_file() else { return Ok(()) };
+    if std::fs::symlink_metadata(&path)
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+    {
+        let what = format!(
+            "cannot tell whether {} exists: {variable} leads to a directory that this user may not enter",
+            path.display()
+        );
+        let next = format!("set {variable} to this user's own directory, or name the file with --config");
+        return Err(Failure::config(what).next(next));
+    }
+    Ok(())
 }
 
 /// Whether anything exists at `path`. An unreadable file counts, because falling back to the next candidate

@@ -3,6 +3,7 @@
 //! The restart delay is on. The harness's servers look as if they had been in service for a day, so they vote
 //! at once.
 
+mod advice;
 mod bench;
 mod config;
 mod defaults;

@@ -1,0 +1,87 @@
+//! Messages about common mistakes name the cause or the next step.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use harness::ServerSet;
+
+use crate::primitives::{call, holding, stop};
+use crate::support::*;
+
+#[test]
+fn an_empty_list_names_its_pattern() {
+    let cluster = ServerSet::start(1);
+    let holder = holding(&cluster, "invoice:1");
+
+    let shown = out(&call(&cluster, "list invoice", 0));
+    assert!(shown.contains("matches \"invoice\"") && shown.contains("'invoice*'"), "{shown}");
+    assert!(out(&call(&cluster, "list invoice*", 0)).contains("invoice:1"));
+    assert_eq!(out(&call(&cluster, "list order*", 0)), "no held lock matches \"order*\"\n");
+    stop(holder);
+}
+
+#[test]
+fn attempts_to_free_a_lock_by_its_name_point_to_revoke() {
+    let points_to_revoke = |line: &str| {
+        let output = run_to_end(cli_without_nodes(&line.split(' ').collect::<Vec<_>>()));
+        assert_eq!(code(&output), 64, "{output:?}");
+        err(&output).contains("redquorum revoke KEY")
+    };
+    for line in ["unlock job", "release job", "release run", "--json release job", "--prefix a unlock job"] {
+        assert!(points_to_revoke(line), "{line}");
+    }
+    for line in ["status release job", "run unlock"] {
+        assert!(!points_to_revoke(line), "{line}");
+    }
+}
+
+#[test]
+fn an_inaccessible_home_is_named_as_the_cause() {
+    let home = Scratch::new();
+    fs::set_permissions(home.dir(), Permissions::from_mode(0o000)).expect("set the mode");
+    let is_root = fs::read_dir(home.dir()).is_ok();
+    let outputs = ["HOME", "XDG_CONFIG_HOME"].map(|variable| {
+        let mut command = Command::new("env");
+        if is_root {
+            command.args(["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]);
+        }
+        // A relative path works even if that user may not enter the checkout.
+        wrap(&mut command, &cli_at("./redquorum", &["config"]));
+        command
+            .current_dir(std::path::Path::new(env!("CARGO_BIN_EXE_redquorum")).parent().expect("a folder"));
+        command.env_remove("XDG_CONFIG_HOME").env(variable, home.dir());
+        (variable, run_to_end(command))
+    });
+    fs::set_permissions(home.dir(), Permissions::from_mode(0o700)).expect("set the mode");
+
+    for (variable, output) in outputs {
+        assert!(code(&output) == 78 && err(&output).contains(&format!("set {variable} to")), "{output:?}");
+    }
+}
+
+#[test]
+fn a_run_on_new_nodes_says_when_the_restart_delay_ends() {
+    let cluster = ServerSet::just_started(3);
+    let pattern = regex::Regex::new("delay ends within [0-9.]+ s").expect("a pattern");
+    for kind in ["--fenced", "--permits=2"] {
+        let mut running = spawn(cli(&cluster, &["run", "--ttl", "50s", kind, "job", "--", "true"]));
+        running.wait_for_stderr("waiting for");
+        let message = err(&stop(running));
+        assert!(pattern.is_match(&message), "{message}");
+    }
+}
+
+#[test]
+fn quartz_days_in_a_schedule_are_refused_with_an_alternative() {
+    let is_advised = |schedule: &str| {
+        let output = run_to_end(cli_without_nodes(&["run", "--schedule", schedule, "job", "--", "true"]));
+        assert_eq!(code(&output), 64, "{output:?}");
+        err(&output).contains("--every month")
+    };
+    for schedule in ["0 0 L * *", "0 0 15,l * *", "0 0 L-2 * *", "0 0 15W * *", "0 0 * * 5L", "0 0 * * fri#2"]
+    {
+        assert!(is_advised(schedule), "{schedule}");
+    }
+    assert!(!is_advised("0 0 32 JUL WED") && !is_advised("0 0 * * WED-9"));
+}
