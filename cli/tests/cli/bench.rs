@@ -52,7 +52,8 @@ fn bench_measures_every_phase_and_leaves_no_keys() {
     assert!(number(&slowed["nodes"][node]["p50_ms"]) >= 30.0, "{value:#}");
     assert_eq!(slowed["quorum"]["count"], 40, "{value:#}");
     let contended = &value["contended"];
-    assert_eq!((&contended["shares"], &contended["failed"]), (&serde_json::json!([20, 20]), &0.into()));
+    assert_eq!(number(&contended["shares"][0]) + number(&contended["shares"][1]), 40.0);
+    assert!(contended["failed"] == 0 && number(&contended["fairness"]) > 0.9, "{contended:#}");
     assert!(number(&contended["hand_over"]["p50_ms"]) > 0.0);
 
     let drawn = std::fs::read_to_string(&page).expect("the page");
@@ -68,6 +69,23 @@ fn bench_measures_every_phase_and_leaves_no_keys() {
     assert!(out(&shown).contains("hand-over") && out(&shown).contains(" slowed by 50 ms"), "{shown:?}");
     assert!(out(&shown).lines().all(|line| line.chars().count() <= 80), "{}", out(&shown));
     assert!(out(&shown).starts_with("An acquire takes "), "the answer comes first: {}", out(&shown));
+}
+
+/// Without a queue, one contender takes the lock again and again while the others pause.
+#[test]
+fn bench_shows_that_waiters_without_a_queue_are_overtaken() {
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
+    cluster.command(&["ACL", "SETUSER", "default", "-@sortedset"]);
+    std::fs::write(scratch.path("c"), "retry-delay = [\"5s\", \"5s\"]").expect("write a file");
+    let mut command = cli(&cluster, &words("--json --config c bench --count 40 --html h"));
+    command.current_dir(scratch.dir());
+
+    let value: Value = serde_json::from_slice(&run_to_end(command).stdout).expect("JSON");
+
+    let contended = &value["contended"];
+    assert!(number(&contended["fairness"]) < 0.9, "{contended:#}");
+    assert!(number(&contended["max_overtakes"]) >= 10.0, "{contended:#}");
+    assert!(!scratch.read("h").contains("Waiters are served in turn"));
 }
 
 /// If every lock needs the slow node, that phase stops after a few seconds and reports how many locks it

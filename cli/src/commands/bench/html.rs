@@ -151,7 +151,10 @@ pub fn page(measured: &Measured) -> String {
         section(
             &mut body,
             "Acquisitions per contender",
-            "Waiters are served in turn.",
+            &format!(
+                "The shares are even if waiters are served in turn. A request was overtaken by at most {}.",
+                contended.max_overtakes
+            ),
             &both(|size| shares(&contended.shares, size)),
         );
     }

@@ -1,6 +1,8 @@
 //! Closed-loop measurements: a single client, with or without a slow node, and several contending clients.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
@@ -40,6 +42,8 @@ pub struct Contended {
     pub gaps: Series,
     /// The number of acquisitions by each contender.
     pub shares: Vec<u64>,
+    /// The most requests that began after one request, but were granted before it.
+    pub max_overtakes: usize,
     pub took: Duration,
     pub failed: u64,
 }
@@ -50,11 +54,11 @@ impl Contended {
         self.wait.len() as f64 / self.took.as_secs_f64().max(1e-9)
     }
 
-    /// Jain's fairness index: 1 if all contenders acquired equally often, 1/n if only one did.
+    /// Jain's fairness index: 1 if all contenders acquired equally often, 1/n if only one did, and 0 if none did.
     pub fn fairness(&self) -> f64 {
         let sum: f64 = self.shares.iter().map(|share| *share as f64).sum();
         let squares: f64 = self.shares.iter().map(|share| (*share as f64).powi(2)).sum();
-        if squares == 0.0 { 1.0 } else { sum * sum / (self.shares.len() as f64 * squares) }
+        if squares == 0.0 { 0.0 } else { sum * sum / (self.shares.len() as f64 * squares) }
     }
 }
 
@@ -187,15 +191,18 @@ pub async fn contended(
     }
     futures::future::join_all(clients.iter().map(until_connected_nodes_vote)).await;
     let began = Instant::now();
-    let rounds = (count / contenders).max(1);
+    // All draw from one total, which they can share evenly. With a quota for each, the shares would be even in any order.
+    let total = (count / contenders).max(1) * contenders;
+    let drawn = Arc::new(AtomicU32::new(0));
     let contending = clients.iter().map(|client| {
         let client = client.clone();
         let key = key.to_owned();
         let bar = bar.clone();
+        let drawn = drawn.clone();
         tokio::spawn(async move {
             let mut holds = Vec::new();
             let mut failed = 0;
-            for _ in 0..rounds {
+            while drawn.fetch_add(1, Ordering::Relaxed) < total {
                 let requested = began.elapsed();
                 match client.acquire(&key).await {
                     Ok(guard) => {
@@ -232,7 +239,32 @@ pub async fn contended(
         wait,
         gaps,
         shares: ended.iter().map(|(holds, _)| holds.len() as u64).collect(),
+        max_overtakes: max_overtakes(&all),
         took,
         failed: ended.iter().map(|(_, failed)| failed).sum(),
     })
+}
+
+/// See [`Contended::max_overtakes`]. `holds` must be in the order of their grants.
+fn max_overtakes(holds: &[Hold]) -> usize {
+    let overtakes = holds.iter().enumerate().map(|(index, hold)| {
+        let during_its_wait = holds[..index].iter().rev().take_while(|other| other.held > hold.requested);
+        during_its_wait.filter(|other| other.requested > hold.requested).count()
+    });
+    overtakes.max().unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_later_requests_that_are_granted_sooner_overtake() {
+        let hold = |times: [u64; 2]| {
+            let [requested, held] = times.map(Duration::from_millis);
+            Hold { requested, held, released: held }
+        };
+        assert_eq!(max_overtakes(&[[0, 10], [1, 20], [2, 30], [11, 40]].map(hold)), 0);
+        assert_eq!(max_overtakes(&[[0, 10], [11, 20], [21, 30], [1, 40]].map(hold)), 2);
+    }
 }

@@ -249,7 +249,11 @@ fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
     let contended = &measured.contended;
     part(&format!("{} contenders", measured.contenders), &[&contended.wait, &contended.gaps], "hand-over")?;
     output.line(format!("{:.0} locks a second, each held {}", contended.rate(), time(measure::HOLD)))?;
-    output.line(format!("fairness {:.3} (1 is even)", contended.fairness()))?;
+    output.line(format!(
+        "fairness {:.3} (1 is even); a request was overtaken by at most {}",
+        contended.fairness(),
+        contended.max_overtakes
+    ))?;
     shortfalls(measured).iter().try_for_each(|text| show_wrapped(output, Tone::Bad, text))?;
     if measured.slowed.is_none() {
         output.line("No node was slowed down: that takes two nodes, one of them at redis://")?;
@@ -298,6 +302,7 @@ pub fn value(measured: &Measured) -> json::Bench {
             per_second: (contended.rate() * 10.0).round() / 10.0,
             fairness: (contended.fairness() * 1e4).round() / 1e4,
             shares: contended.shares.clone(),
+            max_overtakes: contended.max_overtakes,
             wait: contended.wait.value(),
             hand_over: contended.gaps.value(),
             failed: contended.failed,

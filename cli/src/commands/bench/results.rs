@@ -67,5 +67,11 @@ pub fn shortfalls(measured: &Measured) -> Vec<String> {
             notes.push(format!("{part}: {} acquires failed, the last: {why}", uncontended.failed));
         }
     }
+    if measured.contended.failed > 0 {
+        notes.push(format!(
+            "{} contenders: {} acquires failed",
+            measured.contenders, measured.contended.failed
+        ));
+    }
     notes
 }

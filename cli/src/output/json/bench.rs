@@ -40,8 +40,12 @@ pub struct Uncontended {
 pub struct Contended {
     pub contenders: u32,
     pub per_second: f64,
+    /// Jain's index of `shares`: 1 if they are even, 1/n if one of n contenders got every lock.
     pub fairness: f64,
+    /// How many locks each contender got.
     pub shares: Vec<u64>,
+    /// The most requests that began after one request, but were granted before it.
+    pub max_overtakes: usize,
     pub wait: Series,
     pub hand_over: Series,
     pub failed: u64,
