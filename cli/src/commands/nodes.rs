@@ -53,18 +53,16 @@ A primary with replicas is one node, which survives a failover with these addres
 An example file:
   nodes = [\"redis://a\", \"redis://:password@b\", \"redis://c\"]
   prefix = \"app:\"
-  ttl = \"10s\"
-  wait = \"30s\"
-  restart-delay = \"10s\"      # or: no-restart-delay = true
-  next-nodes = [\"redis://d\", …]   # only while the nodes are being changed
-  connect-timeout = \"1s\"
-  reply-timeout = \"200ms\"
-  retry-delay = [\"20ms\", \"250ms\"]   # pauses of waiters that have no queue
-  tls-roots = \"/etc/ssl/our-roots.pem\"
-  tls-cert = \"/etc/ssl/client.pem\"
-  tls-key = \"/etc/ssl/client.key\"
-  password-file = \"/run/secrets/redis\"
-  probe-interval = \"5s\"
+
+Add other keys only where you need them:
+  ttl, password-file, tls-roots, tls-cert, tls-key, probe-interval
+      Like the flags of the same names.
+  wait, restart-delay, no-restart-delay, connect-timeout, reply-timeout
+      Likewise. Each replaces a default that adapts to the TTL or the network.
+  next-nodes
+      The new list, while the nodes are being changed.
+  retry-delay
+      The range of pauses for waiters without a queue: [\"20ms\", \"250ms\"].
 
 Each key also has an environment variable, such as REDQUORUM_TTL. A flag overrides the variable, which overrides the file.
 

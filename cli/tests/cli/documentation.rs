@@ -66,7 +66,7 @@ fn assert_alike(printed: &str, page: &str) {
     assert_eq!(alike(printed), alike(page), "printed:\n{printed}\nthe page:\n{page}");
 }
 
-/// Five nodes, and a home whose configuration names them.
+/// Nodes, and a home whose configuration names them.
 struct Home {
     cluster: ServerSet,
     scratch: Scratch,
@@ -140,7 +140,7 @@ fn run_output_matches_the_manual() {
 
 #[test]
 fn status_output_matches_the_manual() {
-    let home = Home::new();
+    let home = Home::with(ServerSet::start(3));
     let holder = home.held();
     let waiter = spawn(cli(&home.cluster, &["run", "nightly-report", "--", "true"]));
     let line = "{nightly-report}:redquorum:line";
@@ -153,20 +153,18 @@ fn status_output_matches_the_manual() {
 
 #[test]
 fn output_of_the_nodes_subcommand_matches_the_manual() {
-    let home = Home::with(ServerSet::just_started(5));
+    let home = Home::with(ServerSet::just_started(3));
     let (calls, printed) = console("redquorum nodes");
     assert_alike(&out(&home.shell(&calls)), &printed);
 }
 
 #[test]
 fn doctor_output_matches_the_manual() {
-    let home = Home::with(ServerSet::start_with(5, |_| {
+    let home = Home::with(ServerSet::start_with(3, |_| {
         Server::builder().config_file().aof().args(["--aof-load-truncated", "no"])
     }));
-    for (node, name, value) in
-        [(1, "maxmemory", "1gb"), (1, "maxmemory-policy", "allkeys-lru"), (2, "appendfsync", "everysec")]
-    {
-        home.cluster[node].command(&["CONFIG", "SET", name, value]);
+    for (name, value) in [("maxmemory", "1gb"), ("maxmemory-policy", "allkeys-lru")] {
+        home.cluster[1].command(&["CONFIG", "SET", name, value]);
     }
     let (calls, printed) = console("redquorum doctor");
     let shown = out(&home.shell(&calls));
@@ -187,12 +185,12 @@ fn bench_output_matches_the_manual() {
     let output = home.shell(&call);
     let shown = out(&output);
     assert_eq!(code(&output), 0, "{shown}");
-    // Later lines appear only with an HTML report, or if the machine was too busy to measure everything.
-    let end = shown.lines().position(|line| line.starts_with("fairness")).expect("the last figure");
-    let figures: String = shown.lines().take(end + 1).map(|line| format!("{line}\n")).collect();
-    // On a busy machine a node may connect too late to have any sample, and then has no maximum either.
-    let no_maximum = Regex::new("(?m)^(n[0-9] .*) -$").expect("a pattern");
-    assert_alike(&no_maximum.replace_all(&figures, "$1 TIME"), &printed);
+    for excerpt in printed.split("…\n") {
+        assert!(
+            alike(&format!("\n{shown}")).contains(&alike(&format!("\n{excerpt}"))),
+            "{excerpt}is not in:\n{shown}"
+        );
+    }
     assert!(home.scratch.read("bench.html").starts_with("<!doctype html>"));
 }
 
@@ -236,17 +234,25 @@ fn documented_commands_install_the_help_files() {
     assert!(home.scratch.read(".local/share/man/man1/redquorum-run.1").starts_with(".ie"));
 }
 
+/// Any further key would replace a default that adapts to the network or the TTL.
 #[test]
-fn the_documented_config_file_is_accepted() {
+fn the_sample_config_files_set_only_nodes_and_prefix() {
     let home = Home::new();
-    let file = block(PAGE, "toml\n", "nodes =");
-    home.write("page.toml", file);
-    let given = format!("nodes = [\"{}\"]", home.cluster.urls().join("\", \""));
-    let nodes = Regex::new("(?m)^nodes = .*$").expect("a pattern").replace(file, given.as_str()).into_owned();
-    home.write("mine.toml", &nodes);
-    let output = home.shell("redquorum --config mine.toml --no-restart-delay status job");
-    assert_eq!(code(&output), 0, "{}", out(&output));
-    assert!(out(&output).contains("\"job\""), "{}", out(&output));
+    let help = out(&home.shell("redquorum help nodes"));
+    let in_help =
+        help.split("\n\n").find_map(|part| part.strip_prefix("An example file:\n")).expect("a sample");
+    for sample in [block(PAGE, "toml\n", "nodes ="), in_help] {
+        let keys: Vec<_> = sample.lines().filter_map(|line| line.split_whitespace().next()).collect();
+        assert_eq!(keys, ["nodes", "prefix"]);
+
+        let nodes = format!("nodes = [\"{}\"]", home.cluster.urls().join("\", \""));
+        home.write(
+            "mine.toml",
+            &Regex::new("nodes = .*").expect("a pattern").replace(sample, nodes.as_str()),
+        );
+        let output = home.shell("redquorum --config mine.toml --no-restart-delay run --ttl 30s job -- true");
+        assert_eq!(code(&output), 0, "{}", out(&output));
+    }
 }
 
 #[test]
@@ -276,6 +282,38 @@ fn the_documented_cron_line_is_silent_on_a_standby() {
     let call = block(JOBS, "crontab\n", "redquorum").replace("30 20 * * * /usr/local/bin/", "");
     assert_eq!(out(&home.shell(&call)), "report\n");
     assert_eq!(out(&home.shell(&call)), "");
+}
+
+/// Both jobs start at midnight on two hosts.
+#[test]
+fn the_documented_jobs_on_one_resource_each_run_once_and_never_together() {
+    let Some(faketime) = harness::faketime() else { return harness::skip("needs libfaketime") };
+    let home = Home::with(durable_node());
+    home.write("backup.sh", "#!/bin/sh\nmkdir busy && sleep 0.5 && rmdir busy && echo $1 >> ran\n");
+    let jobs = block(JOBS, "sh\n", "repository").replace("\\\n", "");
+    let starts: String = jobs.lines().map(|job| format!("{job} &\n{job} &\n")).collect();
+    let mut shell = home.calls(&format!("chmod +x backup.sh\n{starts}wait"));
+    let clock = home.scratch.path("clock");
+    harness::set_clock(&clock, -(jiff::Timestamp::now().as_second() % 86_400) as f64);
+    harness::with_clock_in(&mut shell, &faketime, &clock).env("TZ", "UTC");
+
+    let shown = out(&run_to_end(shell));
+
+    assert!(!shown.contains("busy") && !shown.contains("its own name"), "{shown}");
+    assert_eq!(out(&home.shell("sort ran")), "full\nincremental\n", "{shown}");
+}
+
+#[test]
+fn the_documented_remote_job_is_not_started_again_after_max_hold() {
+    let home = Home::with(durable_node());
+    home.write("psql", "#!/bin/sh\necho statement >> sent\nexec sleep 60\n");
+    let call = block(JOBS, "sh\n", "psql").replace("30m", "2s");
+    let script = format!("chmod +x psql; export PATH=$PWD:$PATH TZ=NOON$(($(date -u +%k) - 12))\n{call}");
+
+    let [first, second] = [(); 2].map(|()| home.shell(&script));
+
+    assert!(code(&first) == 124 && out(&first).contains("remote work"), "{first:?}");
+    assert_eq!((code(&second), home.scratch.read("sent").as_str()), (79, "statement\n"));
 }
 
 #[test]
