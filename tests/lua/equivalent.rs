@@ -11,7 +11,7 @@ pub struct Equivalent {
     pub why: &'static str,
 }
 
-pub const EQUIVALENT: [Equivalent; 13] = [
+pub const EQUIVALENT: [Equivalent; 10] = [
     Equivalent {
         from: "left >= tonumber(ttl)",
         to: &["left > tonumber(ttl)"],
@@ -35,19 +35,9 @@ pub const EQUIVALENT: [Equivalent; 13] = [
         why: "less than a millisecond is added to the TTL, which rounds to zero",
     },
     Equivalent {
-        from: "if not member then break end",
+        from: "if not first[1] then break end",
         to: &[""],
-        why: "the next line fails without a member, which ends the hand-over as well",
-    },
-    Equivalent {
-        from: "local receivers = 1",
-        to: &["local receivers = 2", "local receivers = 1000"],
-        why: "any positive number means that the client is notified",
-    },
-    Equivalent {
-        from: "queue, 0, 0, 'WITHSCORES'",
-        to: &["queue, 0, 1, 'WITHSCORES'", "queue, 0, -1, 'WITHSCORES'"],
-        why: "only the first of the list is read",
+        why: "the next line fails without an entry, which ends the hand-over as well",
     },
     Equivalent {
         from: "before - 1)[1]",
@@ -55,14 +45,9 @@ pub const EQUIVALENT: [Equivalent; 13] = [
         why: "only the first entry of the range is read",
     },
     Equivalent {
-        from: "[1], 1, 32) or ''",
-        to: &["[1], 1, 32) or 'x'"],
+        from: "[1]) or ''",
+        to: &["[1]) or 'x'"],
         why: "any text that is not an owner means that nobody is ahead",
-    },
-    Equivalent {
-        from: " and not refused",
-        to: &[""],
-        why: "a refused wake-up is retried without effect, up to the limit of skipped entries",
     },
     Equivalent {
         from: "return check_owner(KEYS[1], ARGV[1])",

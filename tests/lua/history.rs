@@ -737,6 +737,7 @@ impl Drawing {
             Operation::Claim { .. } if free => 5,
             Operation::Release { asks, .. } if ours => 2 + u64::from(*asks),
             Operation::HandOver { .. } if ours && !waiting => 3,
+            Operation::HandOver { .. } if free && !waiting => 5,
             // A key of another type is read once more as well.
             Operation::Queue { rename_from: None, .. } if !free => 14,
             _ => FAR_TOO_MANY,

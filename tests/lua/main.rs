@@ -104,7 +104,7 @@ fn scripts_match_the_in_memory_store() {
 /// Changes that no test noticed in the past. They are always tried.
 const KNOWN: [(&str, &str); 1] = [
     // With this change, a client that hangs was never skipped.
-    ("hand_over.lua", "if poll and now - tonumber(string.sub(poll, 2, 14)) <= 3000000 then"),
+    ("polls.lua", "return poll, age and age <= 3000000 and age"),
 ];
 
 /// Tries one in a hundred of the changes of [`every_script_mutant_is_caught`].

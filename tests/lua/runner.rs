@@ -231,8 +231,11 @@ fn check_replies(expected: &[(Operation, Answer)], result: Value) -> Result<(), 
 fn malformed(operation: &Operation, answer: &Value) -> Option<&'static str> {
     let Value::Array(parts) = answer else { return None };
     let queue = matches!(operation, Operation::Queue { .. });
+    let is_flag = |value: &Value| matches!(value, Value::Int(0 | 1));
     match parts.as_slice() {
-        [_, _, entered, ..] if queue && !matches!(entered, Value::Int(0 | 1)) => Some("neither 0 nor 1"),
+        [_, _, entered, _, _, unfinished, ..] if queue && !(is_flag(entered) && is_flag(unfinished)) => {
+            Some("neither 0 nor 1")
+        }
         [.., Value::Int(..-1)] => Some("a life below -1"),
         [.., Value::BulkString(value), Value::Int(_)] if value.len() > 64 => Some("a long value"),
         _ => None,

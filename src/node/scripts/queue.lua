@@ -11,53 +11,69 @@
 -- - 8: wake-up channel prefix
 -- - 9: maximum dead entries to skip
 -- - 10: present if the waiter yields: it queues instead of taking over the reservation
--- Returns 1 if the key is reserved for the owner, or 2 if the queue is full. Otherwise returns:
--- - 1: the number of entries ahead
--- - 2: the entry's score
--- - 3: 1 if the entry is new
--- - 4: this node's time in ms
--- - 5: the owner of the entry directly ahead, or ''
--- - 6, 7: the holder and its remaining ms. If the key is free, both are absent, or field 6 is 1 to
---   say that more dead entries may be ahead and the client must poll again.
-local key, queue, polls = KEYS[1], KEYS[2], KEYS[3]
-local owner, client, earlier, hand_over = ARGV[1], ARGV[2], ARGV[4], ARGV[6]
-local member, yields = owner .. client, ARGV[10]
-local time = redis.call('TIME')
-local now = time[1] * 1000 + math.floor(time[2] / 1000)
-
-local held, failed = read_holder(key)
-if failed then return failed end
-
-if held == false then forget_last(polls) end
--- Each poll renews QUEUE_TTL (60 s). Run EXPIRE before creating anything, so that a user without
--- this permission leaves no key without a TTL.
-local polls_existed = redis.call('EXPIRE', polls, 60)
--- A waiter that yields dates its poll ahead, and turn.lua leaves the key free until then.
-local poll_prefix = (ARGV[3] == '1' and 'p' or 'w') .. string.format('%.0f', yields and now + hand_over or now)
+-- Returns 1 if the key is reserved for the owner, 2 if the queue is full, or position().
 
 -- Records the reservation and dequeues the owner. Also dequeues the previous owner, which may have
 -- claimed the key while still queued.
-local function record_reservation()
-    local removed = redis.call('ZREM', queue, member, earlier .. client)
-    redis.call('HSET', polls, '@', member)
-    redis.call('EXPIRE', polls, 60)
-    local last_poll = redis.call('HGET', polls, client)
-    if last_poll then leave(polls, client, poll_prefix .. string.sub(last_poll, 15), removed) end
+local function record_reservation(request)
+    local removed = redis.call('ZREM', request.queue, request.entry, request.earlier .. request.client)
+    redis.call('HSET', request.polls, '@', request.entry)
+    redis.call('EXPIRE', request.polls, '60')
+    write_poll(request.polls, read_poll(request.polls, request.client), -removed, request.mode, request.at)
     return 1
 end
-if earlier ~= '' and held == earlier then
-    if not yields then
-        redis.call('SET', key, owner, 'PX', hand_over)
-        return record_reservation()
+
+local key, queue, polls = KEYS[1], KEYS[2], KEYS[3]
+local request = read_request(queue, polls, ARGV)
+-- A waiter that yields dates its poll ahead, and the key stays free until then.
+if request.yields then request.at = string.format('%.0f', request.now + request.ttl) end
+local held, failed = read_holder(key)
+if failed then return failed end
+if not held then forget_last(polls) end
+-- Each poll renews QUEUE_TTL (60 s). Run EXPIRE before creating anything, so that a user without
+-- this permission leaves no key without a TTL.
+local polls_have_ttl = redis.call('EXPIRE', polls, '60') ~= 0
+
+if request.earlier ~= '' and held == request.earlier then
+    if not request.yields then
+        redis.call('SET', key, request.owner, 'PX', request.ttl)
+        return record_reservation(request)
     end
     redis.call('DEL', key)
-    -- This may delete the hash, so enter.lua must set its TTL again.
+    -- This may delete the hash, and its TTL with it.
     redis.call('HDEL', polls, '@')
-    held, polls_existed = false, 0
-end
-if held == owner then
-    -- A failed extension is harmless, because no client relies on a reservation before claiming the
-    -- key.
-    if extend_ttl(key, hand_over) ~= 0 then return record_reservation() end
+    held, polls_have_ttl = false, false
+elseif held == request.owner then
+    -- A failed extension is harmless: no client relies on a reservation before claiming the key.
+    if extend_ttl(key, request.ttl) ~= 0 then return record_reservation(request) end
     held = false
 end
+local score, entered = enter(request, polls_have_ttl)
+if not score then return 2 end
+
+-- Reserve a free key for the first live waiter, even if that is not the caller. An abandoned entry
+-- never polls, and would otherwise block the queue; once woken, its client passes the key on.
+local budget = not held and tonumber(request.max_skipped)
+while budget and budget > 0 do
+    local first = redis.call('ZRANGE', queue, '0', '0', 'WITHSCORES')
+    local owner, client = split_entry(first[1])
+    if first[1] == request.entry and not request.yields then
+        redis.call('SET', key, owner, 'PX', request.ttl)
+        return record_reservation(request)
+    end
+    local poll, age = read_poll(polls, client, request.now)
+    -- The first waiter yields. A poll that is dated further ahead means that the clock was set back.
+    if age and age < 0 and age >= -request.ttl then break end
+    redis.call('ZREM', queue, first[1])
+    local outcome = age and reserve(KEYS, first, owner, poll, request.ttl, request.channels)
+    if outcome == 'served' then held = owner end
+    if held or outcome == 'blocked' then break end
+    suspend(polls, poll, 1)
+    budget = budget - 1
+end
+if not held then redis.pcall('DEL', key) end
+
+local before = redis.call('ZRANK', queue, request.entry)
+local ahead = before > 0 and split_entry(redis.call('ZRANGE', queue, before - 1, before - 1)[1]) or ''
+local left = held and redis.pcall('PTTL', key)
+return position(before, score, entered, request.now, ahead, budget == 0, held or nil, left)

@@ -413,7 +413,7 @@ fn a_queue_that_expires_during_a_script_is_rejoined() {
 
         let what = format!("under {nature:?}: {answer:?}");
         let Ok(Value::Array(place)) = &answer else { panic!("{what}") };
-        assert!(matches!(place[..], [Value::Int(0), Value::BulkString(_), Value::Int(0 | 1), ..]), "{what}");
+        assert!(matches!(place[..], [Value::Int(0), Value::Int(_), Value::Int(0 | 1), ..]), "{what}");
         assert!(matches!(server.command(&["ZRANK", line, &member]), Value::Int(0)), "{what}");
         for key in [line, lives] {
             assert!(server.pttl(key) > Some(ms(50_000)), "{what}: {key} {:?}", server.pttl(key));

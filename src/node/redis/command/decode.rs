@@ -71,24 +71,22 @@ fn decode_poll(semaphore: Option<&Semaphore>, value: &Value) -> Option<Reply> {
         (Value::Array(parts), _) => parts.as_slice(),
         _ => return None,
     };
-    let parse_score = |text: &[u8]| std::str::from_utf8(text).ok()?.parse().ok();
     let offered = |slot: i64, score: Option<u64>| {
         let slot = u8::try_from(slot).ok()?;
         semaphore?.slots().contains(&slot).then_some(Reply::Offered { slot, score })
     };
     match parts {
         [Int(slot)] => offered(*slot, None),
-        [Int(slot), BulkString(score)] => offered(*slot, Some(parse_score(score)?)),
-        [Int(before), BulkString(score), Int(entered), Int(time), BulkString(ahead), rest @ ..] => {
-            let unfinished = matches!(rest, [Int(1)]);
+        [Int(slot), Int(score)] => offered(*slot, Some(u64::try_from(*score).ok()?)),
+        [Int(before), Int(score), Int(entered), Int(time), BulkString(ahead), Int(unfinished), rest @ ..] => {
             Some(Reply::Queued(Position {
                 before: u32::try_from(*before).ok()?,
                 ahead: Owner::from_hex(ahead),
-                score: parse_score(score)?,
+                score: u64::try_from(*score).ok()?,
                 entered: *entered == 1,
                 time: u64::try_from(*time).ok()?,
-                holder: if unfinished { None } else { holder(rest)? },
-                unfinished,
+                holder: holder(rest)?,
+                unfinished: *unfinished == 1,
             }))
         }
         _ => None,

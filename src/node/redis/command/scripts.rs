@@ -23,36 +23,32 @@ pub(super) static RAISE: LazyLock<Source> =
 pub(super) static EXTEND: LazyLock<Source> =
     script!("read_holder", "check_owner", "counter", "raise_counter", "extend_ttl", "extend");
 pub(super) static RELEASE: LazyLock<Source> = script!("release", "read_holder", "check_owner", "refused");
-pub(super) static HAND_OVER: LazyLock<Source> = script!("nobody_waits", "read_holder", "leave", "hand_over");
+pub(super) static HAND_OVER: LazyLock<Source> =
+    script!("nobody_waits", "read_holder", "polls", "reserve", "hand_over");
 pub(super) static QUEUE: LazyLock<Source> =
-    script!("read_holder", "extend_ttl", "leave", "queue", "enter", "turn");
+    script!("read_holder", "extend_ttl", "polls", "reserve", "enter", "queue");
 pub(super) static INSPECT: LazyLock<Source> = script!("read_holder", "inspect");
 pub(super) static RELEASE_MANY: LazyLock<Source> = script!("read_holder", "check_owner", "batch/release");
 pub(super) static EXTEND_MANY: LazyLock<Source> =
     script!("read_holder", "check_owner", "extend_ttl", "batch/extend");
 pub(super) static COUNT_MANY: LazyLock<Source> = script!("batch/count");
 pub(super) static READER: LazyLock<Source> = script!("read_holder", "extend_ttl", "primitives/reader");
-pub(super) static SLOT_QUEUE: LazyLock<Source> = script!(
-    "read_holder",
-    "leave",
-    "primitives/offer",
-    "primitives/slot_queue",
-    "enter",
-    "primitives/slot_turn"
-);
+pub(super) static SLOT_QUEUE: LazyLock<Source> =
+    script!("read_holder", "polls", "primitives/offer", "enter", "primitives/slot_queue");
 pub(super) static SLOT_HAND_OVER: LazyLock<Source> = script!(
     "read_holder",
-    "leave",
+    "polls",
     "primitives/offer",
     "primitives/slot_hand_over",
     "nobody_waits",
+    "reserve",
     "hand_over"
 );
 pub(super) static GATE_HAND_OVER: LazyLock<Source> =
-    script!("read_holder", "leave", "primitives/wake_readers", "nobody_waits", "hand_over");
+    script!("nobody_waits", "read_holder", "polls", "primitives/wake_readers", "reserve", "hand_over");
 pub(super) static REVOKE: LazyLock<Source> = script!("read_holder", "primitives/revoke");
 pub(super) static RAISE_COUNT: LazyLock<Source> = script!("primitives/raise_count");
-pub(super) static LEAVE_QUEUE: LazyLock<Source> = script!("leave", "primitives/leave_queue");
+pub(super) static LEAVE_QUEUE: LazyLock<Source> = script!("polls", "primitives/leave_queue");
 pub(super) static DONATE_TURN: LazyLock<Source> = script!("primitives/donate_turn");
 pub(super) static PROBE: LazyLock<Source> = script!("primitives/probe");
 pub(super) static SCAN: LazyLock<Source> = script!("primitives/scan");

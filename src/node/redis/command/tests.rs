@@ -123,7 +123,7 @@ fn poll() -> Operation {
 fn poll_replies_decode_to_a_reservation_or_a_queue_position() {
     let [_, _, extend, _] = operations();
     let place = |rest: &[Value]| {
-        let score = Value::BulkString(b"17".to_vec());
+        let score = Value::Int(17);
         let place = [Value::Int(3), score, Value::Int(1), Value::Int(1_000), Value::BulkString(Vec::new())];
         decode(&poll(), Form::Digest, &Value::Array([&place, rest].concat()))
     };
@@ -133,7 +133,7 @@ fn poll_replies_decode_to_a_reservation_or_a_queue_position() {
         }
         reply => panic!("{reply:?}"),
     };
-    assert!(unfinished(place(&[Value::Int(1)])) && !unfinished(place(&[])));
+    assert!(unfinished(place(&[Value::Int(1)])) && !unfinished(place(&[Value::Int(0)])));
     assert_eq!(decode(&poll(), Form::Digest, &Value::Int(1)), Reply::Reserved);
     let inspect = Operation::Inspect { key: Key::new(*b"k") };
     for (operation, number) in [(poll(), 0), (inspect.clone(), 0), (inspect, 1)] {

@@ -3,58 +3,60 @@
 -- An offer is stored in the queue's hash under '@' .. slot number. Its value is the waiter's entry,
 -- then the offer's start and end in Unix ms.
 -- If the waiter's claim fails, the slot is probably held on the other nodes. The offer is then
--- reassigned to NOBODY, which blocks the slot for a few round trips or until the holder releases
--- it.
-local NOBODY = string.rep('0', 32)
+-- reassigned to a client ID of zeros, which blocks the slot for a few round trips or until its release.
+-- `request` has the fields queue, polls, now, ttl and channels, and a polling waiter's own entry.
 
--- Returns the entry to which this slot is offered, and the offer's end. An expired offer is
--- removed, and its client is marked as unresponsive.
+-- Returns the owner and client to which a slot is offered, and the offer's start and end.
+local function read_offer(polls, number)
+    local text, sub = redis.call('HGET', polls, '@' .. number), string.sub
+    if text then return sub(text, 1, 32), sub(text, 33, 64), sub(text, 65, 77), sub(text, 78) end
+end
+
+local function write_offer(request, number, entry, ttl)
+    redis.call('HSET', request.polls, '@' .. number, string.format('%s%.0f%.0f', entry, request.now, request.now + ttl))
+end
+
+-- Returns the owner and client of a slot's offer, and its remaining ms. An expired offer is removed,
+-- and its client is marked as unresponsive.
 local function offered(polls, number, now)
-    local offer = redis.call('HGET', polls, '@' .. number)
-    if not offer then return end
-    local ends = tonumber(string.sub(offer, 78))
-    if ends >= now then return string.sub(offer, 1, 64), ends end
+    local owner, client, _, ends = read_offer(polls, number)
+    if not owner then return end
+    if ends - now >= 0 then return owner, client, ends - now end
     redis.call('HDEL', polls, '@' .. number)
-    local client = string.sub(offer, 33, 64)
-    suspend(polls, client, redis.call('HGET', polls, client), 0)
+    suspend(polls, read_poll(polls, client), 0)
 end
 
 -- Removes the slot's offer if it was made to `owner`, and returns the offer's start time.
 local function withdraw(polls, number, owner)
-    local offer = redis.call('HGET', polls, '@' .. number)
-    if not offer or string.sub(offer, 1, 32) ~= owner then return end
+    local recipient, _, began = read_offer(polls, number)
+    if recipient ~= owner then return end
     redis.call('HDEL', polls, '@' .. number)
-    return tonumber(string.sub(offer, 65, 77))
+    return began
 end
 
 -- Offers a slot to the first live waiter that can use it; an owner's third byte is its highest slot
--- number. The offer lasts until `ends`. The entry `asking` is the caller's, and needs no wake-up.
--- `budget` is the number of dead entries that may be dropped. Returns the chosen entry, if any, and
--- the remaining budget.
-local function offer(queue, polls, slot, number, now, ends, channels, budget, asking)
-    local index = 0
+-- number. `budget` is the number of dead entries that may be dropped. Returns the chosen entry, if
+-- any, and the remaining budget.
+local function offer(request, slot, number, budget)
+    local queue, polls, index = request.queue, request.polls, 0
     while budget > 0 and index < 16 do
-        local member = redis.call('ZRANGE', queue, index, index)[1]
-        if not member then break end
-        if tonumber(string.sub(member, 5, 6), 16) < number then
+        local entry = redis.call('ZRANGE', queue, index, index)[1]
+        if not entry then break end
+        local owner, client = split_entry(entry)
+        if tonumber(string.sub(owner, 5, 6), 16) < tonumber(number) then
             index = index + 1
         else
-            local client, receivers = string.sub(member, 33), 0
-            local poll = redis.call('HGET', polls, client)
-            -- A client is live if it has polled within SILENT_AFTER (3000 ms).
-            if poll and now - tonumber(string.sub(poll, 2, 14)) <= 3000 then
-                local skips_wake_up = member == asking or string.sub(poll, 1, 1) == 'p'
-                receivers = skips_wake_up and 1 or redis.pcall('PUBLISH', channels .. client, string.sub(member, 1, 32) .. slot)
+            local poll, is_live = read_poll(polls, client, request.now)
+            local outcome = is_live and (entry == request.entry and 'served' or wake(request.channels, poll, owner, slot))
+            -- The waiter will find the slot at its next poll.
+            if outcome == 'blocked' then break end
+            redis.call('ZREM', queue, entry)
+            if outcome == 'served' then
+                write_offer(request, number, entry, request.ttl)
+                write_poll(polls, poll, -1)
+                return entry, budget
             end
-            -- This user may not publish. The waiter will find the slot at its next poll.
-            if type(receivers) == 'table' then break end
-            redis.call('ZREM', queue, member)
-            if receivers > 0 then
-                redis.call('HSET', polls, '@' .. number, string.format('%s%.0f%.0f', member, now, ends))
-                leave(polls, client, poll, 1)
-                return member, budget
-            end
-            suspend(polls, client, poll, 1)
+            suspend(polls, poll, 1)
             budget = budget - 1
         end
     end

@@ -4,7 +4,7 @@
 -- KEYS: those of hand_over.lua, then the semaphore's queue and its hash.
 -- ARGV: those of hand_over.lua, then the slot number.
 if redis.pcall('EXISTS', KEYS[5]) ~= 0 then
-    local slot, queue, polls, number = KEYS[1], KEYS[4], KEYS[5], tonumber(ARGV[6])
+    local slot, queue, polls, number = KEYS[1], KEYS[4], KEYS[5], ARGV[6]
     local owner, client = ARGV[1], ARGV[2]
     local removed = redis.pcall('ZREM', queue, owner .. client)
     if type(removed) == 'table' then
@@ -15,11 +15,9 @@ if redis.pcall('EXISTS', KEYS[5]) ~= 0 then
     end
     -- Use pcall, so that the release still works if the queue is forbidden or the server is full.
     local ok, released = pcall(function()
-        local poll = removed == 1 and redis.call('HGET', polls, client)
-        if poll then leave(polls, client, poll, 1) end
-        local time = redis.call('TIME')
-        local now = time[1] * 1000 + math.floor(time[2] / 1000)
-        local function pass_on(key, at) return offer(queue, polls, key, at, now, now + ARGV[3], ARGV[4], tonumber(ARGV[5])) end
+        if removed == 1 then write_poll(polls, read_poll(polls, client), -1) end
+        local request = { queue = queue, polls = polls, now = read_clock(), ttl = ARGV[3], channels = ARGV[4] }
+        local function pass_on(key, at) return offer(request, key, at, tonumber(ARGV[5])) end
         if not withdraw(polls, number, owner) and removed == 0 and string.sub(owner, 1, 4) == '5107' then
             -- A waiter that leaves may have an offer for another slot that it has not seen yet, so
             -- pass that offer on. The owners of a semaphore's waiters start with '5107'.
@@ -29,13 +27,12 @@ if redis.pcall('EXISTS', KEYS[5]) ~= 0 then
         end
         local held, failed = read_holder(slot)
         if failed or held and held ~= owner or redis.pcall('EXISTS', KEYS[2]) == 1 then return end
-        local next = offered(polls, number, now)
-        if next and string.sub(next, 33) == NOBODY then
+        local _, recipient = offered(polls, number, request.now)
+        if recipient and string.find(recipient, '^0+$') then
             redis.call('HDEL', polls, '@' .. number)
-            next = nil
+            recipient = nil
         end
-        next = next or pass_on(slot, number)
-        return next and held and redis.call('DEL', slot)
+        return (recipient or pass_on(slot, number)) and held and redis.call('DEL', slot)
     end)
     if ok and released then return 2 end
 end

@@ -3,23 +3,23 @@
 -- reservation, because the first one's blocks the next writer.
 pcall(function()
     local gate, queue, polls, own = KEYS[1], KEYS[2], KEYS[3], ARGV[1] .. ARGV[2]
-    local entries = redis.call('ZRANGE', queue, 0, 256)
+    local entries = redis.call('ZRANGE', queue, '0', '256')
     if #entries < 2 then return end
     local held, failed = read_holder(gate)
     if failed or held and held ~= ARGV[1] then return end
-    local time, is_first = redis.call('TIME'), true
-    local now = time[1] * 1000 + math.floor(time[2] / 1000)
-    for _, member in ipairs(entries) do
-        if member ~= own then
-            if string.sub(member, 1, 4) ~= '7EAD' then return end
-            local client = string.sub(member, 33)
-            local poll = redis.call('HGET', polls, client)
-            -- Wake only clients that listen for wake-ups and have polled within SILENT_AFTER
-            -- (3000 ms). The others stay in the queue for hand_over.lua.
-            local listens = poll and string.sub(poll, 1, 1) == 'w' and now - tonumber(string.sub(poll, 2, 14)) <= 3000
-            if listens and not is_first and redis.call('PUBLISH', ARGV[4] .. client, string.sub(member, 1, 32) .. gate) > 0 then
-                redis.call('ZREM', queue, member)
-                leave(polls, client, poll, 1)
+    local is_first, now = true, read_clock()
+    for _, entry in ipairs(entries) do
+        if entry ~= own then
+            local owner, client = split_entry(entry)
+            if string.sub(owner, 1, 4) ~= '7EAD' then return end
+            local poll, is_live = read_poll(polls, client, now)
+            -- Waiters that cannot be woken stay in the queue for hand_over.lua.
+            local listens = is_live and poll.mode == 'w'
+            local outcome = listens and not is_first and wake(ARGV[4], poll, owner, gate)
+            if outcome == 'blocked' then return end
+            if outcome == 'served' then
+                redis.call('ZREM', queue, entry)
+                write_poll(polls, poll, -1)
             end
             is_first = is_first and not listens
         end

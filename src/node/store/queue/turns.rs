@@ -12,7 +12,7 @@ use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
 use crate::protocol::wait_queue::rank::QUEUE_TTL;
 
-/// These limits mirror those in `slot_queue.lua`, `offer.lua`, `slot_turn.lua` and `wake_readers.lua`.
+/// These limits mirror those in `slot_queue.lua`, `offer.lua` and `wake_readers.lua`.
 const MAX_ENTRIES_EXAMINED: usize = 16;
 const MAX_TTLS_READ: usize = 32;
 const MAX_READERS_WOKEN: usize = 257;
