@@ -2,7 +2,7 @@
 
 mod turns;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 
 use super::{Store, StoredValue, millis};
 use crate::protocol::message::{ClientId, GATE_SUFFIX, Holder, Key, Owner, Position, Reply};
@@ -58,7 +58,8 @@ pub struct QueueRecord {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct WaitQueue {
     scores: BTreeMap<Member, u64>,
-    order: BTreeSet<(u64, Member)>,
+    /// Sorted, so that each poll finds its rank by binary search. A tree would have to count.
+    order: VecDeque<(u64, Member)>,
     /// The expiry time of the sorted set of waiters, in milliseconds.
     expires: u64,
     last_polls: BTreeMap<ClientId, Poll>,
@@ -120,14 +121,18 @@ impl WaitQueue {
         }
     }
 
+    fn rank(&self, member: Member, score: u64) -> usize {
+        self.order.partition_point(|entry| *entry < (score, member))
+    }
+
     fn insert(&mut self, member: Member, score: u64) {
         self.scores.insert(member, score);
-        self.order.insert((score, member));
+        self.order.insert(self.rank(member, score), (score, member));
     }
 
     fn remove(&mut self, member: Member) -> Option<u64> {
         let score = self.scores.remove(&member)?;
-        self.order.remove(&(score, member));
+        self.order.remove(self.rank(member, score));
         Some(score)
     }
 
@@ -163,12 +168,6 @@ impl WaitQueue {
             poll.at = None;
         }
         self.leave(client, count);
-    }
-
-    fn pop(&mut self) -> Option<(Member, u64)> {
-        let (score, member) = self.order.pop_first()?;
-        self.scores.remove(&member);
-        Some((member, score))
     }
 
     /// A client's last poll, if it counts as alive.
@@ -210,7 +209,7 @@ impl WaitQueue {
             if self.scores.len() as u64 >= capacity {
                 return None;
             }
-            let last = self.order.last().map_or(0, |(score, _)| score + 1);
+            let last = self.order.back().map_or(0, |(score, _)| score + 1);
             self.insert(member, request.score.unwrap_or((now.as_nanos() / 1_000).max(last)));
         }
         self.expires = millis(now.after(QUEUE_TTL));
@@ -226,9 +225,8 @@ impl WaitQueue {
     /// An entry's position in the queue. The caller fills in the holder.
     fn position(&self, member: Member, entered: bool, now: Instant) -> Position {
         let score = self.scores.get(&member).copied().unwrap_or_default();
-        let mut earlier = self.order.range(..(score, member));
-        let before = earlier.clone().count() as u32;
-        let ahead = earlier.next_back().map(|(_, (owner, _))| *owner);
+        let before = self.rank(member, score) as u32;
+        let ahead = self.order.range(..before as usize).next_back().map(|(_, (owner, _))| *owner);
         Position { before, ahead, score, entered, time: millis(now), holder: None, unfinished: false }
     }
 
@@ -297,28 +295,23 @@ impl Store {
         now: Instant,
     ) -> Turn {
         for _ in 0..self.max_skipped {
-            let Some((next, score)) = queue.pop() else { return Turn::Settled };
+            let Some(&(_, next)) = queue.order.front() else { return Turn::Settled };
             if asking.is_some() && queue.yields(next.1, millis(now), hand_over) {
-                queue.insert(next, score);
                 return Turn::Settled;
             }
             if Some(next) == asking {
-                queue.insert(next, score);
                 return Turn::Asking;
             }
-            let Some(poll) = queue.live(next.1, millis(now)) else {
-                queue.suspend(next.1, 1);
-                continue;
-            };
-            if !poll.polls && !self.may_publish {
-                queue.insert(next, score);
+            let live = queue.live(next.1, millis(now));
+            if live.is_some_and(|poll| !poll.polls) && !self.may_publish {
                 queue.expires = millis(now.after(QUEUE_TTL));
                 return Turn::Settled;
             }
-            if !poll.polls && !self.subscribers.contains_key(&next.1) {
+            queue.remove(next);
+            let Some(poll) = live.filter(|poll| poll.polls || self.subscribers.contains_key(&next.1)) else {
                 queue.suspend(next.1, 1);
                 continue;
-            }
+            };
             queue.last = Some(next);
             if !poll.polls {
                 self.wake_ups.push(WakeUp { client: next.1, owner: next.0, key: key.clone() });
@@ -343,7 +336,7 @@ impl Store {
     pub(super) fn donate_turn(&mut self, key: &Key, member: Member, score: u64, now: Instant) -> Reply {
         let Some(queue) = self.queues.get_mut(key) else { return Reply::Absent };
         queue.expire(millis(now));
-        let (Some(&(first, _)), Some(&(_, newest))) = (queue.order.first(), queue.order.last()) else {
+        let (Some(&(first, _)), Some(&(_, newest))) = (queue.order.front(), queue.order.back()) else {
             return Reply::Absent;
         };
         if queue.scores.contains_key(&member) || first < score {
