@@ -71,7 +71,8 @@ fn draw(scene: Scene, random: &mut StdRng) -> Operation {
                 polls: member == 4,
                 rename_from,
                 yields: false,
-                score: None,
+                // A waiter that knows its score searches all slots for its offer.
+                score: (number % 3 == 0).then_some(START * 1_000 + u64::from(number)),
                 hand_over,
             }
         }
@@ -153,4 +154,32 @@ fn semaphore_and_writer_queues_match_the_in_memory_store() {
         }
     }
     assert_eq!(seen.len(), 5, "{seen:?}");
+}
+
+#[test]
+fn a_free_permit_takes_as_many_commands_in_a_large_semaphore_as_in_a_small_one() {
+    let server = Server::start();
+    let [small, large] = [10, 250].map(|permits| {
+        server.command(&["FLUSHALL"]);
+        let semaphore = Semaphore::new(b"s", permits).unwrap();
+        for slot in semaphore.slots().step_by(2) {
+            server.command(&[b"SET".to_vec(), semaphore.slot(slot).to_vec(), b"held".to_vec()]);
+        }
+        let poll = Operation::Queue {
+            key: semaphore.queue().clone(),
+            owner: semaphore.waiter_kind().owner([4; 16]),
+            client: client(1),
+            polls: false,
+            rename_from: None,
+            yields: false,
+            score: None,
+            hand_over: Ttl::unchecked(HOUR),
+        };
+
+        server.command(&["CONFIG", "RESETSTAT"]);
+        let reply = script_reply(&poll, server.command(&script_command(std::slice::from_ref(&poll))));
+        assert!(matches!(reply, Reply::Offered { slot: 5, .. }), "{reply:?}");
+        server.info("stats", "total_commands_processed").unwrap()
+    });
+    assert_eq!(small, large);
 }

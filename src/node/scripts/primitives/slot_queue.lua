@@ -38,7 +38,10 @@ for i = 1, values.err and permits or 0 do values[i] = read_holder(KEYS[2 + i]) e
 -- Each owner starts its search at a different slot. A slot may be free only on this node, and a
 -- retry with a new owner then tries another one.
 local first, free, holder, soonest = tonumber(string.sub(request.owner, 31), 16), {}, nil, nil
+-- A new waiter has no offer to look for, so it stops at one free slot for each waiter.
+local wanted = request.score == '' and redis.call('ZCARD', queue) + 1 or permits
 for step = 0, permits - 1 do
+    if #free == wanted then break end
     local number = (first + step) % permits
     if not values[number + 1] then
         local waiter, client, left = offered(polls, number, now)

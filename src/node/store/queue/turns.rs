@@ -93,6 +93,9 @@ impl Store {
         let mut free = Vec::new();
         let mut holders = Vec::new();
         for step in 0..permits {
+            if request.score.is_none() && free.len() > queue.order.len() {
+                break;
+            }
             let slot = ((usize::from(request.owner.to_bytes()[15]) + step) % permits) as u8;
             if self
                 .holder(&semaphore.slot(slot), now)
