@@ -74,6 +74,18 @@ check_scripts() {
     actionlint
 }
 
+check_lua() {
+    local prefix luacheck=(luacheck)
+    if ! command -v luacheck >/dev/null; then
+        # conda-forge has no luacheck.
+        prefix=$(debian_prefix lua-check lua-argparse lua-filesystem lua5.1)
+        local modules=$prefix/usr/share/lua/5.1 libraries=("$prefix"/usr/lib/*/lua/5.1)
+        export LUA_PATH="$modules/?.lua;$modules/?/init.lua" LUA_CPATH="${libraries[0]}/?.so"
+        luacheck=("$prefix/bin/lua5.1" "$prefix/usr/bin/luacheck")
+    fi
+    "${luacheck[@]}" --quiet src/node/scripts
+}
+
 check_deploy() {
     # conda-forge has no promtool. Debian's package is only unpacked, because installing it would start a server.
     PATH=$PATH:$cache/promtool/usr/bin
@@ -92,5 +104,5 @@ check_deploy() {
     "$venv/bin/kubernetes-validate" --strict deploy/kubernetes/*.yaml
 }
 
-[ $# != 0 ] || set -- format clippy peers rustdoc features dependencies msrv platforms scripts deploy
+[ $# != 0 ] || set -- format clippy peers rustdoc features dependencies msrv platforms scripts lua deploy
 run_steps check "$@"
