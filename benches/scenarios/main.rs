@@ -6,28 +6,21 @@ mod burst;
 mod capacity;
 mod cold_start;
 mod confirm;
-mod contention;
-mod crowd;
-mod faults;
 mod held_keys;
 mod idle;
 mod latency;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod open_loop;
-mod options;
 mod primitives;
 mod renewal;
-mod scaling;
 mod scheduled;
 mod server_cost;
-mod threading;
 mod wide_area;
 
 use std::error::Error;
 use std::process::{Command, ExitCode};
 
-use redquorum_bench::contention::{WORKER, worker};
 use redquorum_bench::nodes;
 use redquorum_bench::settings::Settings;
 
@@ -35,7 +28,6 @@ type Outcome = Result<(), Box<dyn Error>>;
 type Scenario = fn(&Settings) -> Outcome;
 
 const SCENARIOS: &[(&str, Scenario)] = &[
-    ("crowd", crowd::run),
     ("capacity", capacity::run),
     ("latency", latency::run),
     ("held-keys", held_keys::run),
@@ -44,16 +36,11 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("burst", burst::run),
     ("idle", idle::run),
     ("server-cost", server_cost::run),
-    ("faults", faults::run),
-    ("options", options::run),
-    ("threading", threading::run),
     #[cfg(feature = "metrics")]
     ("metrics", metrics::run),
     ("confirm", confirm::run),
-    ("scaling", scaling::run),
     ("wide-area", wide_area::run),
     ("cold-start", cold_start::run),
-    ("contention", contention::run),
     ("multi-key", primitives::multi_key),
     ("semaphore", primitives::semaphore),
     ("rw-lock", primitives::rw_lock),
@@ -69,9 +56,6 @@ const SCENARIOS: &[(&str, Scenario)] = &[
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let result = match &arguments[..] {
-        [first, rest @ ..] if first == WORKER => {
-            worker(rest, async |name, _, _| Err(format!("unknown client {name}")))
-        }
         [first, rest @ ..] if first == primitives::worker::NAME => {
             primitives::worker::run(rest).map_err(|error| error.to_string())
         }

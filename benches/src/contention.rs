@@ -26,8 +26,6 @@ pub const HOLD: Duration = Duration::from_millis(1);
 
 /// This library, with waiting in the queue.
 pub const QUEUED: &str = OURS;
-/// This library's rounds without its queue: between them, it pauses like a client that has no queue.
-pub const RETRY: &str = "redquorum, retrying";
 
 /// The argument that makes this program a contender. See [`worker`].
 pub const WORKER: &str = "contender";
@@ -234,13 +232,6 @@ pub fn worker(
             QUEUED => {
                 let ours = Ours::connect(&urls, How::Plain).await.map_err(|error| error.to_string())?;
                 let notes = shift.work(ours.clone()).await;
-                ours.close().await;
-                Ok(notes)
-            }
-            RETRY => {
-                let ours = Ours::connect(&urls, How::Once).await.map_err(|error| error.to_string())?;
-                let retrying = Retrying { once: ours.clone(), least_ms: 20, most_ms: 250 };
-                let notes = shift.work(retrying).await;
                 ours.close().await;
                 Ok(notes)
             }

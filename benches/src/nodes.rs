@@ -8,9 +8,6 @@ use harness::{Server, ServerBuilder, ServerSet, server_binary};
 /// The number of nodes in most scenarios.
 pub const N: usize = 5;
 
-/// The most nodes that are measured.
-pub const MOST: usize = 7;
-
 /// The state of the nodes.
 pub struct Nodes {
     healthy: ServerSet,
@@ -28,7 +25,7 @@ impl Nodes {
     /// Starts servers of another kind.
     pub fn start_with(server: impl Fn() -> ServerBuilder) -> Self {
         Self {
-            healthy: ServerSet::start_with(MOST, |_| server()),
+            healthy: ServerSet::start_with(N, |_| server()),
             frozen: server().start(),
             dead: server().start(),
         }

@@ -1,6 +1,5 @@
 //! This library, in each way that is measured.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use redquorum::{LockGuard, Redlock};
@@ -16,8 +15,6 @@ pub enum How {
     Once,
     /// With a fencing token.
     Fenced,
-    /// The same for names that were locked before.
-    FencedAgain,
     /// Auto-renewed until it is released.
     Renewed,
     /// `acquire`, mixed with refused attempts on [`held_key`]s. These are this share of all attempts, in percent.
@@ -29,15 +26,13 @@ pub enum How {
 pub struct Ours {
     redlock: Redlock,
     how: How,
-    /// Locks that the client holds and keeps alive during the measurement.
-    renewed: Arc<Vec<LockGuard>>,
 }
 
 impl Ours {
     /// Connects to all nodes.
     pub async fn connect(urls: &[String], how: How) -> Result<Self, redquorum::BuildError> {
         let redlock = Redlock::builder().nodes(urls).build().await?;
-        Ok(Self { redlock, how, renewed: Arc::default() })
+        Ok(Self { redlock, how })
     }
 
     /// Connects a client that has no thread of its own.
@@ -50,16 +45,6 @@ impl Ours {
         Self { how, ..self.clone() }
     }
 
-    /// Keeps this number of locks alive while the client is measured.
-    pub async fn keeping(mut self, locks: usize) -> Result<Self, redquorum::AcquireError> {
-        let mut renewed = Vec::with_capacity(locks);
-        for lock in 0..locks {
-            renewed.push(self.redlock.lock(format!("bench:kept:{lock}")).keep_alive().await?);
-        }
-        self.renewed = Arc::new(renewed);
-        Ok(self)
-    }
-
     /// Ends the client in an orderly way.
     pub async fn close(&self) {
         self.redlock.close(Duration::from_secs(2)).await;
@@ -68,7 +53,7 @@ impl Ours {
 
 impl From<Redlock> for Ours {
     fn from(redlock: Redlock) -> Self {
-        Self { redlock, how: How::Plain, renewed: Arc::default() }
+        Self { redlock, how: How::Plain }
     }
 }
 
@@ -80,7 +65,6 @@ impl Locker for Ours {
             How::Plain => self.redlock.acquire(key).await,
             How::Once => self.redlock.try_acquire(key).await,
             How::Fenced => self.redlock.lock(key).fenced().await,
-            How::FencedAgain => self.redlock.lock(met_again(key)).fenced().await,
             How::Renewed => self.redlock.lock(key).keep_alive().await,
             How::AmongHeld(percent) => {
                 while rand::random_ratio(percent, 100) {
@@ -119,11 +103,4 @@ pub const HELD_KEYS: usize = 10_000;
 /// The name of one of those keys.
 pub fn held_key(number: usize) -> String {
     format!("bench:held:{number}")
-}
-
-/// One of a few names of a task, in place of a new one: `bench:SECTION:TASK:NUMBER`.
-fn met_again(key: &str) -> String {
-    let mut parts = key.rsplit(':');
-    let number = parts.next().and_then(|number| number.parse::<u64>().ok()).unwrap_or_default();
-    format!("bench:again:{}:{}", parts.next().unwrap_or_default(), number % 32)
 }
