@@ -166,7 +166,12 @@ pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), Address
     if mode.is_some() {
         url.set_path(parser.database.as_deref().unwrap_or_default());
     }
-    let info = url.clone().into_connection_info().map_err(|error| {
+    // The `redis` crate may have been built without TLS, and then rejects these schemes.
+    let is_tls = matches!(url.scheme(), "rediss" | "valkeys");
+    if is_tls {
+        url.set_scheme("redis").map_err(|()| malformed(EXPECTED))?;
+    }
+    let mut info = url.clone().into_connection_info().map_err(|error| {
         // Keep only the fixed description, because the details after it may quote the input.
         let text = error.to_string();
         let kind = format!("{:?}", error.kind());
@@ -175,6 +180,9 @@ pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), Address
                 .map_or(EXPECTED, |(description, _)| description.trim_end_matches([' ', '-'])),
         )
     })?;
+    if is_tls {
+        info = with_tls(info, url.fragment())?;
+    }
     let mut ignored = Vec::new();
     let has_password_option = address.contains("pass=");
     for (name, value) in options {
@@ -191,6 +199,17 @@ pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), Address
         );
     }
     Ok((info, parser.finish().map_err(malformed)?))
+}
+
+/// Turns a TCP address into one with TLS. `fragment` is what follows the `#` of its URL.
+fn with_tls(info: ConnectionInfo, fragment: Option<&str>) -> Result<ConnectionInfo, AddressError> {
+    let ConnectionAddr::Tcp(host, port) = info.addr().clone() else { return Err(malformed(EXPECTED)) };
+    let insecure = match fragment {
+        None => false,
+        Some("insecure") => true,
+        Some(_) => return Err(malformed("the only fragment that a TLS address can have is #insecure")),
+    };
+    Ok(info.set_addr(ConnectionAddr::TcpTls { host, port, insecure, tls_params: None }))
 }
 
 fn trim(text: &str) -> &str {

@@ -72,8 +72,10 @@ pub enum BuildError {
         /// The address's position in the list, and what is wrong with it.
         reason: String,
     },
-    /// A `rediss://` address, but the crate was compiled without the feature `tls`.
-    #[error("\"{url}\" needs TLS: compile redquorum with its `tls` feature")]
+    /// A `rediss://` address, but the crate was compiled without a [TLS feature](crate::docs::security#tls).
+    #[error(
+        "\"{url}\" needs TLS: compile redquorum with its `tls` feature, or with `tls-isolated` if your application uses the redis crate with native-tls"
+    )]
     TlsNotCompiled {
         /// The address, without its password.
         url: String,

@@ -35,7 +35,9 @@ impl Address {
     /// certificates.
     pub(crate) fn new(info: ConnectionInfo) -> Result<Self, AddressError> {
         let name = name(&info);
-        if !info.addr().is_supported() {
+        let uses_own_tls = cfg!(feature = "tls-isolated-no-provider")
+            && matches!(info.addr(), ConnectionAddr::TcpTls { .. });
+        if !uses_own_tls && !info.addr().is_supported() {
             return Err(AddressError::TlsNotCompiled { url: name });
         }
         if info.redis_settings().db() < 0 {
@@ -297,6 +299,19 @@ mod tests {
                 Err(error) => format!("{error:?}"),
             };
             assert!(!shown.contains("S3ntinel"), "{url}: {shown}");
+        }
+    }
+
+    /// Only the exact fragment `#insecure` disables verification.
+    #[test]
+    #[cfg(feature = "tls-isolated-no-provider")]
+    fn tls_schemes_give_verified_tls() {
+        for url in
+            ["rediss://host/2", "VALKEYS://[::1]:7000", "rediss+sentinel://a,b/main", "rediss+cluster://a"]
+        {
+            assert!(address(url).is_tls() && !address(url).is_insecure(), "{url}");
+            assert!(address(&format!("{url}#insecure")).is_insecure(), "{url}");
+            assert!(Address::parse(&format!("{url}#secure")).is_err(), "{url}");
         }
     }
 

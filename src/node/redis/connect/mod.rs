@@ -95,7 +95,7 @@ impl Dialer {
                     .await
             }
             address => {
-                #[cfg(feature = "tls-isolated-no-provider")]
+                #[cfg(feature = "tls-no-provider")]
                 tls::install_provider()?;
                 // The `redis` crate resolves the name itself and does not report which address it used, so record all
                 // of the name's addresses.
