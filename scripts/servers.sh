@@ -63,6 +63,15 @@ conda_server() {
     [ "$(line_of "$path")" = "$line" ] && echo "$path"
 }
 
+unpacked_server() {
+    local prefix
+    prefix=$(debian_prefix redis-server redis-tools) && echo "$prefix/bin/redis-server"
+}
+
+any_conda_server() {
+    find_conda >/dev/null && conda_server "${valkey_lines##* }"
+}
+
 default() {
     local path way words
     if [ -n "${REDQUORUM_REDIS_SERVER:-}" ]; then
@@ -74,9 +83,9 @@ default() {
         return
     fi
     for way in "command -v redis-server" "command -v valkey-server" "system_server redis-server" \
-        "conda_server ${valkey_lines##* }"; do
+        unpacked_server any_conda_server; do
         read -ra words <<<"$way"
-        if path=$("${words[@]}") && line_of "$path" >/dev/null; then
+        if path=$("${words[@]}") && line_of "$path" | grep -qvE '^redis-([1-5]\.|6\.0)'; then
             echo "$path"
             return
         fi
@@ -95,6 +104,9 @@ matrix() {
             echo "$line $path" >>"$list"
         fi
     done
+    if [ ! -s "$list" ] && path=$(default); then
+        echo "$(line_of "$path") $path" >>"$list"
+    fi
     for line in $redis_lines $valkey_lines; do
         if ! grep -q "^$line " "$list" && path=$(conda_server "$line"); then
             echo "$line $path" >>"$list"

@@ -1,14 +1,18 @@
 # shellcheck shell=bash
-# Functions for the other scripts, to be sourced. Tools come from conda-forge, into a cache shared by all checkouts.
+# Functions for the other scripts, to be sourced. Tools come from conda-forge or Debian, into a cache shared by all checkouts.
 
 cache=${REDQUORUM_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/redquorum}
+
+find_conda() {
+    command -v micromamba || command -v mamba || command -v conda
+}
 
 # conda_prefix PACKAGE...: installs the packages once, and prints their prefix.
 conda_prefix() {
     local name="$*" prefix conda
     prefix=$cache/${name//[ =]/-}
     if [ ! -e "$prefix/.complete" ]; then
-        conda=$(command -v micromamba || command -v mamba || command -v conda) || {
+        conda=$(find_conda) || {
             echo "cannot fetch $name: install micromamba, mamba or conda" >&2
             return 1
         }
@@ -24,6 +28,37 @@ conda_prefix() {
     echo "$prefix"
 }
 
+# debian_prefix PACKAGE...: unpacks the packages once, with the dependencies that the system lacks, and prints their prefix.
+# This needs no root. The prefix's bin/ has wrappers that find the unpacked libraries.
+debian_prefix() {
+    local name="$*" prefix apt file libraries
+    prefix=$cache/debian-${name// /-}
+    if [ ! -e "$prefix/.complete" ]; then
+        command -v apt-get >/dev/null || return
+        echo "fetching $name into $prefix" >&2
+        rm -rf "$prefix"
+        mkdir -p "$prefix"/{apt/{archives,lists}/partial,bin,usr/lib} || return
+        # The system's package lists may be missing or stale, and only root can update them.
+        apt=(apt-get --yes -o Debug::NoLocking=1 -o "Dir::Cache=$prefix/apt" -o "Dir::State::lists=$prefix/apt/lists")
+        # The update also fails if only an unrelated source is unreachable.
+        "${apt[@]}" update >"$prefix.log" 2>&1 || true
+        "${apt[@]}" install --download-only --reinstall --no-install-recommends "$@" >>"$prefix.log" 2>&1 || {
+            echo "apt-get cannot download $name: see $prefix.log" >&2
+            return 1
+        }
+        for file in "$prefix"/apt/archives/*.deb; do
+            dpkg --extract "$file" "$prefix" || return
+        done
+        rm -rf "$prefix/apt"
+        libraries=$prefix/usr/lib$(find "$prefix" -maxdepth 3 -type d -path '*/lib/*-linux-*' -printf ':%p')
+        for file in "$prefix"/usr/bin/*; do
+            printf '#!/bin/bash\nLD_LIBRARY_PATH=%q exec %q "$@"\n' "$libraries" "$file" >"$prefix/bin/${file##*/}"
+        done
+        chmod +x "$prefix"/bin/* && touch "$prefix/.complete" || return
+    fi
+    echo "$prefix"
+}
+
 # need PROGRAM [PACKAGE]: puts the program on the PATH, unless it is there already.
 need() {
     local prefix
@@ -32,9 +67,21 @@ need() {
     export PATH=$PATH:$prefix/bin
 }
 
+need_nextest() {
+    # Later versions need a newer Rust than this project does.
+    local version=0.9.114 prefix
+    prefix=$cache/cargo-nextest-$version
+    export PATH=$PATH:$prefix/bin
+    need cargo-nextest && return
+    echo "building cargo-nextest $version from source instead, which takes some minutes" >&2
+    # It only starts processes, so optimisation would not repay its build time.
+    CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --debug --no-default-features --features default-no-update \
+        --root "$prefix" "cargo-nextest@$version"
+}
+
 # Installs the servers and programs that tests start, and exports their paths.
 need_test_programs() {
-    local entry missing=()
+    local entry prefix missing=()
     REDQUORUM_REDIS_SERVER=$(scripts/servers.sh default)
     export REDQUORUM_REDIS_SERVER
 
@@ -42,10 +89,17 @@ need_test_programs() {
     scripts/servers.sh matrix >/dev/null || true
     REDQUORUM_VALKEY=${REDQUORUM_VALKEY:-$(scripts/servers.sh valkey)} && export REDQUORUM_VALKEY
     REDQUORUM_KVROCKS=${REDQUORUM_KVROCKS:-$(scripts/servers.sh kvrocks)} && export REDQUORUM_KVROCKS
-    for entry in fish ip:iproute2 lua5.4 man:man-db redis-cli:redis-tools tmux zsh; do
+    for entry in fish ip:iproute2 lua5.4 man:man-db pkg-config redis-cli:redis-tools tmux valgrind zsh; do
         command -v "${entry%:*}" >/dev/null || missing+=("${entry#*:}")
     done
-    [ ${#missing[@]} = 0 ] || scripts/apt.sh "${missing[@]}" >/dev/null || echo "cannot install: ${missing[*]}" >&2
+    pkg-config --exists openssl 2>/dev/null || missing+=(libssl-dev)
+    if [ ${#missing[@]} != 0 ] && ! scripts/apt.sh "${missing[@]}" >/dev/null; then
+        echo "cannot install system packages: ${missing[*]}" >&2
+        # These also work outside their usual place.
+        if prefix=$(debian_prefix lua5.4 redis-tools tmux); then
+            PATH=$PATH:$prefix/bin
+        fi
+    fi
     # Valkey's package has a redis-cli too.
     command -v redis-cli >/dev/null || [ -z "$REDQUORUM_VALKEY" ] || PATH=$PATH:$(dirname "$REDQUORUM_VALKEY")
     scripts/faketime.sh
