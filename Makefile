@@ -5,8 +5,17 @@ help: ## Show these targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: test
-test: ## Run `cargo test` and the slow suites, after fetching the servers and tools that they need
-	@scripts/test.sh
+test: ## Run the quick suite, and the main job on five real servers; fetches a server if there is none
+	@scripts/test.sh quick
+
+# Not a rule that depends on `test`, whose failure would then hide all other results.
+.PHONY: test-all
+test-all: ## Run those and all other tests, after installing what they need (half an hour on two cores, 6 GB)
+	@scripts/test.sh $(if $(filter test,$(MAKECMDGOALS)),slow)
+
+.PHONY: test-platforms
+test-platforms: ## Run the portable test on musl, on arm64 under qemu and on Windows under Wine
+	@scripts/test-platforms.sh
 
 .PHONY: lint
 lint: ## Check format, clippy, rustdoc, features, dependencies, Rust 1.88, Windows, macOS and scripts

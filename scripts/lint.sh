@@ -26,6 +26,11 @@ check_rustdoc() {
     RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --all-features --package redquorum
 }
 
+# redis_features FEATURES: prints what these features of the library enable in the `redis` crate.
+redis_features() {
+    cargo tree --locked --package redquorum --features "$1" --edges normal --invert redis --depth 0 --format '{f}'
+}
+
 # Each feature alone, and none: then the protocol must build with nothing but std.
 check_features() {
     local feature
@@ -36,6 +41,11 @@ check_features() {
     local crates
     crates=$(cargo tree --locked --package redquorum --features tls-aws-lc-rs --edges normal --prefix none)
     [[ $crates == *aws-lc-rs* && $crates != *$'\nring '* ]]
+    # Released features switch `redis` to rustls, and programs may get their own TLS that way. No other feature may do so.
+    for feature in tls tls-aws-lc-rs tls-no-provider; do
+        [[ $(redis_features $feature) == *tokio-rustls-comp* ]]
+    done
+    [[ $(redis_features blocking,metrics,serde,testing,tls-isolated) == aio,bytes,script,tokio-comp ]]
 }
 
 # Advisories change without a commit, so they have a target of their own.
@@ -68,7 +78,7 @@ check_scripts() {
     need ruff
     need mypy
     need actionlint
-    shellcheck --external-sources .ci/run deploy/sentinel/stop-hook.sh scripts/{bench-docs,bench-peers,compat,image-test,lint,package,soak,test,tools}.sh
+    shellcheck --external-sources .ci/run deploy/sentinel/stop-hook.sh scripts/{bench-docs,bench-peers,compat,image-test,lint,package,portable,soak,test,test-platforms,tools}.sh
     ruff check --no-cache --extend-select ANN --line-length 120 tests/compat scripts/{bench_page,mutants}.py
     mypy --strict --cache-dir /dev/null scripts/{bench_page,mutants}.py
     actionlint

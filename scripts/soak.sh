@@ -2,7 +2,7 @@
 # The long tests. Every step runs, and the summary lists each. `scripts/soak.sh torture loom` runs only the named steps.
 #
 #   PERCENT   the share of each step's duration or number of rounds, from 1 to 100 (default)
-#   PROFILE   cargo's profile: release (default), or dev to reuse the build of `make test`
+#   PROFILE   cargo's profile: release (default), or dev to reuse the build of `make test-all`
 
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
@@ -41,7 +41,7 @@ cargo_test() {
     done
 }
 
-# Always with the packages and features of `make test`, so that nothing is built twice.
+# Always with the packages and features of `make test-all`, so that nothing is built twice.
 tests() { cargo_test --profile "$profile" --features redquorum-harness/slow "$@"; }
 protocol_tests() { cargo_test --profile simulation --package redquorum-protocol-tests -- "$@"; }
 load_tests() { cargo_test --profile simulation --package redquorum-load-tests -- "$@"; }

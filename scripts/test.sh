@@ -1,7 +1,10 @@
 #!/usr/bin/env bash
 # Sets up what the tests need and runs them, without retries. With REDQUORUM_NO_SKIPS=1 a missing prerequisite is a failure.
 #
-#   scripts/test.sh           `cargo test`, and then the slow suites
+#   scripts/test.sh           all tests: `quick`, then `slow`
+#   scripts/test.sh quick     `cargo test` and the portable test, which need nothing but one server program
+#   scripts/test.sh slow      all other tests
+#   scripts/test.sh prebuild  only builds the parts of `slow` that share no build with `quick`
 #   scripts/test.sh matrix    the tests that depend on the server's version, on every supported one
 #   scripts/test.sh ARGS...   `cargo nextest run ARGS...`
 
@@ -12,21 +15,23 @@ cd "$(dirname "$0")/.."
 # The same packages and features as plain `cargo test`, so that only the test harness is built twice.
 workspace=(--locked --features redquorum-harness/slow)
 slow_suites=(--test cli --test hostile --test servers --test torture)
-simulated=(--locked --cargo-profile simulation --package redquorum-protocol-tests --package redquorum-load-tests)
+simulated=(--locked --package redquorum-protocol-tests --package redquorum-load-tests)
+# The one test of plain `cargo test` that needs a second program.
+lua54=lua54::
+native_tls_target=$PWD/target/native-tls
 failed=()
 
-set_up() {
-    need_test_programs
-    need cargo-nextest || {
-        echo "the tests need cargo-nextest: install it, or micromamba or conda to fetch it" >&2
-        exit 1
-    }
+set_up_server() {
+    REDQUORUM_REDIS_SERVER=$(scripts/servers.sh default)
+    export REDQUORUM_REDIS_SERVER
+}
 
-    export REDQUORUM_SKIP_LOG=$PWD/target/skipped.txt
+set_up_all() {
+    echo "Missing servers and tools go into $cache, and take up to 1.1 GB."
+    need_test_programs
+    need_nextest
     # Starts each test directly, not through a second copy of nextest.
     export NEXTEST_DOUBLE_SPAWN=0
-    mkdir -p target
-    : >"$REDQUORUM_SKIP_LOG"
 }
 
 # step NAME COMMAND...: records a failure and goes on.
@@ -51,12 +56,35 @@ native_commands() {
 # What only computes yields to the tests on servers, but not so much that other work on the machine starves it.
 simulation() {
     # The model checkers' large tables are quicker in huge pages.
-    GLIBC_TUNABLES=glibc.malloc.hugetlb=1 nice -n 7 cargo nextest run "${simulated[@]}" --profile simulation
+    GLIBC_TUNABLES=glibc.malloc.hugetlb=1 nice -n 7 cargo nextest run "${simulated[@]}" --cargo-profile simulation --profile simulation
 }
 
-quick_suite() {
-    # Cargo does not end a test that hangs.
-    cargo test --locked --no-run && timeout --foreground 15m cargo test --locked --no-fail-fast -- --quiet
+cargo_test() {
+    local command=(cargo test --locked --no-fail-fast "$@")
+    # Cargo does not end a test that hangs. Not every system has GNU's timeout.
+    if timeout --version >/dev/null 2>&1; then
+        command=(timeout --foreground 15m "${command[@]}")
+    fi
+    cargo test --locked --no-run "$@" && "${command[@]}"
+}
+
+# Without --locked, since this lock file has to follow the library's version and dependencies.
+build_native_tls_application() {
+    nice -n 7 cargo build --manifest-path tests/applications/native_tls/Cargo.toml --target-dir "$native_tls_target"
+}
+
+# Builds in the CPU time that other work leaves. The steps that need these programs show any errors.
+prebuild() {
+    nice -n 7 cargo test --profile simulation "${simulated[@]}" --no-run || true
+    build_native_tls_application || true
+} >/dev/null 2>&1
+
+applications() {
+    if pkg-config --exists openssl 2>/dev/null; then
+        build_native_tls_application || return
+        export REDQUORUM_NATIVE_TLS_APPLICATION=$native_tls_target/debug/redquorum-native-tls-application
+    fi
+    nextest --test applications
 }
 
 containers() {
@@ -64,15 +92,18 @@ containers() {
     scripts/compose-test.sh "$cli demo --real && scripts/image-test.sh $cli"
 }
 
-set_up
-case ${1:-} in
-'')
-    # The later step shows any errors of this build.
-    nice -n 7 cargo nextest run "${simulated[@]}" --no-run >/dev/null 2>&1 &
+quick_steps() {
+    step "cargo test" cargo_test -- --quiet --skip $lua54
+    step "portable test" scripts/portable.sh
+}
+
+slow_steps() {
+    local building simulating
+    prebuild &
     building=$!
-    step "cargo test" quick_suite
-    step "build of the slow suites" nextest "${slow_suites[@]}" --no-run
-    wait $building || true
+    step "scripts in Lua 5.4" cargo_test --test lua $lua54
+    step "build of the slow suites" nextest "${slow_suites[@]}" --test applications --no-run
+    wait $building
     simulation >target/simulation.log 2>&1 &
     simulating=$!
     step "slow suites" nextest "${slow_suites[@]}"
@@ -81,7 +112,31 @@ case ${1:-} in
     # Beside the slow suites, these would take the CPU time that tests with deadlines need.
     step "native commands on Valkey" native_commands
     step "containers" containers
+    step "applications" applications
+}
+
+if [ "${1:-}" = prebuild ]; then
+    prebuild
+    exit
+fi
+
+export REDQUORUM_SKIP_LOG=$PWD/target/skipped.txt
+mkdir -p target
+: >"$REDQUORUM_SKIP_LOG"
+
+if [ "${1:-}" = quick ]; then
+    set_up_server
+else
+    set_up_all
+fi
+
+case ${1:-} in
+'')
+    quick_steps
+    slow_steps
     ;;
+quick) quick_steps ;;
+slow) slow_steps ;;
 matrix)
     while read -r -u 3 name program; do
         REDQUORUM_REDIS_SERVER=$program step "$name" nextest --profile matrix

@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [lint, test, compat, package, image-test]
+        target: [lint, test-all, compat, package, image-test]
     steps:
       - uses: actions/checkout@v6
         with:
@@ -31,6 +31,17 @@ jobs:
       - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
       # As root: set-up installs packages, and some tests create namespaces or run the CLI as another user.
       - run: chmod o+x "$HOME" && sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make ${{ matrix.target }}
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: brew install valkey
+      - run: scripts/portable.sh --package redquorum-portable-tests
 
   weekly:
     if: github.event_name == 'schedule'

@@ -248,8 +248,9 @@ fn documented_paths_exist() {
 /// Every test target, example, package and feature that a documented command names exists.
 #[test]
 fn documented_cargo_targets_and_features_exist() {
-    let packages = ["", "benches", "cli", "tests", "tests/load", "tests/protocol", "tests/harness"]
-        .map(|folder| top().join(folder).join("Cargo.toml"));
+    let packages =
+        ["", "benches", "cli", "tests", "tests/load", "tests/portable", "tests/protocol", "tests/harness"]
+            .map(|folder| top().join(folder).join("Cargo.toml"));
     let manifests = packages.map(|manifest| fs::read_to_string(manifest).expect("a manifest"));
     let text = |page: &Page| page.text.clone();
     for option in ["--test", "--example", "-p"] {

@@ -7,7 +7,7 @@ use crate::simulation::injection::bugs::Bug;
 /// How much of a scope is searched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Size {
-    /// Small enough for `make test`.
+    /// Small enough for `make test-all`.
     Small,
     Full,
 }
