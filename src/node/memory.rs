@@ -4,9 +4,10 @@
 //! calls in order and can stall, lose replies and reconnect like a socket. Faults produce the same replies as real
 //! ones.
 
+pub(crate) mod route;
+
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use self::route::{Conditions, Link, Route};
 use super::handle::{Call, Inbox};
 use super::store::{Store, WakeUp};
 use crate::clock::Clock;
@@ -35,8 +37,7 @@ pub(crate) struct Server {
     state: Arc<Mutex<ServerState>>,
     /// Notifies the connections whenever the faults change. A `watch` channel would wake them in a random order.
     changed: Arc<Notify>,
-    /// The time that a message takes over this route, in each direction, in nanoseconds.
-    distance: Arc<AtomicU64>,
+    pub(crate) route: Arc<Route>,
 }
 
 #[derive(Default)]
@@ -44,7 +45,7 @@ struct ServerState {
     store: Store,
     faults: Faults,
     /// Calls from closed connections that a hung server will execute when it resumes.
-    late: Vec<Operation>,
+    late: Vec<(Operation, Arc<Route>)>,
     /// How many operations were executed.
     executed: u64,
     /// When [`Faults::spacing`] allows the latest call of any connection to be executed.
@@ -64,7 +65,7 @@ struct ServerState {
 struct Listener {
     wakeups: Arc<Wakeups>,
     node: NodeId,
-    distance: Arc<AtomicU64>,
+    route: Arc<Route>,
 }
 
 /// The faults that are switched on.
@@ -93,25 +94,21 @@ impl Server {
         let seed = seed ^ NodeName::of(name.as_bytes()).to_bits();
         let state = ServerState { memory: (clock.now(), Duration::ZERO), seed, ..ServerState::default() };
         let state = Arc::new(Mutex::new(state));
-        Arc::new(Self { name: name.into(), clock, state, changed: Arc::default(), distance: Arc::default() })
+        Arc::new(Self { name: name.into(), clock, state, changed: Arc::default(), route: Arc::default() })
     }
 
     /// The same server over another route, whose distance is zero at first.
     pub(crate) fn route(&self) -> Arc<Self> {
-        Arc::new(Self { distance: Arc::default(), ..self.clone() })
+        Arc::new(Self { route: Arc::default(), ..self.clone() })
     }
 
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.state, &other.state)
     }
 
-    pub(crate) fn set_distance(&self, distance: Duration) {
-        self.distance.store(distance.as_nanos() as u64, Ordering::Relaxed);
-    }
-
     /// When a message that is sent `now` arrives.
     fn arrival(&self, now: Instant) -> Instant {
-        now.after(Duration::from_nanos(self.distance.load(Ordering::Relaxed)))
+        now.after(self.route.conditions().distance)
     }
 
     /// A different number for each client, and the same ones in each run.
@@ -178,8 +175,8 @@ impl Server {
             change(&mut state.faults);
             if !state.faults.hung {
                 let now = self.clock.now();
-                for operation in std::mem::take(&mut state.late) {
-                    state.store.execute(&operation, now);
+                for (operation, route) in std::mem::take(&mut state.late) {
+ route.execute(&mut state.store, &operation, now);
                     state.executed += 1;
                 }
             }
@@ -187,19 +184,24 @@ impl Server {
         self.changed.notify_waiters();
     }
 
+    /// The faults as they appear over this route.
     fn faults(&self) -> Faults {
-        self.lock().faults
+        let link = self.route.conditions().link;
+        let mut faults = self.lock().faults;
+        faults.crashed |= link == Link::Reset;
+        faults.hung |= link == Link::Silent;
+        faults
     }
 
     fn execute(&self, operation: &Operation) -> Reply {
         let mut state = self.lock();
         state.executed += 1;
-        let reply = state.store.execute(operation, self.clock.now());
+        let reply = self.route.execute(&mut state.store, operation, self.clock.now());
         let woken = state.wake_ups();
         drop(state);
         tracing::trace!(server = %self.name, ?operation, ?reply, "executed");
         for (listener, wake_up) in woken {
-            let distance = Duration::from_nanos(listener.distance.load(Ordering::Relaxed));
+            let Conditions { distance, link: Link::Open } = *listener.route.conditions() else { continue };
             let deliver = move || listener.wakeups.heard(listener.node, wake_up.owner, wake_up.key);
             if distance.is_zero() {
                 deliver();
@@ -221,7 +223,7 @@ impl Server {
     fn subscribe(&self, wakeups: &Arc<Wakeups>, node: NodeId) -> bool {
         let mut state = self.lock();
         state.store.subscribe(wakeups.client());
-        state.listeners.push(Listener { wakeups: wakeups.clone(), node, distance: self.distance.clone() });
+        state.listeners.push(Listener { wakeups: wakeups.clone(), node, route: self.route.clone() });
         state.needs_polling
     }
 
@@ -232,7 +234,7 @@ impl Server {
     }
 
     fn execute_later(&self, operation: Operation) {
-        self.lock().late.push(operation);
+        self.lock().late.push((operation, self.route.clone()));
     }
 
     /// Whether all calls from closed connections have been executed.
@@ -481,7 +483,7 @@ impl Session<'_> {
     fn end(&mut self, error: &str) {
         self.server.unsubscribe(self.wakeups);
         self.inbox.close(error.into());
-        let hung = self.server.faults().hung;
+        let hung = self.server.lock().faults.hung;
         for waiting in self.waiting.drain(..) {
             if let (true, Progress::Sent { .. }, Some(request)) =
                 (hung, waiting.progress, waiting.call.request())

@@ -32,10 +32,12 @@ use crate::client::{IntoNode, NodeAddress, RedlockBuilder};
 use crate::clock::Clock;
 use crate::node::memory::Server;
 use crate::node::{Cork, Outgoing};
-use crate::protocol::message::{Key, Operation, Reply};
+use crate::protocol::message::{Holder, Key, Operation, Reply};
 use crate::registry::Mailbox;
 
 pub use crate::clock::ManualClock;
+#[doc(hidden)]
+pub use crate::node::memory::route::Link;
 
 /// A set of independent nodes in memory. Clients built from one cluster contend for the same locks.
 ///
@@ -302,7 +304,21 @@ impl MemoryNode {
     /// Sets the time that each message takes over this route, in either direction. Not part of the stable API.
     #[doc(hidden)]
     pub fn set_distance(&self, distance: Duration) {
-        self.server.set_distance(distance);
+        self.server.route.conditions().distance = distance;
+    }
+
+    /// Cuts or restores this route alone. Not part of the stable API.
+    #[doc(hidden)]
+    pub fn set_link(&self, link: Link) {
+        self.server.route.conditions().link = link;
+        self.server.switch(|_| {});
+    }
+
+    /// Shows the route's first `observer` each operation that is executed, and who has its key afterwards. Not part of the
+    /// stable API.
+    #[doc(hidden)]
+    pub fn observe(&self, observer: impl Fn(&Operation, Option<Holder>) + Send + Sync + 'static) {
+        self.server.route.observer.get_or_init(|| Box::new(observer));
     }
 
     /// Forbids `PUBLISH`, as an ACL can, so that the node cannot wake waiters. Affects clients that connect after this
