@@ -228,7 +228,7 @@ impl Node {
         } else if request.operation.extends() {
             request.mailbox.note_extension(request.call);
         }
-        let connection = match self.accept(request.operation.creates()) {
+        let connection = match self.accept(&request) {
             Ok(connection) => connection,
             Err(reason) => {
                 self.shared.missed_lock.fetch_or(request.operation.creates(), Ordering::Relaxed);
@@ -262,7 +262,9 @@ impl Node {
 
     /// Reserves a place in the backlog. Calls that cannot create a key have twice the limit, so
     /// that overload never blocks the release of an accepted set.
-    fn accept(&self, creates: bool) -> Result<ConnectionId, NotSent> {
+    ///
+    /// A suspect node may still execute requests, so it takes the first release of whatever it may have written (rule 3).
+    fn accept(&self, request: &Outgoing) -> Result<ConnectionId, NotSent> {
         let shared = &*self.shared;
         let connection = shared.connection.load(Ordering::Acquire);
         if connection == 0 {
@@ -271,10 +273,11 @@ impl Node {
             }
             return Err(NotSent::Down(shared.error()));
         }
-        if shared.suspect.load(Ordering::Relaxed) {
+        if shared.suspect.load(Ordering::Relaxed) && request.cleanup.is_none() {
             return Err(NotSent::Suspect);
         }
-        let limit = if creates { shared.limits.backlog } else { 2 * shared.limits.backlog };
+        let limit =
+            if request.operation.creates() { shared.limits.backlog } else { 2 * shared.limits.backlog };
         if shared.open_calls.0.fetch_add(1, Ordering::SeqCst) >= limit {
             shared.open_calls.0.fetch_sub(1, Ordering::SeqCst);
             return Err(NotSent::Backlog);

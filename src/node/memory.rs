@@ -176,7 +176,7 @@ impl Server {
             if !state.faults.hung {
                 let now = self.clock.now();
                 for (operation, route) in std::mem::take(&mut state.late) {
- route.execute(&mut state.store, &operation, now);
+                    route.execute(&mut state.store, &operation, now);
                     state.executed += 1;
                 }
             }

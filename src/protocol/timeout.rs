@@ -109,7 +109,7 @@ impl Timeouts {
         wanted.min(self.longest())
     }
 
-    /// A node whose reply is outstanding for this long is suspect, and gets no new requests.
+    /// A node whose reply is outstanding for this long is suspect, and gets nothing but releases.
     pub fn suspect_after(self) -> Duration {
         self.reply.saturating_mul(3).max(Duration::from_millis(100)).min(self.close_after() / 4 * 3)
     }

@@ -172,7 +172,7 @@ impl World {
         purpose: Purpose,
         cleanup: Option<Cleanup>,
     ) -> Result<ConnectionId, NotSent> {
-        let connection = self.admit(client, node, operation.creates())?;
+        let connection = self.admit(client, node, operation.creates(), cleanup.is_some())?;
         self.confirm_before_request(connection);
         if operation.creates() {
             self.probe_first(client, node);
@@ -226,13 +226,19 @@ impl World {
 
     /// Whether a request may be sent. Requests that delete keys have twice the backlog limit of those that set them, so
     /// that undos always keep up.
-    fn admit(&mut self, client: usize, node: usize, creates: bool) -> Result<usize, NotSent> {
+    fn admit(
+        &mut self,
+        client: usize,
+        node: usize,
+        creates: bool,
+        is_first_release: bool,
+    ) -> Result<usize, NotSent> {
         let narrow = creates || self.broken == Some(Bug::FullNodeWaits);
         let most = if narrow { self.plan.backlog } else { 2 * self.plan.backlog };
         let link = &self.links[self.link_of(client, node)];
         let refusal = match link.connection {
             None => (Seen::RefusedAsDown, NotSent::Down(self.words.lost.clone())),
-            Some(_) if link.suspect => (Seen::RefusedAsSuspect, NotSent::Suspect),
+            Some(_) if link.suspect && !is_first_release => (Seen::RefusedAsSuspect, NotSent::Suspect),
             Some(connection) if self.connections[connection].outstanding.len() >= most => {
                 (Seen::RefusedByBacklog, NotSent::Backlog)
             }
