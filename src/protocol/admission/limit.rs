@@ -89,10 +89,10 @@ impl Limit {
         if delay.is_harmful() {
             self.usual = 0.0;
         }
-        // A few callers that leave during a slow spell prove nothing. So without a backlog, most must.
+        // Callers also leave during a slow spell. So without a backlog the usual load stays, and the minimum falls only if most do.
         if ended.used == Use::Wasted || ended.has_backlog && delay.is_harmful() {
-            self.usual -= 2.0 * attempts;
             if ended.has_backlog {
+                self.usual -= 2.0 * attempts;
                 // With smaller steps, the delay would settle at the callers' patience, and waste much of the capacity.
                 self.minimum = 0.75 * self.minimum.min(in_flight);
                 self.usual_share = 0.0;
