@@ -240,7 +240,10 @@ impl Contender {
         if !self.awaits_first_poll() {
             let is_doubtful =
                 |node| host.eligibility(node).is_none_or(|it| it.objection_to_group(now).is_some());
-            if self.waiter().is_some_and(|waiter| is_doubtful(waiter.node())) {
+            let quorum = spec.params.quorum;
+            let is_outage =
+                !quorum.is_reached_by(quorum.all().filter(|node| host.is_usable(*node)).collect());
+            if is_outage || self.waiter().is_some_and(|waiter| is_doubtful(waiter.node())) {
                 self.acquisition.end_with_attempt(now);
             }
             self.acquisition.handle_timeout(now);
@@ -414,7 +417,10 @@ impl Contender {
             }
             (Some(WaiterEvent::Queued { position, dropped }), _) => {
                 queued.join_cohort(&position, dropped, host);
-                self.acquisition.handle_queued(queued.waiter.node(), position.holder);
+                self.acquisition.handle_queued(queued.waiter.node(), position, queued.waiter.hand_over());
+                if self.acquisition.is_single() && !self.acquisition.is_behind_a_waiter() {
+                    host.observe(Observation::NobodyWaits(&queued.waiter));
+                }
             }
             (Some(WaiterEvent::Unable(Reply::SlotQueuesInUse)), Role::Permit(semaphore))
                 if !self.acquisition.is_single() =>

@@ -276,6 +276,11 @@ impl Waiter {
         self.node.rank > 0 && now.since(self.node.since) >= RETURN_AFTER
     }
 
+    /// The TTL of this waiter's reservations.
+    pub fn hand_over(&self) -> Ttl {
+        self.settings.hand_over
+    }
+
     /// When the waiter last polled.
     pub fn asked(&self) -> Instant {
         self.polls.sent

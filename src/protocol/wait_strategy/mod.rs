@@ -12,10 +12,12 @@ use std::time::Duration;
 
 use crate::protocol::backoff::{Backoff, RetryReason};
 use crate::protocol::lease::{Asking, Failure};
-use crate::protocol::message::{Holder, HolderValue, Reply, Unknown};
+use crate::protocol::message::{Holder, HolderValue, Position, Reply, Unknown};
 use crate::protocol::quorum::{NodeId, Quorum};
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
+use crate::protocol::validity::Ttl;
+use crate::protocol::wait_queue::waiter::POLL_INTERVAL;
 
 pub use availability::Availability;
 
@@ -161,7 +163,10 @@ pub struct Acquisition {
     queues_from: Option<Instant>,
     state: State,
     last: Option<Box<Failed>>,
-    holder: Option<(NodeId, Option<Holder>)>,
+    /// The holder, as the queue node last reported it.
+    holder: Option<(NodeId, Holder)>,
+    /// Whether another waiter goes first. A wait assumes so until the queue node has replied.
+    is_behind_a_waiter: bool,
 }
 
 impl Failed {
@@ -211,6 +216,7 @@ impl Acquisition {
             state: if queues && contended { State::Queueing } else { State::Attempting },
             last: None,
             holder: None,
+            is_behind_a_waiter: !is_single,
         }
     }
 
@@ -297,11 +303,24 @@ impl Acquisition {
         }
     }
 
-    /// Records the holder that the queue node reported.
-    pub fn handle_queued(&mut self, node: NodeId, holder: Option<Holder>) {
-        if self.state == State::Queueing {
-            self.holder = Some((node, holder));
+    /// Records what the queue node reported. A key there that does not outlast a `reservation` is taken for a waiter's.
+    pub fn handle_queued(&mut self, node: NodeId, position: Position, reservation: Ttl) {
+        if self.state != State::Queueing {
+            return;
         }
+        self.is_behind_a_waiter = match &position.holder {
+            None => !position.unfinished,
+            Some(Holder { value: HolderValue::Owner(_), remaining }) => {
+                position.before > 0 || remaining.is_some_and(|left| left <= reservation.duration())
+            }
+            // A stray value may never expire, and single attempts would keep the dead entries behind it for as long.
+            Some(other) => position.before > 0 && (other.value.is_shared() || !self.is_single),
+        };
+        self.holder = position.holder.map(|holder| (node, holder));
+    }
+
+    pub fn is_behind_a_waiter(&self) -> bool {
+        self.is_behind_a_waiter
     }
 
     /// Handles a failed claim from the queue. The waiter stays queued unless the wait is over or the failure is final.
@@ -343,7 +362,7 @@ impl Acquisition {
         }
         if now < self.deadline {
             self.step_back(random, now);
-        } else if self.is_first_attempt() {
+        } else if self.is_first_attempt() || !self.can_prove_contention(now) {
             self.state = State::Attempting;
         } else {
             self.wait_is_over(now);
@@ -398,7 +417,7 @@ impl Acquisition {
             State::TooYoung { until, queued } if now >= until => {
                 self.state = State::CheckingAvailability { again: true, queued };
             }
-            State::Queueing if self.is_single && !self.has_met_a_rival() => self.end_with_attempt(now),
+            State::Queueing if !self.can_prove_contention(now) => self.end_with_attempt(now),
             State::Queueing if now >= self.deadline => self.wait_is_over(now),
             _ => {}
         }
@@ -417,16 +436,18 @@ impl Acquisition {
             let round = Round::new(quorum, started);
             Box::new(Failed { failure: Failure::Contended, round, at: started })
         });
-        let holder = self.holder.and_then(|(node, holder)| Some((node, holder?)));
-        let holder = holder.filter(|_| (waited.is_some() || is_single) && last.failure == Failure::Contended);
+        let holder =
+            self.holder.filter(|_| (waited.is_some() || is_single) && last.failure == Failure::Contended);
         End { last, waited, holder }
     }
 
-    /// Whether the queue node has reported a holder or an earlier waiter. Another value may be on that node alone.
-    fn has_met_a_rival(&self) -> bool {
-        let is_lock =
-            |holder: &Holder| matches!(holder.value, HolderValue::Owner(_)) || holder.value.is_shared();
-        self.holder.as_ref().is_some_and(|(_, holder)| holder.as_ref().is_none_or(is_lock))
+    /// Whether a waiter is ahead, or a recent round has shown a holder. The queue node's key alone proves nothing, since a
+    /// release may have missed it. And an outage that the last round met may be long over.
+    fn can_prove_contention(&self, now: Instant) -> bool {
+        let shows_a_holder =
+            |last: &Failed| now.since(last.at) <= POLL_INTERVAL && last.round.majority_holder().is_some();
+        !self.follows_outage()
+            && (self.is_behind_a_waiter || self.last.as_deref().is_some_and(shows_a_holder))
     }
 
     fn allow_for_delay(&mut self, failure: Failure) {

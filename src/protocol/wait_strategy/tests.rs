@@ -183,15 +183,27 @@ fn a_failure_at_the_deadline_ends_the_wait() {
     }
 }
 
+const RESERVATION: Ttl = Ttl::unchecked(Duration::from_millis(500));
+
+fn behind(before: u32, holder: Option<Holder>) -> Position {
+    Position { before, ahead: None, score: 1, entered: true, time: 0, holder, unfinished: false }
+}
+
 /// The queue node alone cannot tell a stray key from a holder, so a single attempt then asks all nodes.
 #[test]
-fn a_single_attempt_on_a_contended_key_believes_the_queue_only_about_a_rival() {
+fn a_single_attempt_on_a_contended_key_believes_the_queue_only_about_a_waiter() {
     let stray = Holder { value: HolderValue::Foreign(b"x"[..].into()), remaining: None };
-    for (reported, expected) in [(None, Step::Fail), (Some(holder(7, None)), Step::Fail), (Some(stray), SET)]
-    {
+    for (position, expected) in [
+        (behind(1, None), Step::Fail),
+        (behind(1, Some(holder(7, None))), Step::Fail),
+        (behind(0, Some(holder(7, Some(ms(500))))), Step::Fail),
+        (behind(0, Some(holder(7, Some(ms(501))))), SET),
+        (behind(1, Some(stray)), SET),
+        (Position { unfinished: true, ..behind(150, None) }, SET),
+    ] {
         let mut acquisition = begun(Rules { wait: Wait::No, contended: true, is_single: true, ..rules() });
         assert_eq!(acquisition.step(), Step::Queue { until: at(1_000) });
-        acquisition.handle_queued(NodeId::new(0), reported);
+        acquisition.handle_queued(NodeId::new(0), position, RESERVATION);
         acquisition.handle_timeout(at(1_002));
         assert_eq!(acquisition.step(), expected);
     }
@@ -222,7 +234,7 @@ fn exhausted_fencing_tokens_are_not_retried() {
     acquisition.handle_failure(spent(), 0, at(1_002));
     assert_eq!(acquisition.step(), Step::Fail);
     let mut claiming = queueing();
-    claiming.handle_queued(NodeId::new(1), Some(holder(7, None)));
+    claiming.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), RESERVATION);
     claiming.handle_claim_failed(spent(), at(1_500));
     assert_eq!(claiming.step(), Step::Fail);
     for end in [acquisition.into_end(), claiming.into_end()] {
@@ -316,7 +328,7 @@ fn a_queue_failure_before_the_first_attempt_backs_off_as_for_a_held_lock() {
 fn a_timeout_reports_the_holder_that_the_queue_node_named() {
     let told = |last: Option<Failed>, holder: Option<Holder>| {
         let mut acquisition = begun(Rules { contended: true, ..rules() });
-        acquisition.handle_queued(NodeId::new(1), holder);
+        acquisition.handle_queued(NodeId::new(1), behind(1, holder), RESERVATION);
         if let Some(last) = last {
             acquisition.handle_claim_failed(last, at(2_000));
         }
@@ -338,9 +350,9 @@ fn a_timeout_reports_the_holder_that_the_queue_node_named() {
 #[test]
 fn the_holder_is_not_reported_after_leaving_the_queue() {
     let mut acquisition = queueing();
-    acquisition.handle_queued(NodeId::new(1), Some(holder(7, None)));
+    acquisition.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), RESERVATION);
     acquisition.handle_unable(&lost(), 0, at(2_000));
-    acquisition.handle_queued(NodeId::new(1), Some(holder(7, None)));
+    acquisition.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), RESERVATION);
     acquisition.handle_timeout(at(3_000));
     acquisition.handle_failure(contended(), 0, at(7_000));
     assert_eq!(acquisition.into_end().holder, None);

@@ -462,6 +462,10 @@ impl Host for Actor<'_> {
             (Observation::Queued { waiter, position: place, dropped }, Some(number)) => {
                 self.stand(number, waiter, place, dropped)
             }
+            (Observation::NobodyWaits(waiter), _) => {
+                let client = self.world.tasks[self.task].client;
+                self.world.clients[client].contended_keys.forget(waiter.key());
+            }
             (Observation::QueueUnavailable(..), _) => self.world.counters.add(Seen::NoQueue),
             (Observation::QueueLeft, Some(number)) => self.leave(number),
             (Observation::Availability(availability), _) => self.world.see_availability(availability),
