@@ -255,6 +255,11 @@ impl Round {
         })
     }
 
+    /// The nodes that were not asked, refused the command, or did not reply in time.
+    pub fn failed(&self) -> NodeSet {
+        self.nodes_where(|reply| !reply.is_an_answer())
+    }
+
     pub fn timed_out(&self) -> NodeSet {
         self.nodes_where(|reply| matches!(reply, Reply::Unknown(Unknown::Timeout(_))))
     }

@@ -19,7 +19,7 @@ use crate::protocol::admission::{Admission, Ticket};
 use crate::protocol::delay::Delay;
 use crate::protocol::fencing::Fence;
 use crate::protocol::lease::{Event, Lease, Options};
-use crate::protocol::message::{Auxiliary, ClientId, ConnectionId, Key, NotSent, Owner, Position, Reply};
+use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply};
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::quorum::{NodeId, NodeSet};
@@ -63,7 +63,7 @@ pub(super) struct RequestHost {
     /// The ticket for which a waker may be registered.
     ticket: Option<Ticket>,
     waiting: Option<Box<Waiting>>,
-    probe: Option<BoxFuture<'static, Vec<Reply>>>,
+    query: Option<BoxFuture<'static, Vec<Reply>>>,
     stopped: Option<Box<NotAcquired>>,
 }
 
@@ -95,7 +95,7 @@ impl RequestHost {
             ticket: None,
             counted: None,
             waiting: None,
-            probe: None,
+            query: None,
             stopped: None,
         }
     }
@@ -191,9 +191,9 @@ impl RequestHost {
             request.handle_lease(index, event, self);
             progress = Poll::Ready(());
         }
-        if let Some(Poll::Ready(replies)) = self.probe.as_mut().map(|probe| probe.poll_unpin(cx)) {
-            self.probe = None;
-            request.handle_probe(&replies, self);
+        if let Some(Poll::Ready(replies)) = self.query.as_mut().map(|query| query.poll_unpin(cx)) {
+            self.query = None;
+            request.handle_query(&replies, self);
             progress = Poll::Ready(());
         }
         if let Some(Poll::Ready(news)) = self.waiting.as_ref().map(|waiting| waiting.mailbox.poll_news(cx)) {
@@ -399,14 +399,15 @@ impl Host for RequestHost {
         self.shared.backlog.change(self.ticket.take(), change)
     }
 
-    fn probe(&mut self, keys: Vec<Key>) {
-        let (Some(first), quorum) = (keys.first().cloned(), self.shared.quorum) else { return };
+    fn query(&mut self, nodes: NodeSet, operation: Operation) {
+        let quorum = self.shared.quorum;
         let shared = self.shared.clone();
         let replied =
             move |replies: &[Reply]| quorum.is_reached_by(nodes_where(replies, Reply::is_an_answer));
-        self.probe = Some(Box::pin(async move {
-            Broadcast::send(&shared, quorum.all(), &first, Auxiliary::Probe(keys.into())).until(replied).await
-        }));
+        self.query =
+            Some(Box::pin(
+                async move { Broadcast::operation(&shared, nodes, &operation).until(replied).await },
+            ));
     }
 
     fn observe(&mut self, observation: Observation<'_>) {

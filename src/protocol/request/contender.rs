@@ -10,6 +10,7 @@ use crate::protocol::answer::Answer;
 use crate::protocol::lease::{Asking, Event, Failure, Lease};
 use crate::protocol::message::{Key, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
+use crate::protocol::quorum::NodeSet;
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
 use crate::protocol::wait_queue::signal::Signals;
@@ -60,11 +61,18 @@ enum Activity {
         failed: Box<Failed>,
         until: Instant,
     },
-    /// The attempt has split the vote, and is repeated for this key at `until`.
+    /// The attempt has split the vote, and is repeated for the same key at `until`.
     PausingAfterSplit {
-        key: Key,
         until: Instant,
     },
+    /// The attempt has split the vote with `rivals` on better nodes. Those that are alive undo their keys by `until`.
+    AwaitingUndos {
+        failed: Box<Failed>,
+        rivals: NodeSet,
+        until: Instant,
+    },
+    /// Those nodes are being asked whether they have.
+    CheckingRivals(Box<Failed>),
     /// The attempt found its semaphore slot taken, and the nodes are being asked which slots are free.
     Probing(Box<Failed>),
     Claiming,
@@ -132,6 +140,11 @@ impl Contender {
             Activity::Attempting | Activity::AwaitingVotes { .. } => self.has_split_the_vote(),
             _ => false,
         }
+    }
+
+    /// Whether it has lost a split vote, unless the winner is dead.
+    pub(super) fn is_checking_rivals(&self) -> bool {
+        matches!(self.activity, Activity::AwaitingUndos { .. } | Activity::CheckingRivals(_))
     }
 
     pub(super) fn has_split_the_vote(&self) -> bool {
@@ -205,9 +218,12 @@ impl Contender {
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         match (&self.activity, self.acquisition.step()) {
             (Activity::AwaitingNodes { check_at, .. }, _) => Some(*check_at),
-            (Activity::AwaitingVotes { until, .. } | Activity::PausingAfterSplit { until, .. }, _) => {
-                Some(*until)
-            }
+            (
+                Activity::AwaitingVotes { until, .. }
+                | Activity::AwaitingUndos { until, .. }
+                | Activity::PausingAfterSplit { until },
+                _,
+            ) => Some(*until),
             (Activity::Idle, Step::Sleep(until)) => Some(until),
             (Activity::Idle, Step::Queue { .. }) if self.awaits_first_poll() => self.waiter()?.poll_timeout(),
             (Activity::Idle, Step::Queue { until }) => Some(
@@ -227,7 +243,11 @@ impl Contender {
         match std::mem::replace(&mut self.activity, Activity::Idle) {
             Activity::AwaitingNodes { failed, .. } => self.repeat_or_wait(*failed, spec, host),
             Activity::AwaitingVotes { failed, .. } => self.handle_failed_attempt(*failed, spec, host),
-            Activity::PausingAfterSplit { key, .. } => self.attempt(Asking::Claim, Some(key), spec, host),
+            Activity::AwaitingUndos { failed, rivals, .. } => self.check_rivals(failed, rivals, host),
+            Activity::PausingAfterSplit { .. } => {
+                let key = host.lease(self.index).map(|lease| lease.key().clone());
+                self.attempt(Asking::Claim, key, spec, host)
+            }
             _ => self.handle_wait_timeout(spec, host),
         }
         self.advance(spec, host);
@@ -379,6 +399,9 @@ impl Contender {
             && self.acquisition.would_queue(host.now().after(params.timeouts.reply))
         {
             options.skipped = host.slow_nodes();
+        } else if let Some(earlier) = host.lease(self.index) {
+            // A hung node costs a request one reply timeout, and not one for each immediate retry.
+            options.skipped = earlier.round().timed_out();
         }
         // The clock is read last, so that the preparation does not shorten the validity.
         let mut lease = Lease::acquire(params, key, owner, asking, options, host.now());

@@ -4,7 +4,7 @@ use super::MAX_SPLIT_RETRIES;
 use crate::protocol::admission::Admission;
 use crate::protocol::delay::Delay;
 use crate::protocol::lease::{Lease, Options};
-use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Owner, Position, Reply};
+use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::restart::Eligibility;
@@ -112,8 +112,9 @@ pub trait Host: NodeStates {
     /// [`Request::handle_admitted`](super::Request::handle_admitted) follows for each.
     fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T;
 
-    /// Asks all nodes which of these keys exist. [`Request::handle_probe`](super::Request::handle_probe) follows.
-    fn probe(&mut self, keys: Vec<Key>);
+    /// Sends these nodes an operation that changes nothing. [`Request::handle_query`](super::Request::handle_query) follows
+    /// once all of them or a quorum have replied.
+    fn query(&mut self, nodes: NodeSet, operation: Operation);
 
     /// Reports an event for logs, metrics and hints.
     fn observe(&mut self, observation: Observation<'_>);

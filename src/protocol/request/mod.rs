@@ -245,10 +245,12 @@ impl Request {
         }
     }
 
-    /// Processes the replies to [`Host::probe`], one for each node.
-    pub fn handle_probe(&mut self, replies: &[Reply], host: &mut impl Host) {
-        if let Some(Part::Waiting(head)) = self.parts.get_mut(self.held) {
-            head.handle_probe(replies, &self.spec, host);
+    /// Processes the replies to [`Host::query`], one for each node.
+    pub fn handle_query(&mut self, replies: &[Reply], host: &mut impl Host) {
+        if let (Phase::Acquiring, Some(Part::Trying(head) | Part::Waiting(head))) =
+            (&self.phase, self.parts.get_mut(self.held))
+        {
+            head.handle_query(replies, &self.spec, host);
             self.advance(host);
         }
     }
@@ -434,7 +436,9 @@ impl Request {
                     self.fail(index, end, host);
                 }
             }
-            Some(Part::Trying(attempt)) if !attempt.has_split_the_vote() => return false,
+            Some(Part::Trying(attempt)) if !attempt.has_split_the_vote() && !attempt.is_checking_rivals() => {
+                return false;
+            }
             Some(Part::Waiting(head)) if head.has_failed() => self.fail(index, head.end(), host),
             Some(Part::Trying(head) | Part::Waiting(head)) => {
                 if !head.needs_followers() {

@@ -3,10 +3,14 @@
 //! Rivals that try at the same moment can each win a minority of the nodes. If all gave up, a free lock would go to nobody. If
 //! all tried again, they would split the vote again, and the losers would take the lock once the winner had released it. So
 //! exactly one tries again: the one that won the best-ranked node, on which all clients agree.
+//!
+//! That node's key may be a dead client's. So each of the others reads the nodes that rank above its own. A living rival has
+//! undone its key by then, and whoever finds all those keys unchanged is the one to try again.
 
 use std::time::Duration;
 
 use crate::protocol::message::{Holder, HolderValue, Reply};
+use crate::protocol::primitives::holder::value_in;
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::round::Round;
 
@@ -22,6 +26,8 @@ pub(super) enum Verdict {
     /// Somebody else holds the lock, or is the one to try again.
     GiveUp,
     TryAgain,
+    /// A rival on one of these nodes tries again, unless all of them are dead.
+    CheckRivals(NodeSet),
     /// That depends on nodes that have not replied yet.
     AwaitVotes,
 }
@@ -39,15 +45,32 @@ pub(super) fn judge(
         return Verdict::GiveUp;
     }
     let awaits_votes = awaits_votes && !round.pending().is_empty();
+    let mut rivals = NodeSet::EMPTY;
     for node in ranked {
         match round.vote(node).and_then(|vote| vote.reply) {
-            Some(Reply::Held(holder)) if may_try_again(holder) && !is_chosen => return Verdict::GiveUp,
+            Some(Reply::Held(holder)) if may_try_again(holder) && !is_chosen => {
+                rivals.insert(node);
+                // Dead or alive, they leave this client no majority.
+                if !round.quorum().is_reached_by(voters - round.failed() - rivals) {
+                    return Verdict::GiveUp;
+                }
+            }
             None | Some(Reply::Granted | Reply::Uncounted(_)) if awaits_votes => return Verdict::AwaitVotes,
-            Some(Reply::Granted | Reply::Uncounted(_)) => return Verdict::TryAgain,
+            Some(Reply::Granted | Reply::Uncounted(_)) if rivals.is_empty() => return Verdict::TryAgain,
+            Some(Reply::Granted | Reply::Uncounted(_)) => return Verdict::CheckRivals(rivals),
             _ => {}
         }
     }
     if is_chosen { Verdict::TryAgain } else { Verdict::GiveUp }
+}
+
+/// Whether the `replies` to an inspection show that a rival has removed or replaced a key that refused this round.
+pub(super) fn has_living_rival(round: &Round, replies: &[Reply]) -> bool {
+    round.votes().zip(replies).any(|(vote, reply)| match (vote.reply, reply) {
+        (Some(Reply::Held(earlier)), Reply::Found(_)) => value_in(reply)
+            .is_none_or(|value| *value != earlier.value && earlier.value != HolderValue::Unnamed),
+        _ => false,
+    })
 }
 
 /// Whether one owner has the key on a majority of the `voters`. Readers need only seem to, since one that is refused tries
@@ -69,11 +92,16 @@ fn may_try_again(holder: &Holder) -> bool {
     matches!(holder.value, HolderValue::Owner(_) | HolderValue::Unnamed) || holder.value.is_shared()
 }
 
+/// The time that a living rival may need for its undo.
+pub(super) fn time_for_undo(round_trip: Duration) -> Duration {
+    round_trip.max(MIN_ROUND_TRIP)
+}
+
 /// The pause after so many earlier retries: none, and then up to one, two and four round trips. The jitter separates two
 /// clients that disagree on the best node.
 pub(super) fn pause(retries: u8, round_trip: Duration, random: u64) -> Duration {
     let Some(doublings) = retries.checked_sub(1) else { return Duration::ZERO };
-    let longest = round_trip.max(MIN_ROUND_TRIP) * (1 << doublings);
+    let longest = time_for_undo(round_trip) * (1 << doublings);
     longest.mul_f64(1.0 - f64::from(random as u32) / f64::from(u32::MAX) / 2.0)
 }
 
@@ -86,6 +114,10 @@ mod tests {
     /// One vote for each node, the best first: `+` grants, a digit is that rival, `x` a foreign value, and `?` is pending.
     fn verdict(votes: &str, awaits_votes: bool) -> Verdict {
         judged(votes, awaits_votes, false)
+    }
+
+    fn check(node: usize) -> Verdict {
+        Verdict::CheckRivals([NodeId::new(node)].into_iter().collect())
     }
 
     fn judged(votes: &str, awaits_votes: bool, is_chosen: bool) -> Verdict {
@@ -108,7 +140,8 @@ mod tests {
     fn only_the_winner_of_the_best_node_tries_again_and_only_if_nobody_has_a_majority() {
         for (votes, expected) in [
             ("+12", Verdict::TryAgain),
-            ("1+2", Verdict::GiveUp),
+            ("1+2", check(0)),
+            ("12+", Verdict::GiveUp),
             ("+11", Verdict::GiveUp),
             ("x+1", Verdict::TryAgain),
             ("+112?", Verdict::AwaitVotes),
@@ -129,7 +162,7 @@ mod tests {
     #[test]
     fn a_node_that_stays_silent_does_not_rank() {
         assert_eq!(verdict("?+112", false), Verdict::TryAgain);
-        assert_eq!(verdict("?1+12", false), Verdict::GiveUp);
+        assert_eq!(verdict("?1+12", false), check(1));
     }
 
     #[test]

@@ -11,9 +11,7 @@ use redquorum::protocol::backoff::Backoff;
 use redquorum::protocol::delay::Delay;
 use redquorum::protocol::fencing::{Fence, Retention};
 use redquorum::protocol::lease::{Lease, Options, Params};
-use redquorum::protocol::message::{
-    Auxiliary, ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply,
-};
+use redquorum::protocol::message::{ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::request::{AdmissionState, Host, NodeStates, Observation, Request, Spec};
@@ -279,9 +277,9 @@ impl Host for Actor<'_> {
         change(self.client.requester.cohorts.get())
     }
 
-    fn probe(&mut self, keys: Vec<Key>) {
+    /// Without retries after a split vote, this is always a probe of all nodes for free slots.
+    fn query(&mut self, _: NodeSet, operation: Operation) {
         self.effects.sights.add(Seen::SlotsProbed);
-        let operation = Operation::Auxiliary { key: keys[0].clone(), request: Auxiliary::Probe(keys.into()) };
         let call =
             Call { connection: ConnectionId::default(), purpose: Purpose::Probe, operation, cleanup: None };
         let send =
@@ -416,7 +414,7 @@ impl Client {
         probe[node.index()] = Some(reply.clone());
         if let Some(replies) = probe.iter().cloned().collect::<Option<Vec<_>>>() {
             self.requester.probe = None;
-            self.tell_request(scope, now, effects, |request, host| request.handle_probe(&replies, host));
+            self.tell_request(scope, now, effects, |request, host| request.handle_query(&replies, host));
         }
     }
 

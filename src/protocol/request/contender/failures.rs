@@ -3,7 +3,7 @@
 
 use super::{Activity, Contender, Start};
 use crate::protocol::lease::Failure;
-use crate::protocol::message::Reply;
+use crate::protocol::message::{Auxiliary, Operation, Reply};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::NodeSet;
 use crate::protocol::request::spec::{Role, Spec, Target};
@@ -45,22 +45,41 @@ impl Contender {
             return self.repeat_or_wait(failed, spec, host);
         };
         failed.round = lease.round().clone();
-        let key = lease.key().clone();
         let ranks = spec.target.role(self.index).ranks_of_lock(host).unwrap_or_default();
         let ranked = ranks.as_slice().iter().copied().chain(spec.params.quorum.all());
         let voters = voters(&failed.round, host);
+        let round_trip = host.slowest().smoothed().unwrap_or_default();
         match split_vote::judge(&failed.round, ranked, voters, now < until, self.has_split_the_vote()) {
-            Verdict::GiveUp => self.repeat_or_wait(failed, spec, host),
+            Verdict::CheckRivals(rivals) if !self.acquisition.would_queue(now) => {
+                let until = now.after(split_vote::time_for_undo(round_trip));
+                self.activity = Activity::AwaitingUndos { failed: Box::new(failed), rivals, until };
+            }
+            Verdict::GiveUp | Verdict::CheckRivals(_) => self.repeat_or_wait(failed, spec, host),
             Verdict::AwaitVotes => {
                 self.activity = Activity::AwaitingVotes { failed: Box::new(failed), until }
             }
-            Verdict::TryAgain => {
-                let round_trip = host.slowest().smoothed().unwrap_or_default();
-                let until = now.after(split_vote::pause(self.split_retries, round_trip, host.random()));
-                self.split_retries += 1;
-                self.activity = Activity::PausingAfterSplit { key, until };
-            }
+            Verdict::TryAgain => self.pause_after_split(spec, host),
         }
+    }
+
+    fn pause_after_split(&mut self, spec: &Spec, host: &mut impl Host) {
+        let round_trip = host.slowest().smoothed().unwrap_or_default();
+        let mut until = host.now().after(split_vote::pause(self.split_retries, round_trip, host.random()));
+        self.split_retries += 1;
+        if self.split_retries == host.max_split_retries() {
+            // A rival that has yet to learn of a hung node keeps its keys for a reply timeout.
+            let timeout = spec.params.timeouts.adapted(host.slowest()).reply;
+            until = until.max(
+                self.acquisition.started().after(timeout).after(2 * split_vote::time_for_undo(round_trip)),
+            );
+        }
+        self.activity = Activity::PausingAfterSplit { until };
+    }
+
+    pub(super) fn check_rivals(&mut self, failed: Box<Failed>, rivals: NodeSet, host: &mut impl Host) {
+        let Some(key) = host.lease(self.index).map(|lease| lease.key().clone()) else { return };
+        host.query(rivals, Operation::Inspect { key });
+        self.activity = Activity::CheckingRivals(failed);
     }
 
     /// Call this when the lease has had replies, but no event.
@@ -88,17 +107,23 @@ impl Contender {
         let now = host.now();
         match self.retries.after(&failed.round, spec.params.quorum, spec.params.timeouts, host, now) {
             Retry::Now => return,
-            Retry::CheckAt(check_at) => {
+            // A quorum that has replied needs no silent node to tell that there is a rival.
+            Retry::CheckAt(check_at) if failed.failure != Failure::Contended => {
                 self.activity = Activity::AwaitingNodes { failed: Box::new(failed), check_at };
                 return;
             }
-            Retry::No => {}
+            Retry::CheckAt(_) | Retry::No => {}
         }
         if let (Role::Permit(semaphore), Failure::Contended) = (spec.target.role(self.index), failed.failure)
         {
             match &self.candidates {
                 None if self.probes(semaphore, now) => {
-                    host.probe(semaphore.slots().map(|slot| semaphore.slot(slot)).collect());
+                    let request =
+                        Auxiliary::Probe(semaphore.slots().map(|slot| semaphore.slot(slot)).collect());
+                    host.query(
+                        spec.params.quorum.all(),
+                        Operation::Auxiliary { key: semaphore.slot(0), request },
+                    );
                     self.activity = Activity::Probing(Box::new(failed));
                     return;
                 }
@@ -110,24 +135,27 @@ impl Contender {
         self.acquisition.handle_failure(failed, host.random(), now);
     }
 
-    pub(in crate::protocol::request) fn handle_probe(
+    pub(in crate::protocol::request) fn handle_query(
         &mut self,
         replies: &[Reply],
         spec: &Spec,
         host: &mut impl Host,
     ) {
-        let (Activity::Probing(failed), Role::Permit(semaphore)) =
-            (&self.activity, spec.target.role(self.index))
-        else {
-            return;
-        };
-        let candidates = semaphore.candidates(spec.params.quorum, replies, host.random() as u32);
-        if candidates.is_empty() {
-            self.acquisition.handle_failure(Failed::clone(failed), host.random(), host.now());
-        } else {
-            self.candidates = Some(candidates);
+        match (std::mem::replace(&mut self.activity, Activity::Idle), spec.target.role(self.index)) {
+            (Activity::CheckingRivals(failed), _) if split_vote::has_living_rival(&failed.round, replies) => {
+                self.repeat_or_wait(*failed, spec, host)
+            }
+            (Activity::CheckingRivals(_), _) => self.pause_after_split(spec, host),
+            (Activity::Probing(failed), Role::Permit(semaphore)) => {
+                let candidates = semaphore.candidates(spec.params.quorum, replies, host.random() as u32);
+                if candidates.is_empty() {
+                    self.acquisition.handle_failure(*failed, host.random(), host.now());
+                } else {
+                    self.candidates = Some(candidates);
+                }
+            }
+            (other, _) => self.activity = other,
         }
-        self.activity = Activity::Idle;
         self.advance(spec, host);
     }
 

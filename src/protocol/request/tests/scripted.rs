@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::protocol::admission::Admission;
 use crate::protocol::delay::Delay;
-use crate::protocol::message::{CallId, ClientId, ConnectionId};
+use crate::protocol::message::{Auxiliary, CallId, ClientId, ConnectionId};
 use crate::protocol::wait_queue::cohort::Cohorts;
 use crate::protocol::wait_queue::rank::Ranks;
 use crate::protocol::wait_queue::waiter::ToSend;
@@ -225,8 +225,11 @@ impl Host for Client {
         change(&mut self.cohorts)
     }
 
-    fn probe(&mut self, keys: Vec<Key>) {
-        self.probed = keys;
+    fn query(&mut self, _: NodeSet, operation: Operation) {
+        self.probed = match operation {
+            Operation::Auxiliary { request: Auxiliary::Probe(keys), .. } => keys.to_vec(),
+            other => vec![other.key().clone()],
+        };
     }
 
     fn observe(&mut self, observation: Observation<'_>) {
@@ -355,7 +358,7 @@ impl Run {
     /// Replies to the probe of a semaphore's slots.
     pub fn report_slots(&mut self, taken: &[bool]) {
         assert_eq!(std::mem::take(&mut self.client.probed).len(), taken.len());
-        self.request.handle_probe(&vec![Reply::Data(Data::Taken(taken.into())); 3], &mut self.client);
+        self.request.handle_query(&vec![Reply::Data(Data::Taken(taken.into())); 3], &mut self.client);
     }
 
     pub fn is_acquired(&mut self) -> bool {

@@ -294,6 +294,8 @@ counters! {
     SlotOffered,
     /// A request without a queue probed a semaphore's slots.
     SlotsProbed,
+    /// The loser of a split vote checked whether the winner is alive.
+    RivalsChecked,
     /// A waiter for a permit waited in a slot's own queue.
     WaitedInSlotQueue,
     /// An unconfirmed extension was repeated at once.

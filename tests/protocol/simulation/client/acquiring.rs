@@ -6,7 +6,7 @@ use std::time::Duration;
 use redquorum::protocol::answer::Answer;
 use redquorum::protocol::backoff::Backoff;
 use redquorum::protocol::lease::{Event as LeaseEvent, Failure};
-use redquorum::protocol::message::{Auxiliary, HolderValue, Key, NotSent, Operation, Reply, Unknown};
+use redquorum::protocol::message::{HolderValue, Key, NotSent, Operation, Reply, Unknown};
 use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::request::{AdmissionState, Outcome, Request, Spec, Target};
 use redquorum::protocol::restart::Eligibility;
@@ -44,8 +44,10 @@ pub struct Acquiring {
     pub listens: Option<usize>,
     /// What the leases have reported, and the request has not taken yet.
     inbox: VecDeque<(usize, Option<LeaseEvent>)>,
-    /// The slots of a probe that is under way.
-    pub probed: Vec<Key>,
+    /// The query in flight, and its nodes.
+    pub query: Option<(NodeSet, Operation)>,
+    /// How often it has read the keys of its rivals after a split vote.
+    rival_checks: u32,
     /// The highest plausible fencing counter for the next lease.
     pub expected: Option<u64>,
     timer: Option<TrueTime>,
@@ -302,19 +304,22 @@ impl World {
     }
 
     /// The replies to a probe of a semaphore's slots.
-    pub fn slots_probed(&mut self, task: usize) {
-        let keys = std::mem::take(&mut self.tasks[task].acquiring.probed);
-        let Some(key) = keys.first().cloned() else { return };
-        let probe = Operation::Auxiliary { key, request: Auxiliary::Probe(keys.into()) };
+    pub fn answer_query(&mut self, task: usize) {
+        let Some((nodes, query)) = self.tasks[task].acquiring.query.take() else { return };
         let first = self.link_of(self.tasks[task].client, 0);
-        let reply = |link: &Link| match &mut self.servers[link.server] {
-            server if server.answers() => server.store.execute(&probe, server.clock.at(self.now)),
+        let reply = |(node, link): (usize, &Link)| match &mut self.servers[link.server] {
+            server if server.answers() && nodes.contains(NodeId::new(node)) => {
+                server.store.execute(&query, server.clock.at(self.now))
+            }
             _ => Reply::NotSent(NotSent::Suspect),
         };
-        let replies: Vec<_> = self.links[first..first + self.plan.nodes].iter().map(reply).collect();
-        self.counters.add(Seen::SlotsProbed);
+        let replies: Vec<_> =
+            self.links[first..first + self.plan.nodes].iter().enumerate().map(reply).collect();
+        let checks_rivals = matches!(query, Operation::Inspect { .. });
+        self.tasks[task].acquiring.rival_checks += u32::from(checks_rivals);
+        self.counters.add(if checks_rivals { Seen::RivalsChecked } else { Seen::SlotsProbed });
         let attempts = self.drivers.len();
-        self.drive(task, |request, host| request.handle_probe(&replies, host));
+        self.drive(task, |request, host| request.handle_query(&replies, host));
         if self.broken == Some(Bug::FreeSlotIsGrant) && self.drivers.len() > attempts {
             let quorum = self.plan.quorums[self.tasks[task].client];
             quorum.all().for_each(|node| self.grant_falsely(attempts, node));
@@ -514,6 +519,7 @@ impl World {
         let rounds = rounds + u32::from(acquiring.target.as_ref().is_some_and(|target| target.leases() > 1));
         // The first poll of a queue is awaited, and so are the last votes of a split and the pauses after it.
         let splits: u32 = acquiring.rounds.iter().map(|rounds| rounds.split_retries).sum();
+        let splits = splits + acquiring.rival_checks;
         let rounds = rounds + u32::from(acquiring.has_queued) + acquiring.late_entries + 2 * splits;
         // A single attempt may first wait for its turn.
         let rounds = rounds + u32::from(self.plan.attempt_limit.is_some() && !acquiring.waits);

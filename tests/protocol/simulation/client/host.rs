@@ -450,10 +450,10 @@ impl Host for Actor<'_> {
         result
     }
 
-    fn probe(&mut self, keys: Vec<Key>) {
-        self.world.tasks[self.task].acquiring.probed = keys;
+    fn query(&mut self, nodes: NodeSet, operation: Operation) {
+        self.world.tasks[self.task].acquiring.query = Some((nodes, operation));
         let at = self.world.now + 2 * self.world.plan.latency;
-        self.world.schedule(at, Event::SlotsProbed(self.task));
+        self.world.schedule(at, Event::QueryAnswered(self.task));
     }
 
     fn observe(&mut self, observation: Observation<'_>) {

@@ -112,7 +112,7 @@ pub enum Event {
         ticket: Ticket,
     },
     AdmissionTimer(usize),
-    SlotsProbed(usize),
+    QueryAnswered(usize),
     /// A client stops waiting for the replies to a broadcast.
     BroadcastEnds(usize),
     /// A holder is told that its lock is about to end.
@@ -454,7 +454,7 @@ impl World {
             Event::Admitted { client, ticket } => self.give_pass(client, ticket),
             Event::AdmissionTimer(client) => self.admission_timer(client),
             Event::Surge => self.surge(),
-            Event::SlotsProbed(task) => self.slots_probed(task),
+            Event::QueryAnswered(task) => self.answer_query(task),
             Event::LossAlarm(driver) => self.report_loss(driver),
             Event::BroadcastEnds(number) => self.end_broadcast(number),
             Event::Task { task, alarm } => self.wake(task, alarm),
@@ -500,7 +500,7 @@ impl World {
             Event::WakeUp(number) => Some(self.connections[self.publications[number].connection].client),
             Event::BroadcastEnds(number) => Some(self.broadcasts[number].client),
             Event::Signal(waiter) => Some(self.waiters[waiter].client),
-            Event::Task { task, .. } | Event::RequestTimer(task) | Event::SlotsProbed(task) => {
+            Event::Task { task, .. } | Event::RequestTimer(task) | Event::QueryAnswered(task) => {
                 Some(self.tasks[task].client)
             }
             _ => None,

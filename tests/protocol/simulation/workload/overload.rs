@@ -144,7 +144,7 @@ impl World {
             let is_busy = |task: &Task| {
                 self.is_attempting(task, usize::MAX)
                     || task.state == State::Acquiring && task.acquiring.walks_away
-                    || !task.acquiring.probed.is_empty()
+                    || task.acquiring.query.is_some()
                     || task.acquiring.waiter.is_some() && task.acquiring.deadline <= self.client_now(client)
                     || task.ticket().is_some_and(|ticket| admission.is_admitted(ticket))
             };
