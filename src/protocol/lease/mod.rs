@@ -596,7 +596,9 @@ impl Lease {
 
     /// Whether the current round's event is still to come.
     fn is_undecided(&self) -> bool {
-        self.round.verdict() == Verdict::Pending || self.release_awaits_replies()
+        self.round.verdict() == Verdict::Pending
+            || self.release_awaits_replies()
+            || self.resume_awaits_replies()
     }
 
     /// When the current round times out or retries a node; `None` once it is decided.
@@ -757,7 +759,7 @@ impl Lease {
             }
             (Purpose::Resume { before }, Verdict::Reached) => self.resumed(before, now),
             (Purpose::Resume { .. }, Verdict::OutOfReach) => {
-                let lost = self.is_denied_by_each_list();
+                let lost = self.is_lost_without(self.round.denied());
                 self.event =
                     Some(Event::Failed(if lost { Failure::Contended } else { Failure::Unavailable }));
             }

@@ -3,7 +3,7 @@
 use super::{End, Event, Failure, Lease, Phase, Purpose, Released};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
 use crate::protocol::message::{NotSent, Operation, Reply};
-use crate::protocol::quorum::{NodeId, NodeSet, majority};
+use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
@@ -222,14 +222,6 @@ impl Lease {
     /// because a client that knows only that list may now hold the lock.
     pub(super) fn is_denied(&self) -> bool {
         !self.params.quorum.is_reached_without(self.round.denied())
-    }
-
-    /// Whether this owner has lost its majority in every node list. A resume reports a loss only in this case. Losing
-    /// one list is not enough, because the lock may have been acquired on the other list alone, and a client with that
-    /// list can still resume it.
-    pub(super) fn is_denied_by_each_list(&self) -> bool {
-        let denied = self.round.denied();
-        self.params.quorum.lists().all(|list| (list - denied).len() < majority(list))
     }
 
     /// Whether another client seems to have taken the lock: most of the nodes without this owner report a different

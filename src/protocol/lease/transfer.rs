@@ -85,6 +85,19 @@ impl Lease {
         lease
     }
 
+    /// Whether a resume has failed, and the missing replies may still show that the lock is lost.
+    pub(super) fn resume_awaits_replies(&self) -> bool {
+        matches!((self.request, self.phase), (Purpose::Resume { .. }, Phase::Acquiring))
+            && !self.is_lost_without(self.round.denied())
+            && self.is_lost_without(self.round.denied() | self.round.pending())
+    }
+
+    /// Whether no node list has a majority without these nodes. A resume reports a loss only in this case. Losing one list is
+    /// not enough, because the lock may have been acquired on the other list alone, and a client with that list can still resume it.
+    pub(super) fn is_lost_without(&self, nodes: NodeSet) -> bool {
+        !self.params.quorum.may_hold(self.params.quorum.all() - nodes)
+    }
+
     /// Completes a resume for which Q nodes confirmed the owner.
     pub(super) fn resumed(&mut self, before: Instant, now: Instant) {
         let ttl = self.params.ttl;
