@@ -88,20 +88,21 @@ impl Epoch {
     /// Returns whether nothing was left.
     async fn end(&self, until: Instant) -> bool {
         let shared = &self.shared;
-        let mut idle = shared.is_idle();
         let mut pauses = Pauses::new();
         // Waiting is pointless once the client's tasks have ended with their runtime.
-        while !idle && !shared.has_ended() && !shared.only_silent_nodes_remain() && shared.clock.now() < until
+        while !shared.is_idle(until)
+            && !shared.has_ended()
+            && !shared.only_silent_nodes_remain(until)
+            && shared.clock.now() < until
         {
             pauses.next(&shared.clock).await;
-            idle = shared.is_idle();
         }
         // Work that stops when it is told drops its guard now, and that release needs the connections. The wait is bounded,
         // since other work may go on until its validity ends.
         let released = async {
             let mut pauses = Pauses::new();
             let any = self.renewal.close().await;
-            while any && !shared.is_idle() {
+            while any && !shared.is_idle(until) {
                 pauses.next(&shared.clock).await;
             }
         };
@@ -110,8 +111,9 @@ impl Epoch {
             () = released => {}
             () = shared.clock.pause(LINGER) => {}
         }
+        let is_clean = shared.is_idle(Instant::FAR_FUTURE);
         shared.shutdown.cancel();
-        idle
+        is_clean
     }
 }
 

@@ -77,6 +77,8 @@ pub(crate) struct Shared {
     /// The latest deadline, in nanoseconds, of any lock that has outlived its guard because it was transferred or is in
     /// a minimum hold.
     pub(crate) transferred_until: AtomicU64,
+    /// When the locks of dropped guards reach the end of their minimum holds. Each stays until its release has been sent.
+    pub(crate) minimum_holds: Mutex<HashMap<Owner, Instant>>,
     pub(crate) cleanups: Arc<CleanupChannel>,
     pub(crate) balance: watch::Receiver<CleanupCounts>,
     /// The admission of attempts, and that of [queries](super::query).
@@ -290,12 +292,16 @@ impl Shared {
         tracing::info!(%remaining, "locks wait until enough nodes may vote: after a restart that takes one restart delay");
     }
 
-    /// Whether no lease, call or cleanup is open, and no cleanup was discarded.
+    pub(super) fn minimum_holds(&self) -> std::sync::MutexGuard<'_, HashMap<Owner, Instant>> {
+        self.minimum_holds.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether no lease, call or cleanup is open, no minimum hold ends by `until`, and no cleanup was discarded.
     ///
-    /// The checks must run in the order leases, calls, cleanups. A lease can leave a call behind, and a call can leave
-    /// a cleanup. Each is counted before its predecessor ends, so this order misses nothing.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.only_cleanups_remain() && !self.cleanups.were_left() && self.balance.borrow().open == 0
+    /// The checks must run in the order leases, minimum holds, calls, cleanups, since each can leave the next behind. That is
+    /// counted before its predecessor ends, so this order misses nothing.
+    pub(crate) fn is_idle(&self, until: Instant) -> bool {
+        self.only_cleanups_remain(until) && !self.cleanups.were_left() && self.balance.borrow().open == 0
     }
 
     /// Whether no call or cleanup is outstanding. Locks may still be held.
@@ -330,14 +336,15 @@ impl Shared {
     }
 
     /// Whether only cleanups remain, and their nodes have been silent for a key's whole lifetime.
-    pub(crate) fn only_silent_nodes_remain(&self) -> bool {
+    pub(crate) fn only_silent_nodes_remain(&self, until: Instant) -> bool {
         let CleanupCounts { open, worth_waiting, .. } = *self.balance.borrow();
-        self.only_cleanups_remain() && open > 0 && worth_waiting <= self.clock.now()
+        self.only_cleanups_remain(until) && open > 0 && worth_waiting <= self.clock.now()
     }
 
-    /// Whether nothing is outstanding except cleanups in the janitor's queue.
-    fn only_cleanups_remain(&self) -> bool {
+    /// Whether nothing is outstanding except cleanups in the janitor's queue, and minimum holds that outlast `until`.
+    fn only_cleanups_remain(&self, until: Instant) -> bool {
         self.leases.load(Ordering::SeqCst) == 0
+            && self.minimum_holds().values().all(|end| *end > until)
             && self.nodes.iter().all(Node::is_idle)
             && self.cleanups.under_way() == 0
     }

@@ -180,6 +180,7 @@ pub(crate) fn start(
         leases: AtomicUsize::new(0),
         held,
         transferred_until: AtomicU64::new(0),
+        minimum_holds: Default::default(),
         cleanups,
         balance: balance_seen,
         backlog,

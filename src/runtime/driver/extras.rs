@@ -96,6 +96,8 @@ impl Driver {
         let Some(until) = self.release_postponed() else { return };
         let Some(runtime) = self.extras.take().and_then(|extras| extras.runtime) else { return };
         let lease = self.lease.clone();
+        let owner = lease.owner();
+        self.shared.minimum_holds().insert(owner, until);
         self.mutate(|lease, _| lease.transfer());
         let mailbox = self.mailbox.take();
         let hold = std::mem::take(&mut self.hold);
@@ -109,9 +111,10 @@ impl Driver {
                     return;
                 }
                 let Some(shared) = shared.upgrade() else { return };
-                let mut driver = Self::new(lease, hold, shared);
+                let mut driver = Self::new(lease, hold, shared.clone());
                 driver.mailbox = mailbox;
                 drop(driver);
+                shared.minimum_holds().remove(&owner);
             }),
         );
     }

@@ -25,7 +25,7 @@ async fn close_releases_ten_thousand_renewed_locks() {
     }
     let began = Instant::now();
 
-    assert!(!redlock.close(SECOND).await, "they were held to the end");
+    assert!(redlock.close(SECOND).await);
 
     assert!(began.elapsed() <= SECOND + Duration::from_millis(500), "{:?}", began.elapsed());
     assert_eq!(redlock.pending_cleanups(), 0);

@@ -47,7 +47,7 @@ async fn close_frees_the_lock_of_work_that_stops_when_told<G: Guard>(make: Make<
 
     let ((is_clean, took), ()) = tokio::join!(timed(redlock.close(TTL / 2)), work);
 
-    assert!(!is_clean && took < TTL / 2 + ms(300), "{took:?}");
+    assert!(is_clean && took < TTL / 2 + ms(300), "{took:?}");
     assert_eq!(keys(&cluster), [""; 0]);
 }
 

@@ -228,7 +228,7 @@ async fn closing_the_client_cancels_the_work_of_with_lock() {
     tokio::time::sleep(2 * TTL).await;
     let closing = tokio::time::Instant::now();
 
-    assert!(!redlock.close(3 * TTL).await, "something was held to the end");
+    assert!(redlock.close(3 * TTL).await, "the lock is released after the deadline");
 
     let took = closing.elapsed();
     assert!(took >= 3 * TTL && took < 4 * TTL, "{took:?}");
