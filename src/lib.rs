@@ -148,6 +148,8 @@ pub use protocol::fencing::FencingToken;
 #[cfg(feature = "runtime")]
 pub use protocol::message::Key;
 #[cfg(feature = "runtime")]
+pub use protocol::primitives::holder::LockState;
+#[cfg(feature = "runtime")]
 pub use runtime::loss::Lost;
 
 /// Runs the manual's code blocks as doctests.

@@ -210,8 +210,7 @@ impl Redlock {
     pub fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, InvalidRequest> {
         let name = key.as_ref();
         let shared = self.inner.shared();
-        let unasked =
-            || Ok(Inspection::of_a_closed_client(&shared.config.key(name)?, &shared.nodes, shared.quorum));
+        let unasked = || Ok(Inspection::of_a_closed_client(&shared.config.key(name)?, &shared));
         self.runtime.wait(self.inner.inspect(name)).unwrap_or_else(unasked)
     }
 

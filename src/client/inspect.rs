@@ -24,8 +24,8 @@ const PROBE_COST: u32 = 32;
 
 /// # Inspecting semaphores
 impl Redlock {
-    /// The slots of the semaphore `name` that any node has, with their numbers. Those with a [`holder`](Inspection::holder)
-    /// are the permits in use, and each reports the waiters of the whole semaphore.
+    /// The slots of the semaphore `name` that any node has, with their numbers. Each one's [`state`](Inspection::state)
+    /// says whether that permit is in use, and each reports the waiters of the whole semaphore.
     ///
     /// Nodes that cannot probe all slots at once, for example without scripts, are asked for each of the 256 possible
     /// slots. Dropping the future changes nothing.
@@ -103,7 +103,7 @@ pub(super) async fn inspection(shared: &Shared, key: &Key) -> Inspection {
             lock.waiting = lock.waiting.saturating_add(other.waiting);
         }
     }
-    let mut inspection = Inspection::new(key, replies.clone(), &shared.nodes, shared.quorum);
+    let mut inspection = Inspection::new(key, replies.clone(), shared);
     inspection.is_writer_waiting = is_writer_waiting;
     inspection.is_writer_unqueued = is_writer_waiting && !has_queue;
     match Occupancy::of(shared.quorum, &replies) {

@@ -162,7 +162,7 @@ impl ListRequest {
                 value.is_some() && nodes_where(&replies, |reply| value_in(reply) == value) == scanned;
             let has_gate = gates.contains_key(&auxiliary_key(&key, &shared.config.prefix, GATE_SUFFIX));
             if is_agreed && !has_gate && Semaphore::of_slot(&key).is_none() {
-                let mut lock = Inspection::new(&key, replies, &shared.nodes, shared.quorum);
+                let mut lock = Inspection::new(&key, replies, shared);
                 lock.info = info;
                 locks.push(lock);
             } else {

@@ -8,11 +8,12 @@ use crate::client::format::rounded;
 use crate::client::holder::HolderInfo;
 use crate::node::Node;
 use crate::protocol::message::{Found, Holder, HolderValue, Key, NotSent, Reply, Uncounted};
-use crate::protocol::primitives::holder::{Occupancy, value_in};
+use crate::protocol::primitives::holder::{LockState, Occupancy, lock_state, value_in};
 use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::round::{Round, Vote};
 use crate::protocol::time::Instant;
+use crate::runtime::shared::Shared;
 
 /// The verb for a successful reply to an acquire.
 const GRANTED: &str = "granted";
@@ -63,6 +64,7 @@ pub struct Inspection {
     key: Key,
     quorum: Quorum,
     nodes: Arc<[NodeInspection]>,
+    state: LockState,
     /// The value that a majority has.
     value: Option<String>,
     is_revoked: bool,
@@ -100,7 +102,10 @@ pub struct NodeState {
 
 impl Inspection {
     /// Builds an inspection from each node's reply.
-    pub(crate) fn new(key: &Key, told: Vec<Reply>, nodes: &[Node], quorum: Quorum) -> Self {
+    pub(crate) fn new(key: &Key, told: Vec<Reply>, shared: &Shared) -> Self {
+        let quorum = shared.quorum;
+        let now = shared.clock.now();
+        let state = lock_state(quorum, &told, |node| shared.node_table.last_eligibility(node).objection(now));
         let held = match Occupancy::of(quorum, &told) {
             Occupancy::Held(value) => Some(value),
             Occupancy::Vacant | Occupancy::Unknown => None,
@@ -109,7 +114,7 @@ impl Inspection {
             Some(value) => may_be_owner(value),
             None => told.iter().filter_map(value_in).all(may_be_owner),
         };
-        let state = |told| match told {
+        let on_node = |told| match told {
             Reply::Found(Found { holder, waiting }) => Ok(NodeState {
                 remaining: holder.as_ref().and_then(|holder| holder.remaining),
                 value: holder.as_ref().map(|holder| holder.value.whole()),
@@ -120,12 +125,13 @@ impl Inspection {
         };
         let nodes = told
             .into_iter()
-            .zip(nodes)
-            .map(|(told, node)| NodeInspection { address: node.address().clone(), state: state(told) });
+            .zip(shared.nodes.iter())
+            .map(|(told, node)| NodeInspection { address: node.address().clone(), state: on_node(told) });
         Self {
             key: key.clone(),
             quorum,
             nodes: nodes.collect(),
+            state,
             value: held.as_ref().map(HolderValue::whole),
             is_revoked: held.is_some_and(|value| value.revoked().is_some()),
             looks_like_lock,
@@ -138,9 +144,14 @@ impl Inspection {
 
     /// An inspection in which no node was asked, because the client is closed.
     #[cfg(feature = "blocking")]
-    pub(crate) fn of_a_closed_client(key: &Key, nodes: &[Node], quorum: Quorum) -> Self {
-        let unasked = nodes.iter().map(|_| Reply::NotSent(NotSent::Closed));
-        Self::new(key, unasked.collect(), nodes, quorum)
+    pub(crate) fn of_a_closed_client(key: &Key, shared: &Shared) -> Self {
+        let unasked = shared.nodes.iter().map(|_| Reply::NotSent(NotSent::Closed));
+        Self::new(key, unasked.collect(), shared)
+    }
+
+    /// Whether the lock is held or free, or the replies cannot tell.
+    pub fn state(&self) -> LockState {
+        self.state
     }
 
     /// The per-node results, in configured order.
@@ -149,7 +160,7 @@ impl Inspection {
     }
 
     /// The holder's abbreviated value, if a majority of the nodes has it. It may belong to a holder whose validity has
-    /// just ended.
+    /// just ended. `None` does not mean that the lock is free: ask [`state`](Self::state).
     ///
     /// During a reconfiguration a majority of either list suffices, because the holder may know only that list.
     pub fn holder(&self) -> Option<&str> {
@@ -204,7 +215,8 @@ impl Inspection {
     }
 
     /// The number of queued waiters, summed over all nodes. It omits the first waiter while the queue's node has
-    /// reserved the key for it, which happens during a hand-over and when the holder has no key on that node.
+    /// reserved the key for it, which happens during a hand-over and when the holder has no key on that node. The
+    /// waiters of a killed process count until the holder releases the lock.
     pub fn waiting(&self) -> u32 {
         let queued = self.nodes.iter().filter_map(|node| Some(node.state.as_ref().ok()?.waiting));
         queued.fold(self.is_writer_unqueued.into(), u32::saturating_add)
@@ -230,7 +242,12 @@ impl fmt::Display for Inspection {
             (Some(holder), _, Some(info)) => format!("{holder} ({info})"),
             (holder, ..) => holder.unwrap_or("no client").to_owned(),
         };
-        writeln!(f, "lock \"{}\": held by {holder}, {} waiting", self.key, self.waiting())?;
+        let state = if self.state == LockState::Unknown {
+            "holder unknown".to_owned()
+        } else {
+            format!("held by {holder}")
+        };
+        writeln!(f, "lock \"{}\": {state}, {} waiting", self.key, self.waiting())?;
         for (index, NodeInspection { address, state }) in self.nodes.iter().enumerate() {
             write!(f, "n{} {address}: ", index + 1)?;
             match state {

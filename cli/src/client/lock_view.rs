@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use redquorum::{Inspection, NodeInspection, NodeState, NodeStatus, NodeVote, Redlock};
+use redquorum::{Inspection, LockState, NodeInspection, NodeState, NodeStatus, NodeVote, Redlock};
 
 use super::nodes::lists;
 use crate::exit::Failure;
 use crate::output::format::{count, millis, time};
 use crate::output::json::HolderDetails;
 
+/// The values of [`LockState`] that the output has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// A majority of the nodes stores the same holder.
@@ -181,16 +182,10 @@ impl LockView {
     }
 
     pub fn state(&self) -> State {
-        let empty = |number: &usize| {
-            let node = self.nodes().get(*number).and_then(|node| node.state.as_ref().ok());
-            matches!(self.votes.get(*number), Some(NodeVote::Counts | NodeVote::Refusing))
-                && node.is_some_and(|state| state.holder.is_none())
-        };
-        let is_free = |list: &Vec<usize>| 2 * list.iter().filter(|number| empty(number)).count() > list.len();
-        match self.holder() {
-            Some(_) => State::Held,
-            None if self.lists.iter().all(is_free) => State::Free,
-            None => State::Unknown,
+        match self.inspection.state() {
+            LockState::Held => State::Held,
+            LockState::Free => State::Free,
+            _ => State::Unknown,
         }
     }
 

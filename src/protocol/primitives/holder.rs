@@ -1,10 +1,12 @@
 //! Who holds a lock, as an observer sees it: the value on a quorum, and the record that describes it.
 
+use std::fmt;
+
 use super::nodes_where;
 use super::owner::OwnerKind;
 use crate::protocol::fencing::FencingToken;
-use crate::protocol::message::{HolderValue, Owner, Reply};
-use crate::protocol::quorum::Quorum;
+use crate::protocol::message::{HolderValue, Owner, Reply, Uncounted};
+use crate::protocol::quorum::{NodeId, Quorum};
 
 /// The most bytes of metadata.
 pub const MAX_METADATA: usize = 512;
@@ -32,6 +34,47 @@ impl Occupancy {
         let is_open =
             quorum.may_hold(silent) || values().any(|value| quorum.may_hold(having(value) | silent));
         if is_open { Self::Unknown } else { Self::Vacant }
+    }
+}
+
+/// What an inspection proves about a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum LockState {
+    /// A majority of the nodes has the same holder.
+    Held,
+    /// A majority of the nodes has no key, and is past its restart delay.
+    Free,
+    /// No majority shows either, so the lock may be held. Nodes are silent or may have lost data, or clients are racing for it.
+    Unknown,
+}
+
+/// Evaluates the replies to an inspection. `objection` says why a node may not vote.
+pub fn lock_state(
+    quorum: Quorum,
+    replies: &[Reply],
+    objection: impl Fn(NodeId) -> Option<Uncounted>,
+) -> LockState {
+    // A node in its restart delay can attest a key, but not the lack of one.
+    let is_independent = |node: &NodeId| matches!(objection(*node), None | Some(Uncounted::TooYoung { .. }));
+    let having = |value| nodes_where(replies, |reply| value_in(reply) == Some(value)).filter(is_independent);
+    let empty = nodes_where(replies, |reply| matches!(reply, Reply::Found(found) if found.holder.is_none()));
+    if replies.iter().filter_map(value_in).any(|value| quorum.may_hold(having(value).collect())) {
+        LockState::Held
+    } else if quorum.is_reached_by(empty.filter(|node| objection(*node).is_none()).collect()) {
+        LockState::Free
+    } else {
+        LockState::Unknown
+    }
+}
+
+impl fmt::Display for LockState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Held => "held",
+            Self::Free => "free",
+            Self::Unknown => "unknown",
+        })
     }
 }
 
