@@ -255,7 +255,7 @@ impl Round {
         })
     }
 
-    /// The nodes that were not asked, refused the command, or did not reply in time.
+    /// The nodes that were not asked, or whose outcome is unknown.
     pub fn failed(&self) -> NodeSet {
         self.nodes_where(|reply| !reply.is_an_answer())
     }

@@ -1,25 +1,23 @@
-//! How far a real lock may fall short of an ideal one. `docs/testing.md` lists these numbers.
+//! The delays that a real lock needs, and the conditions under which a call ran. Anything beyond these is counted.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use super::history::{Call, History, Outcome, Patience, SECOND, TTL, Time, ms};
+use super::history::{Call, Failure, Fault, Form, History, MINIMUM_HOLD, SECOND, TTL, Time, ms};
+use super::score::Conditions;
 
 /// The round trips for which a lock may stay free while a call waits for it.
 pub const IDLE_ROUND_TRIPS: u32 = 12;
+
+/// The round trips for a last attempt, its retries after a split vote and its undo.
+pub const LAST_ATTEMPT_ROUND_TRIPS: u32 = 24;
 
 /// A release that crosses a waiter's claim does not wake it, so it waits out its pause. That may happen to a call twice.
 pub const PAUSE_AFTER_CLAIM: Duration = ms(250);
 pub const PAUSES_AFTER_CLAIMS: u32 = 2;
 
-/// A waiter whose entry a node has lost may notice that only at its next poll.
+/// What a waiter knows may be this old.
 pub const POLL_INTERVAL: Duration = ms(1_050);
-
-/// So many attempts that arrive while a split vote is being settled may defeat its retries.
-pub const STREAM_OF_ATTEMPTS: usize = 3;
-
-/// A client that suddenly needs more attempts in flight during a slow spell may hold some back.
-const ATTEMPTS_IN_FLIGHT: usize = 64;
 
 /// The round trips after which a released lock is free, and a call that has ended is gone from all nodes.
 pub const RELEASE_ROUND_TRIPS: u32 = 3;
@@ -31,23 +29,23 @@ pub const ENTRY_ROUND_TRIPS: u32 = 6;
 /// grants in a row.
 pub const OVERTAKES_PER_CLIENT: usize = 3;
 
-/// The round trips for an attempt, a poll, and a claim with its two retries.
-const PERMIT_ROUND_TRIPS: u32 = 5;
-
 /// The longest pause of a queue after a fault.
 pub const PAUSE_AFTER_FAULT: Duration = ms(2_500);
 
+/// No key that was left behind explains a longer wait for a free lock.
+pub const STUCK_AFTER: Duration = ms(30_000);
+
 /// The time until a lock's first renewal, which restores its key on the nodes that lack it.
 pub const FIRST_RENEWAL: Duration = ms(3_400);
+
+/// How long a round waits for a quorum, and a connection for a reply.
+pub const QUORUM_TIMEOUT: Duration = ms(2_000);
 
 /// Timers are no finer than this, however near the nodes are.
 const SHORTEST_ROUND_TRIP: Duration = ms(4);
 
 /// A longer step in the round trip makes polls time out, so that their queue moves as after a fault.
-const REPLY_TIMEOUT: Duration = ms(200);
-
-/// A node that is this much slower than a quorum gets no new work.
-const LAG: Duration = ms(400);
+pub const REPLY_TIMEOUT: Duration = ms(200);
 
 pub fn overlap(one: &Range<Time>, other: &Range<Time>) -> bool {
     one.start <= other.end && other.start <= one.end
@@ -56,93 +54,78 @@ pub fn overlap(one: &Range<Time>, other: &Range<Time>) -> bool {
 impl History {
     /// The longest round trip in this time, or shortly before it.
     pub fn round_trip_in(&self, span: &Range<Time>) -> Duration {
-        let extra = match &self.slow_spell {
+        SHORTEST_ROUND_TRIP.max(self.round_trip + self.slowdown_in(span))
+    }
+
+    fn slowdown_in(&self, span: &Range<Time>) -> Duration {
+        match &self.slow_spell {
             Some((spell, extra)) if overlap(span, &(spell.start..spell.end + 5 * SECOND)) => *extra,
             _ => Duration::ZERO,
-        };
-        SHORTEST_ROUND_TRIP.max(self.round_trip + extra)
+        }
     }
 
-    /// Whether polls may have timed out in this time.
-    pub fn has_timeouts(&self, span: &Range<Time>) -> bool {
-        self.round_trip_in(span) > REPLY_TIMEOUT
+    /// The worst conditions in this time. A fault counts until the keys that it may have left have expired.
+    pub fn conditions_in(&self, span: &Range<Time>) -> Conditions {
+        let recently = span.start.saturating_sub(TTL + SECOND)..span.end;
+        let faults = || self.faults.iter().filter(|fault| overlap(&fault.during, &recently));
+        if faults().any(|fault| self.is_majority(fault.nodes.len())) {
+            Conditions::Outage
+        } else if faults().next().is_some() {
+            Conditions::Minority
+        } else if self.kill.as_ref().is_some_and(|kill| recently.contains(&kill.at)) {
+            Conditions::Kill
+        } else if self.slowdown_in(span).is_zero() {
+            Conditions::Calm
+        } else {
+            Conditions::Slow
+        }
     }
 
-    /// Whether a fault may have moved or paused a queue in this time.
+    /// Whether a fault or a timeout may have moved or paused a queue in this time.
     pub fn is_disturbed(&self, span: &Range<Time>) -> bool {
-        self.has_timeouts(span) || self.lacks_a_minority(span)
+        self.round_trip_in(span) > REPLY_TIMEOUT || self.conditions_in(span) > Conditions::Slow
     }
 
-    /// Whether a minority was down or in its restart delay in this time.
-    fn lacks_a_minority(&self, span: &Range<Time>) -> bool {
-        self.restarts.iter().any(|it| overlap(span, &(it.down.start..it.down.end + TTL + SECOND)))
+    pub fn is_majority(&self, nodes: usize) -> bool {
+        2 * nodes > self.nodes
     }
 
-    /// Whether a node lost its data while the call waited.
-    pub fn loses_data_during(&self, call: &Call) -> bool {
-        self.restarts.iter().any(|it| it.loses_data && overlap(&it.down, &call.span()))
+    pub fn faults_for(&self, client: usize) -> impl Iterator<Item = &Fault> {
+        self.faults.iter().filter(move |fault| fault.client.is_none_or(|only| only == client))
     }
 
-    /// Whether a node crashed during a last attempt that may have left out a lagging one.
-    pub fn may_lack_a_quorum(&self, call: &Call) -> bool {
-        let round_trip = self.round_trip_in(&call.span());
-        let last_attempt =
-            call.ended.saturating_sub(RELEASE_ROUND_TRIPS * round_trip).max(call.started)..=call.ended;
-        round_trip > LAG && self.restarts.iter().any(|it| last_attempt.contains(&it.down.start))
+    /// The times in which this client had no majority that could vote.
+    pub fn outages(&self, client: usize) -> impl Iterator<Item = Range<Time>> {
+        self.faults_for(client).filter(|fault| self.is_majority(fault.nodes.len())).map(Fault::without_vote)
     }
 
-    /// Whether clients may disagree on a slow node, and so wait in two queues until they have met. A step in latency is enough,
-    /// since a waiter measures its queue's node first.
-    pub fn may_have_two_queues(&self, call: &Call) -> bool {
-        self.has_slow_node || self.slow_spell.as_ref().is_some_and(|(spell, _)| spell.start <= call.ended)
+    pub fn has_outage(&self, client: usize, span: &Range<Time>) -> bool {
+        self.outages(client).any(|outage| overlap(&outage, span))
     }
 
-    /// Whether a wait for a permit may have ended before it got to a free one, after it had chosen one that was taken.
-    pub fn may_miss_a_permit(&self, call: &Call) -> bool {
-        // The very shortest waits search like single attempts.
-        let short = SHORTEST_ROUND_TRIP..=PERMIT_ROUND_TRIPS * self.round_trip_in(&call.span());
-        let is_short = matches!(call.patience, Patience::Waits(limit) if short.contains(&limit));
-        is_short || call.waits() && self.has_timeouts(&call.span())
+    pub fn loses_data_in(&self, span: &Range<Time>) -> bool {
+        self.faults.iter().any(|it| it.failure == Failure::DataLoss && overlap(&it.during, span))
     }
 
-    /// Whether the call's client may have taken a slow spell for an overload.
-    pub fn may_be_held_back(&self, call: &Call) -> bool {
-        let Some((spell, _)) = &self.slow_spell else { return false };
-        let round_trip = self.round_trip_in(&call.span());
-        let recently = call.started.saturating_sub(RELEASE_ROUND_TRIPS * round_trip)..call.ended;
-        // Earlier calls may still be in the backlog, or have returned to it after their polls timed out.
-        let is_attempting = |it: &&Call| {
-            recently.contains(&it.started)
-                || self.has_timeouts(&recently) && overlap(&it.span(), &call.span())
-        };
-        let own = self.calls.iter().filter(|it| it.client == call.client).filter(is_attempting);
-        // Each caller that leaves before the reply lowers the limit.
-        let is_wasted = |it: &&Call| {
-            let has_left = matches!(it.patience, Patience::Cancels(limit) | Patience::Waits(limit)
-                if limit < round_trip && it.ended == it.started + limit);
-            it.client == call.client
-                && has_left
-                && it.outcome != Outcome::Overloaded
-                && (spell.start..=call.ended).contains(&it.ended)
-        };
-        let wasted = self.calls.iter().filter(is_wasted).count();
-        // An attempt that times out still counts beside its repetition.
-        let rounds = if self.has_timeouts(&recently) { 2 } else { 1 };
-        round_trip > self.round_trip.max(SHORTEST_ROUND_TRIP)
-            && rounds * own.map(Call::attempts).sum::<usize>() + wasted > ATTEMPTS_IN_FLIGHT
+    /// Whether the client had begun to close by this time.
+    pub fn is_closed(&self, client: usize, at: Time) -> bool {
+        self.closes.iter().any(|close| close.client == client && close.at <= at)
     }
 
-    /// Whether the call's client had begun to close by this time.
-    pub fn is_closed(&self, call: &Call, at: Time) -> bool {
-        self.closes.iter().any(|close| close.client == call.client && close.at <= at)
+    pub fn is_killed(&self, client: usize, at: Time) -> bool {
+        self.kill.as_ref().is_some_and(|kill| kill.client == client && kill.at <= at)
+    }
+}
+
+impl Call {
+    /// When a granted call kept others out.
+    pub fn occupation(&self) -> Option<Range<Time>> {
+        let minimum = if self.form == Form::MinimumHold { MINIMUM_HOLD } else { Duration::ZERO };
+        Some(self.ended..self.hold()?.dropped.max(self.ended + minimum))
     }
 
-    /// When a granted call kept others out. A guard that outlives its client leaves its keys until they expire.
-    pub fn occupation(&self, call: &Call) -> Option<Range<Time>> {
-        let dropped = call.hold()?.dropped;
-        let mut closes = self.closes.iter().filter(|close| close.client == call.client);
-        let expiry =
-            closes.find(|close| close.at + close.deadline <= dropped).map(|it| it.at + it.deadline + TTL);
-        Some(call.ended..expiry.unwrap_or(dropped))
+    /// When the call had a use for keys.
+    pub fn life(&self) -> Range<Time> {
+        self.started..self.occupation().map_or(self.ended, |occupation| occupation.end)
     }
 }

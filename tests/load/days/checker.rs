@@ -1,79 +1,132 @@
-//! Compares a history with an ideal, fair lock. It sees only calls and their results, and shares no code with the library.
+//! Compares a history with an ideal, fair lock. It shares no code with the library.
+
+mod answers;
+mod keys;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::allowances::*;
-use super::history::{Call, History, Outcome, Target, Time};
+use super::history::{Call, Form, History, Outcome, StoredKey, Time};
+use super::score::{Check, Conditions};
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Invariant {
-    /// Nobody acquires inside a deadline that a living guard has shown.
-    Exclusion,
-    /// A renewed lock is lost only where `docs/safety.md` allows it.
-    Survival,
-    /// A lock does not stay free while somebody waits for it. So a call that has ended holds nothing.
-    NoIdleLock,
-    /// A single attempt does not wait for a holder.
-    SingleAttemptIsBrief,
-    /// "Held" had a holder or a waiter, and no other error has a cause on an ordinary day.
-    ErrorsAreTrue,
-    /// A waiter is overtaken only a bounded number of times.
-    Order,
+/// The result of one check of one call.
+#[derive(Debug)]
+pub struct Verdict {
+    pub check: Check,
+    pub conditions: Conditions,
+    pub failure: Option<String>,
 }
 
-#[derive(Debug)]
-pub struct Violation {
-    pub invariant: Invariant,
-    /// The index of the call that was wronged.
-    pub call: usize,
-    pub detail: String,
+struct Verdicts<'a> {
+    history: &'a History,
+    all: Vec<Verdict>,
 }
 
 type Finding = Result<(), String>;
+
+/// The calls for one name, and the keys that they left on the nodes.
+#[derive(Default)]
+struct Lock<'a> {
+    calls: Vec<&'a Call>,
+    leftovers: Vec<StoredKey>,
+}
 
 /// One call, and the others that compete with it.
 struct Case<'a> {
     history: &'a History,
     call: &'a Call,
     rivals: Vec<&'a Call>,
+    /// See [`Lock::blockades`].
+    blockades: Vec<Vec<Range<Time>>>,
 }
 
-pub fn check(history: &History) -> Vec<Violation> {
-    let mut violations = Vec::new();
-    for (index, call) in history.calls.iter().enumerate() {
-        let is_rival =
-            |other: &&Call| !std::ptr::eq(*other, call) && other.target.competes_with(&call.target);
-        let case = Case { history, call, rivals: history.calls.iter().filter(is_rival).collect() };
-        let findings = [
-            (Invariant::Exclusion, case.exclusion()),
-            (Invariant::Survival, case.survival()),
-            (Invariant::NoIdleLock, case.no_idle_lock()),
-            (Invariant::SingleAttemptIsBrief, case.single_attempt_is_brief()),
-            (Invariant::ErrorsAreTrue, case.error_is_true()),
-            (Invariant::Order, case.order()),
-        ];
-        for (invariant, finding) in findings {
-            violations.extend(finding.err().map(|detail| Violation { invariant, call: index, detail }));
-        }
+pub fn check(history: &History) -> Vec<Verdict> {
+    let mut locks = BTreeMap::<&str, Lock>::new();
+    for call in &history.calls {
+        call.target.names().iter().for_each(|name| locks.entry(name).or_default().calls.push(call));
     }
-    violations
+    for key in &history.keys {
+        let lock = locks.get_mut(key.name()).unwrap_or_else(|| panic!("nobody asked for {key:?}"));
+        lock.leftovers.extend(keys::leftover(history, key, &lock.calls));
+    }
+    let mut verdicts = Verdicts { history, all: Vec::new() };
+    history.calls.iter().for_each(|call| Case::new(history, call, &locks).judge(&mut verdicts));
+    locks.values().for_each(|lock| lock.check_leftovers(history, &mut verdicts));
+    keys::check_closes(history, &mut verdicts);
+    keys::check_inspections(history, &mut verdicts);
+    verdicts.all
 }
 
 fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Finding {
     if holds { Ok(()) } else { Err(otherwise()) }
 }
 
-impl Case<'_> {
-    fn exclusion(&self) -> Finding {
-        let granted = self.call.ended;
-        let is_working = |rival: &&&Call| {
-            rival.hold().is_some_and(|hold| (rival.ended..hold.dropped.min(hold.shown)).contains(&granted))
+impl Verdicts<'_> {
+    fn add(&mut self, check: Check, span: &Range<Time>, finding: Finding) {
+        self.all.push(Verdict {
+            check,
+            conditions: self.history.conditions_in(span),
+            failure: finding.err(),
+        });
+    }
+}
+
+impl<'a> Case<'a> {
+    fn new(history: &'a History, call: &'a Call, locks: &BTreeMap<&str, Lock<'a>>) -> Self {
+        let locks = || call.target.names().iter().map(|name| &locks[name.as_str()]);
+        let shares =
+            |other: &Call| std::ptr::eq(other, call) || other.target.is_read() && call.target.is_read();
+        let mut rivals: Vec<_> =
+            locks().flat_map(|lock| &lock.calls).copied().filter(|other| !shares(other)).collect();
+        rivals.sort_by_key(|rival| std::ptr::from_ref(*rival));
+        rivals.dedup_by_key(|rival| std::ptr::from_ref(*rival));
+        let blockades = locks().flat_map(|lock| lock.blockades(history, call.client)).collect();
+        Self { history, call, rivals, blockades }
+    }
+
+    /// Applies each check that the call could fail.
+    fn judge(&self, verdicts: &mut Verdicts) {
+        let call = self.call;
+        let mut add = |check, finding: Finding| {
+            verdicts.add(check, &call.life(), finding.map_err(|detail| format!("{call}: {detail}")));
         };
+        let false_refusal = match call.form {
+            Form::Job | Form::MinimumHold => Check::SkippedJob,
+            _ if call.waits() => Check::FalseRefusalOfWait,
+            _ => Check::FalseRefusalOfTry,
+        };
+        add(false_refusal, self.refusal_is_true());
+        add(Check::OutageCalledHeld, self.outage_is_reported());
+        add(Check::FalseOutage, self.outage_is_true());
+        add(Check::FalseOverload, self.is_not_overloaded());
+        add(Check::UnexpectedError, self.has_no_other_error());
+        add(Check::EarlyEnd, self.is_not_early());
+        add(Check::LateAnswer, self.is_not_late());
+        add(Check::StuckCall, self.is_not_stuck());
+        if self.rivals.is_empty() && call.form == Form::Lock {
+            add(Check::SlowFreeLock, self.free_lock_is_quick());
+        }
+        if call.waits() {
+            add(Check::IdleLock, self.no_idle_lock(|from| self.allowed_idle_time(from)));
+            add(Check::Overtake, self.order());
+        }
+        if let Some(hold) = call.hold() {
+            add(Check::TwoHolders, self.exclusion());
+            add(Check::LostLock, self.survival());
+            add(Check::FallingToken, self.token_rises());
+            if hold.resumed.is_some() {
+                add(Check::FalseResume, self.resume_is_true());
+                add(Check::UndecidedResume, self.resume_knows());
+            }
+        }
+    }
+
+    /// Nobody acquires inside a deadline that a living guard has shown.
+    fn exclusion(&self) -> Finding {
+        let is_working = |rival: &&&Call| rival.work().is_some_and(|work| work.contains(&self.call.ended));
         let working: Vec<_> = self.rivals.iter().filter(is_working).collect();
-        require(self.call.hold().is_none() || working.len() < self.call.target.capacity(), || {
-            format!("granted beside {}", working[0])
-        })
+        require(working.len() < self.call.target.capacity(), || format!("granted beside {}", working[0]))
     }
 
     fn survival(&self) -> Finding {
@@ -83,16 +136,33 @@ impl Case<'_> {
         let Self { history, call, .. } = self;
         // It may be on a bare quorum until its first renewal.
         let exposed = call.started..call.ended + FIRST_RENEWAL + 3 * history.round_trip_in(&call.span());
-        let has_lost_a_key = history.restarts.iter().any(|it| it.loses_data && overlap(&it.down, &exposed));
-        require(has_lost_a_key || history.is_closed(call, *lost), || format!("lost at {lost:?}: {reason}"))
+        let has_cause = history.loses_data_in(&exposed)
+            || history.has_outage(call.client, &(call.started..*lost))
+            || history.is_closed(call.client, *lost);
+        require(has_cause, || format!("lost at {lost:?}: {reason}"))
     }
 
-    fn no_idle_lock(&self) -> Finding {
-        let Self { history, call, rivals } = self;
-        if !call.waits() {
+    fn token_rises(&self) -> Finding {
+        let token = |call: &Call| call.hold()?.token;
+        let Some(own) = token(self.call) else { return Ok(()) };
+        let higher =
+            self.rivals.iter().find(|rival| rival.ended < self.call.ended && token(rival) >= Some(own));
+        higher.map_or(Ok(()), |rival| Err(format!("after {rival}")))
+    }
+
+    fn is_not_stuck(&self) -> Finding {
+        require(self.call.outcome != Outcome::Pending, || "it never ended".to_owned())?;
+        self.no_idle_lock(|_| STUCK_AFTER)
+    }
+
+    /// A lock does not stay free while the call waits for it.
+    fn no_idle_lock(&self, allowed_from: impl Fn(Time) -> Time) -> Finding {
+        let Self { history, call, rivals, .. } = self;
+        if call.ended <= call.started + allowed_from(call.started) {
             return Ok(());
         }
         let mut busy = self.fully_occupied();
+        busy.extend(history.outages(call.client));
         // A turn that goes to a waiter which is just leaving is wasted.
         let gave_up = rivals.iter().filter(|rival| rival.waits() && rival.hold().is_none());
         let gave_up = gave_up.filter(|it| !it.target.is_taken_in_steps() || it.target == call.target);
@@ -101,10 +171,9 @@ impl Case<'_> {
         let mut turns_left =
             if call.target.names().len() > 1 { usize::MAX } else { self.ahead().count() + 3 };
         let mut pauses_left = PAUSES_AFTER_CLAIMS;
-        let mut may_lack_an_entry = history.loses_data_during(call);
         let mut now = call.started;
         loop {
-            let allowed = self.allowed_idle_time(now);
+            let allowed = allowed_from(now);
             if call.ended <= now + allowed {
                 return Ok(());
             }
@@ -120,87 +189,25 @@ impl Case<'_> {
             } else if pauses_left > 0 {
                 pauses_left -= 1;
                 now += PAUSE_AFTER_CLAIM;
-            } else if may_lack_an_entry {
-                may_lack_an_entry = false;
-                now += POLL_INTERVAL;
             } else {
-                let is_disturbed = history.is_disturbed(&(now..now + allowed));
-                return Err(format!("free from {now:?} for over {allowed:?}; disturbed: {is_disturbed}"));
+                return Err(format!("free from {now:?} for over {allowed:?}"));
             }
         }
     }
 
-    fn single_attempt_is_brief(&self) -> Finding {
-        let (call, allowed) = (self.call, self.allowed_idle_time(self.call.started));
-        require(call.waits() || call.ended <= call.started + 2 * allowed, || "it has waited".to_owned())
-    }
-
-    fn error_is_true(&self) -> Finding {
-        let Self { history, call, rivals } = self;
-        match &call.outcome {
-            Outcome::Held => {}
-            Outcome::NoQuorum(error) => return require(history.may_lack_a_quorum(call), || error.clone()),
-            Outcome::TooSlow(error) => {
-                let may_have_lost_a_key = call.target.is_taken_in_steps() && history.loses_data_during(call);
-                return require(may_have_lost_a_key, || error.clone());
-            }
-            Outcome::Failed(error) => return Err(error.clone()),
-            Outcome::Overloaded => {
-                return require(history.may_be_held_back(call), || "no overload".to_owned());
-            }
-            Outcome::Closed => {
-                return require(history.is_closed(call, call.ended), || "not closed".to_owned());
-            }
-            Outcome::Granted(_) | Outcome::Cancelled | Outcome::Pending => return Ok(()),
-        }
-        let round_trip = history.round_trip_in(&call.span());
-        let since = call.started.saturating_sub(RELEASE_ROUND_TRIPS * round_trip);
-        // The winner of a split vote may have started after the call had ended.
-        let around = since..call.ended + RELEASE_ROUND_TRIPS * round_trip;
-        let explains = |rival: &&&Call| match history.occupation(rival) {
-            Some(occupation) => overlap(&(rival.started..occupation.end), &around),
-            None => {
-                // A single attempt that failed is no cause, unless the two each got a part of what they need.
-                let took_a_part = rival.target.is_taken_in_steps() || call.target.is_taken_in_steps();
-                let may_have_won = rival.waits() || rival.outcome == Outcome::Closed;
-                (took_a_part || may_have_won) && overlap(&rival.span(), &around)
-            }
-        };
-        let causes = rivals.iter().filter(explains).count();
-        let is_apart = |rival: &&&Call| {
-            rival.started.abs_diff(call.started) > round_trip / 4 && overlap(&rival.span(), &around)
-        };
-        let is_in_a_stream =
-            rivals.iter().filter(is_apart).count() >= STREAM_OF_ATTEMPTS * call.target.capacity();
-        let has_lost_a_permit = causes > 0 && history.may_miss_a_permit(call);
-        require(causes >= call.target.capacity() || is_in_a_stream || has_lost_a_permit, || {
-            format!("{causes} others held it or waited for it")
-        })
-    }
-
+    /// A waiter is overtaken only a bounded number of times.
     fn order(&self) -> Finding {
-        let Self { history, call, rivals } = self;
-        if !call.waits() || history.is_disturbed(&call.span()) {
-            return Ok(());
-        }
+        let Self { call, rivals, .. } = self;
         let entered = self.entered();
         let is_later = |rival: &&&Call| {
             // Readers may join those whose turn has come, and a request for several keys waits for one at a time.
             let is_comparable = call.target.names().len() == 1 || rival.target == call.target;
             let is_served_first = rival.hold().is_some() && rival.ended < call.ended;
-            is_comparable
-                && !matches!(rival.target, Target::Read(_))
-                && is_served_first
-                && rival.started > entered
+            is_comparable && !rival.target.is_read() && is_served_first && rival.started > entered
         };
-        let later: Vec<_> = rivals.iter().filter(is_later).collect();
-        // Clients in two queues meet at the first hand-over. Those who wait in the other one by then may stay there.
-        let met = later.iter().map(|rival| rival.ended).min().filter(|_| history.may_have_two_queues(call));
         let mut overtakes = BTreeMap::<usize, usize>::new();
-        for rival in later {
-            if rival.client == call.client || met.is_none_or(|met| rival.started > met) {
-                *overtakes.entry(rival.client).or_default() += 1;
-            }
+        for rival in rivals.iter().filter(is_later) {
+            *overtakes.entry(rival.client).or_default() += 1;
         }
         let excess: usize = overtakes.values().map(|count| count.saturating_sub(OVERTAKES_PER_CLIENT)).sum();
         // A waiter that gives up may pass its turn to a later one.
@@ -226,9 +233,10 @@ impl Case<'_> {
         usual + if self.history.is_disturbed(&(from..from + usual)) { PAUSE_AFTER_FAULT } else { Time::ZERO }
     }
 
-    /// The times in which holders kept the call out.
+    /// The times in which holders, or keys that they left, kept the call out.
     fn fully_occupied(&self) -> Vec<Range<Time>> {
-        let occupations = self.rivals.iter().filter_map(|rival| self.history.occupation(rival));
+        let occupations = self.rivals.iter().filter_map(|rival| rival.occupation());
+        let occupations = occupations.chain(self.blockades.iter().flatten().cloned());
         let mut changes: Vec<_> =
             occupations.flat_map(|span| [(span.start, false), (span.end, true)]).collect();
         changes.sort();

@@ -13,6 +13,11 @@ pub const SECOND: Duration = ms(1_000);
 /// The default TTL, which all locks here have.
 pub const TTL: Duration = ms(10_000);
 
+pub const MINIMUM_HOLD: Duration = ms(300);
+
+/// The TTL, with a margin for drift.
+const RESTART_DELAY: Duration = ms(10_300);
+
 pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
@@ -27,6 +32,16 @@ pub enum Target {
     },
     Read(String),
     Write(String),
+}
+
+/// How a single key is requested.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Form {
+    Lock,
+    Fenced,
+    Election,
+    Job,
+    MinimumHold,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,11 +59,10 @@ pub enum Outcome {
     /// The error said that somebody else has the lock.
     Held,
     Overloaded,
-    /// Too few nodes voted, with the error's message.
+    /// Too few nodes voted in time, with the error's message.
     NoQuorum(String),
-    /// Too little validity was left, with the error's message.
-    TooSlow(String),
     Closed,
+    /// The caller left, or its client was killed.
     Cancelled,
     /// Any other error, with its message.
     Failed(String),
@@ -56,7 +70,7 @@ pub enum Outcome {
     Pending,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Hold {
     /// The latest deadline that the guard has shown.
     pub shown: Time,
@@ -64,6 +78,19 @@ pub struct Hold {
     pub dropped: Time,
     /// When the holder was told of a loss, and the reason.
     pub lost: Option<(Time, String)>,
+    pub token: Option<u64>,
+    /// The result of resuming its parts, and of doing so again after their release.
+    pub resumed: Option<Resumed>,
+    pub resumed_again: Option<Resumed>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Resumed {
+    Held,
+    Lost,
+    Unknown,
+    /// The client was closed, or the parts had expired.
+    Refused,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -71,18 +98,59 @@ pub struct Call {
     pub client: usize,
     pub target: Target,
     pub patience: Patience,
-    /// A job reads and writes its records before it returns.
-    pub is_job: bool,
+    pub form: Form,
     pub started: Time,
     pub ended: Time,
     pub outcome: Outcome,
 }
 
-/// A minority of the nodes was down.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Failure {
+    Crash,
+    /// A crash, after which the node is empty.
+    DataLoss,
+    Hang,
+    LostReplies,
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Restart {
-    pub down: Range<Time>,
-    pub loses_data: bool,
+pub struct Fault {
+    pub failure: Failure,
+    pub nodes: Vec<usize>,
+    /// If set, only this client's routes fail.
+    pub client: Option<usize>,
+    pub during: Range<Time>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Kill {
+    pub client: usize,
+    pub at: Time,
+}
+
+/// One value that a node had under a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StoredKey {
+    pub key: String,
+    pub node: usize,
+    /// `None` for the value that readers share.
+    pub client: Option<usize>,
+    pub during: Range<Time>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Seen {
+    Held,
+    Free,
+    Unknown,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Inspection {
+    pub client: usize,
+    pub key: String,
+    pub during: Range<Time>,
+    pub seen: Seen,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -90,6 +158,9 @@ pub struct Close {
     pub client: usize,
     pub at: Time,
     pub deadline: Duration,
+    pub ended: Time,
+    /// The result, unless the day ended first.
+    pub is_clean: Option<bool>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -98,12 +169,32 @@ pub struct History {
     pub calls: Vec<Call>,
     /// The longest round trip between any client and any node, outside the slow spell.
     pub round_trip: Duration,
-    /// Whether some client is much further from one node than from a majority.
-    pub has_slow_node: bool,
+    pub nodes: usize,
     /// When round trips took longer, and by how much at most.
     pub slow_spell: Option<(Range<Time>, Duration)>,
-    pub restarts: Vec<Restart>,
+    pub faults: Vec<Fault>,
+    pub kill: Option<Kill>,
     pub closes: Vec<Close>,
+    pub inspections: Vec<Inspection>,
+    pub keys: Vec<StoredKey>,
+    /// What all nodes together have executed.
+    pub commands: u64,
+}
+
+impl Fault {
+    /// The time for which its nodes could not vote.
+    pub fn without_vote(&self) -> Range<Time> {
+        let delay = if self.failure == Failure::DataLoss { RESTART_DELAY } else { Duration::ZERO };
+        self.during.start..self.during.end + delay
+    }
+}
+
+impl StoredKey {
+    /// The name of its lock, also for a slot or a gate.
+    pub fn name(&self) -> &str {
+        let name = self.key.split_once(":slot:").map_or(self.key.as_str(), |(name, _)| name);
+        name.trim_start_matches('{').trim_end_matches("}:redquorum:gate")
+    }
 }
 
 impl Target {
@@ -114,10 +205,8 @@ impl Target {
         }
     }
 
-    /// Whether holders of the two count against each other.
-    pub fn competes_with(&self, other: &Self) -> bool {
-        let are_readers = matches!((self, other), (Self::Read(_), Self::Read(_)));
-        !are_readers && self.names().iter().any(|name| other.names().contains(name))
+    pub fn is_read(&self) -> bool {
+        matches!(self, Self::Read(_))
     }
 
     /// How many competing holders keep a request out.
@@ -140,13 +229,13 @@ impl Call {
         self.patience != Patience::SingleAttempt
     }
 
-    /// How many attempts the call may have in flight at once. A job's records count too.
-    pub fn attempts(&self) -> usize {
-        match self.target {
-            _ if self.is_job => 6,
-            Target::Write(_) => 2,
-            _ => self.target.names().len(),
-        }
+    /// When its holder may have relied on the lock.
+    pub fn work(&self) -> Option<Range<Time>> {
+        self.hold().map(|hold| self.ended..hold.dropped.min(hold.shown))
+    }
+
+    pub fn has_left_parts(&self) -> bool {
+        self.hold().is_some_and(|hold| matches!(hold.resumed, Some(Resumed::Unknown | Resumed::Refused)))
     }
 
     pub fn span(&self) -> Range<Time> {
@@ -156,8 +245,10 @@ impl Call {
 
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { client, target, patience, is_job, started, ended, outcome } = self;
-        let job = if *is_job { " as a job" } else { "" };
-        write!(f, "{started:?} to {ended:?}, client {client}: {target:?}{job}, {patience:?}: {outcome:?}")
+        let Self { client, target, patience, form, started, ended, outcome } = self;
+        write!(
+            f,
+            "{started:?} to {ended:?}, client {client}: {target:?} as {form:?}, {patience:?}: {outcome:?}"
+        )
     }
 }

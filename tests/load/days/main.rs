@@ -2,16 +2,16 @@
 //! history.
 //!
 //! - `REDQUORUM_DAYS`: the number of seeds. `REDQUORUM_FROM`: the first of them.
-//! - `REDQUORUM_DAY`: replays this one seed, and prints all its calls. `RUST_LOG` adds the clients' logs.
+//! - `REDQUORUM_DAY`: replays this one seed, and prints all its calls and shortfalls. `RUST_LOG` adds the clients' logs.
 
 mod allowances;
 mod checker;
 mod history;
 mod plan;
 mod run;
+mod score;
 
-use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::io::Write;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -20,12 +20,11 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-use self::checker::{Violation, check};
+use self::checker::{Verdict, check};
 use self::history::History;
 use self::plan::Plan;
 use self::run::{DAY_BEGAN, run};
-
-const DAYS: u64 = 5_000;
+use self::score::{DAYS, Score};
 
 /// Stamps each log line with the time of the day, which is zero while the clients connect.
 struct TimeOfDay;
@@ -41,20 +40,26 @@ fn env_number(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is no number: {text}")))
 }
 
-fn describe(seed: u64, history: &History, Violation { invariant, call, detail }: &Violation) -> String {
-    format!("day {seed}: {invariant:?}: {detail}\n    {}", history.calls[*call])
+fn failures(history: &History) -> Vec<Verdict> {
+    check(history).into_iter().filter(|verdict| verdict.failure.is_some()).collect()
 }
 
 fn replay(seed: u64) {
     let logs = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
     logs.with_timer(TimeOfDay).init();
     let plan = Plan::draw(seed);
-    println!("{:?}\n{:?}\n{:?}\n{:?}", plan.distances, plan.slow_spell, plan.restarts, plan.closes);
+    println!(
+        "{:?}\n{:?}\n{:?}\n{:?}",
+        plan.distances,
+        plan.slow_spell,
+        plan.faults,
+        (&plan.kill, &plan.closes)
+    );
     let history = run(plan);
     history.calls.iter().for_each(|call| println!("{call}"));
-    let violations = check(&history);
-    violations.iter().for_each(|violation| println!("{}", describe(seed, &history, violation)));
-    assert!(violations.is_empty());
+    for Verdict { check, conditions, failure } in failures(&history) {
+        println!("{check:?} {conditions:?}: {}", failure.unwrap());
+    }
 }
 
 #[test]
@@ -64,36 +69,33 @@ fn the_client_behaves_like_a_fair_lock_on_every_day() {
     }
     let first = env_number("REDQUORUM_FROM").unwrap_or(0);
     let days = env_number("REDQUORUM_DAYS").unwrap_or(DAYS);
-    let (next, grants) = (AtomicU64::new(first), AtomicU64::new(0));
-    // For each invariant, the first violation of each day.
-    let found = Mutex::new(BTreeMap::<_, BTreeMap<u64, String>>::new());
+    let next = AtomicU64::new(first);
+    let score = Mutex::new(Score::default());
     let work = || {
         while let seed = next.fetch_add(1, Ordering::Relaxed)
             && seed < first + days
         {
             let history = run(Plan::draw(seed));
-            let granted = history.calls.iter().filter(|call| call.hold().is_some());
-            grants.fetch_add(granted.count() as u64, Ordering::Relaxed);
-            for violation in check(&history) {
-                let mut found = found.lock().unwrap();
-                let days = found.entry(violation.invariant).or_default();
-                days.entry(seed).or_insert_with(|| describe(seed, &history, &violation));
-            }
+            let verdicts = check(&history);
+            let mut score = score.lock().unwrap();
+            score.days += 1;
+            score.grants += history.calls.iter().filter(|call| call.hold().is_some()).count() as u64;
+            score.commands += history.commands;
+            verdicts.into_iter().for_each(|it| score.add(seed, it.check, it.conditions, it.failure));
         }
     };
     thread::scope(|scope| {
         (0..thread::available_parallelism().map_or(1, usize::from)).for_each(|_| drop(scope.spawn(work)));
     });
 
-    let mut report = String::new();
-    for (invariant, days) in found.into_inner().unwrap() {
-        writeln!(report, "{invariant:?} is broken on {} days:", days.len()).unwrap();
-        days.values().take(20).for_each(|violation| writeln!(report, "  {violation}").unwrap());
-    }
+    let score = score.into_inner().unwrap();
+    // Past the capture of output, so that a run that passes shows its score too.
+    writeln!(std::io::stdout(), "{score}").unwrap();
+    let report = score.excesses();
     let replay =
         "cargo test --profile simulation -p redquorum-load-tests --test days every_day -- --nocapture";
     assert!(report.is_empty(), "{report}To replay one: REDQUORUM_DAY=<seed> {replay}");
-    assert!(grants.into_inner() > days, "next to nothing was granted in {days} days");
+    assert!(score.grants > days, "next to nothing was granted in {days} days");
 }
 
 #[test]
@@ -108,7 +110,7 @@ fn the_same_seed_gives_the_same_day() {
 #[test]
 fn two_rare_days_starve_no_waiter() {
     for seed in [51_139, 30_002_810] {
-        let violations = check(&run(Plan::draw(seed)));
+        let violations = failures(&run(Plan::basic(seed)));
         assert!(violations.is_empty(), "day {seed}: {violations:?}");
     }
 }

@@ -1,5 +1,8 @@
 //! Draws a day from a seed: within the supported conditions, and far below the nodes' capacity.
 
+mod faults;
+mod services;
+
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
@@ -7,18 +10,19 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::history::{Close, NEVER, Patience, Restart, Target, Time, ms};
+use super::history::{Close, Failure, Fault, Form, Kill, NEVER, Patience, Target, Time, ms};
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Plan {
     pub seed: u64,
     /// For each client, the time that a message takes to or from each node.
     pub distances: Vec<Vec<Duration>>,
     pub slow_spell: Option<SlowSpell>,
-    /// Each with the nodes that it concerns.
-    pub restarts: Vec<(Restart, Vec<usize>)>,
+    pub faults: Vec<Fault>,
+    pub kill: Option<Kill>,
     pub closes: Vec<Close>,
     pub callers: Vec<Caller>,
+    pub inspectors: Vec<Inspector>,
 }
 
 #[derive(Clone, Debug)]
@@ -47,17 +51,23 @@ pub struct Request {
     pub hold: Duration,
     /// Whether the holder works until the last deadline that it has seen, even after a loss.
     pub ignores_loss: bool,
-    /// Whether it ends with `release`, and not with a drop.
-    pub releases: bool,
+    pub ending: Ending,
 }
 
-/// How a single key is requested.
+/// What a holder does when its work is done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Form {
-    Lock,
-    Fenced,
-    Election,
-    Job,
+pub enum Ending {
+    Drop,
+    Release,
+    /// It takes the lock apart, resumes and releases it, and then tries to resume the same parts again.
+    Transfer,
+}
+
+#[derive(Debug)]
+pub struct Inspector {
+    pub client: usize,
+    pub key: String,
+    pub starts: Time,
 }
 
 /// What the callers of one workload ask for.
@@ -96,19 +106,33 @@ struct Draw(StdRng);
 
 impl Plan {
     pub fn draw(seed: u64) -> Self {
+        let mut draw = Draw(StdRng::seed_from_u64(!seed));
+        let mut plan = if draw.chance(0.5) { Self::basic(seed) } else { draw.services(seed) };
+        draw.enrich(&mut plan);
+        plan
+    }
+
+    /// A day with no other faults than a slow spell and restarts of a minority.
+    pub fn basic(seed: u64) -> Self {
         let mut draw = Draw(StdRng::seed_from_u64(seed));
         let nodes = draw.pick(&[1, 3, 3, 5, 5]);
         let clients = draw.pick(&[1, 2, 3, 3, 5, 8, 15, 50]);
         let distances = draw.distances(clients, nodes);
         let slow_spell = draw.chance(0.4).then(|| draw.slow_spell());
-        let restarts = if nodes > 1 && draw.chance(0.3) { draw.restarts(nodes) } else { Vec::new() };
+        let faults = if nodes > 1 && draw.chance(0.3) { draw.restarts(nodes) } else { Vec::new() };
         let mut closes = Vec::new();
         if clients > 1 && draw.chance(0.3) {
             let client = draw.0.random_range(0..clients);
-            closes.push(Close { client, at: draw.millis(0..=15_000), deadline: draw.millis(2_000..=5_000) });
+            closes.push(Close {
+                client,
+                at: draw.millis(0..=15_000),
+                deadline: draw.millis(2_000..=5_000),
+                ended: NEVER,
+                is_clean: None,
+            });
         }
         let callers = (0..draw.pick(&[1, 2, 3])).flat_map(|number| draw.workload(number, clients)).collect();
-        Self { seed, distances, slow_spell, restarts, closes, callers }
+        Self { seed, distances, slow_spell, faults, closes, callers, ..Self::default() }
     }
 }
 
@@ -147,7 +171,7 @@ impl Draw {
     }
 
     /// Each begins only when the nodes of the last one vote again.
-    fn restarts(&mut self, nodes: usize) -> Vec<(Restart, Vec<usize>)> {
+    fn restarts(&mut self, nodes: usize) -> Vec<Fault> {
         let mut begins = self.millis(0..=10_000);
         let restart = |_| {
             let down = begins..begins + self.millis(10..=5_000);
@@ -155,13 +179,14 @@ impl Draw {
             let first = self.0.random_range(0..nodes);
             let minority =
                 (first..first + self.0.random_range(1..=nodes / 2)).map(|node| node % nodes).collect();
-            (Restart { down, loses_data: self.chance(0.5) }, minority)
+            let failure = if self.chance(0.5) { Failure::DataLoss } else { Failure::Crash };
+            Fault { failure, nodes: minority, client: None, during: down }
         };
         (0..2).map(restart).collect()
     }
 
     fn workload(&mut self, number: usize, clients: usize) -> Vec<Caller> {
-        use {Form::*, Primitive::*};
+        use {Arrivals::*, Form::*, Primitive::*};
         let permits = self.pick(&[1, 2, 5]);
         let form = self.pick(&[Fenced, Election, Job]);
         let primitives =
@@ -189,33 +214,49 @@ impl Draw {
         };
         let mut callers = Vec::new();
         if workload.primitive != FreeKeys && self.chance(0.5) {
-            let starts = self.millis(0..=2_000);
-            for _ in 0..if let Semaphore(permits) = workload.primitive { permits } else { 1 } {
-                let mut caller = self.caller(&mut workload, starts, 1);
-                caller.requests[0].patience = Patience::Forever;
-                caller.requests[0].hold = self.millis(2_000..=60_000);
-                // Keeps only some callers out, so that the others meet those that wait.
-                match workload.primitive {
-                    SeveralKeys => caller.requests[0].target = Target::Keys(vec![format!("k{number}b")]),
-                    ReadWrite if self.chance(0.5) => {
-                        caller.requests[0].target = Target::Read(format!("k{number}"))
-                    }
-                    _ => {}
-                }
-                callers.push(caller);
-            }
+            callers = self.long_holders(&mut workload);
         }
-        callers.extend(self.arrivals(&mut workload));
+        let first = self.millis(0..=4_000);
+        let count = self.pick(&[15, 60, 200]);
+        let gap = self.pick(&[5, 20, 50, 250]);
+        let arrivals = self.pick(&[Random, Batches, RoundRobin, Loops, Ticks]);
+        callers.extend(self.arrivals(&mut workload, arrivals, first, count, gap));
         callers
     }
 
-    fn arrivals(&mut self, workload: &mut Workload) -> Vec<Caller> {
+    fn long_holders(&mut self, workload: &mut Workload) -> Vec<Caller> {
+        use Primitive::*;
+        let mut callers = Vec::new();
+        let starts = self.millis(0..=2_000);
+        for _ in 0..if let Semaphore(permits) = workload.primitive { permits } else { 1 } {
+            let mut caller = self.caller(workload, starts, 1);
+            caller.requests[0].patience = Patience::Forever;
+            caller.requests[0].hold = self.millis(2_000..=60_000);
+            // Keeps only some callers out, so that the others meet those that wait.
+            match workload.primitive {
+                SeveralKeys => caller.requests[0].target = Target::Keys(vec![format!("{}b", workload.name)]),
+                ReadWrite if self.chance(0.5) => {
+                    caller.requests[0].target = Target::Read(workload.name.clone())
+                }
+                _ => {}
+            }
+            callers.push(caller);
+        }
+        callers
+    }
+
+    /// About `count` calls from `now` on, `gap` milliseconds apart unless they come together.
+    fn arrivals(
+        &mut self,
+        workload: &mut Workload,
+        arrivals: Arrivals,
+        mut now: Time,
+        count: usize,
+        gap: u64,
+    ) -> Vec<Caller> {
         use Arrivals::*;
         let mut callers = Vec::new();
-        let mut now = self.millis(0..=4_000);
-        let count = self.pick(&[15, 60, 200]);
-        let gap = self.pick(&[5, 20, 50, 250]);
-        match self.pick(&[Random, Batches, RoundRobin, Loops, Ticks]) {
+        match arrivals {
             Random => callers.extend((0..count).map(|_| {
                 now += self.millis(0..=2 * gap);
                 self.caller(workload, now, 1)
@@ -283,7 +324,7 @@ impl Draw {
             patience,
             hold: self.millis(1..=workload.longest_hold),
             ignores_loss: self.chance(0.5),
-            releases: self.chance(0.5),
+            ending: if self.chance(0.5) { Ending::Release } else { Ending::Drop },
         }
     }
 }

@@ -306,3 +306,29 @@ async fn somebody_wins_a_tick_of_short_waits_after_all_have_queued() {
         assert_eq!(results.iter().flatten().count(), 1, "{key} with a wait of {wait} ms: {results:?}");
     }
 }
+
+/// A distant waiter's reservation lasts longer than the worker's own would.
+#[tokio::test(start_paused = true)]
+async fn a_near_worker_that_tries_in_a_loop_starves_no_distant_waiter() {
+    for distance in [ms(50), ms(150)] {
+        let (cluster, mut clients) = nodes(1, ms(1), Duration::ZERO).await;
+        let routes: Vec<_> = cluster.nodes().iter().map(MemoryNode::route).collect();
+        routes.iter().for_each(|route| route.set_distance(distance));
+        let distant = Redlock::builder().nodes(&routes).without_restart_delay().build().await.unwrap();
+        distant.inspect("first").await.unwrap();
+        let (worker, mut task) = (clients.remove(0), JoinSet::new());
+        task.spawn(async move {
+            loop {
+                let guard = worker.try_acquire("k").await;
+                sleep(ms(if guard.is_ok() { 50 } else { 1 })).await;
+                drop(guard);
+                sleep(ms(10)).await;
+            }
+        });
+        for round in 0..100 {
+            sleep(ms(500 + 7 * round)).await;
+            let (guard, took) = timed(distant.lock("k")).await;
+            assert!(guard.is_ok() && took <= 24 * distance, "{guard:?} after {took:?}");
+        }
+    }
+}

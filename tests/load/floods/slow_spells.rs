@@ -115,3 +115,23 @@ async fn a_fixed_limit_holds_requests_back_and_the_error_gives_the_delay() {
     assert_eq!(errors.len(), 4);
     assert!(errors[0].contains("overloaded") && errors[0].contains("take 100 ms to reply"), "{}", errors[0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_cancel_in_a_slow_spell_fail_no_others() {
+    for (step, cancelling_of_ten) in [(600, 3), (800, 0)] {
+        let (cluster, redlock) = warm_client().await;
+        let mut calls = JoinSet::new();
+        for number in 0..2_000 {
+            if number == 300 {
+                cluster.nodes().iter().for_each(|node| node.delay(ms(step)));
+            }
+            let patience = if scatter(number) % 10 < cancelling_of_ten { ms(500) } else { TTL };
+            let request = redlock.lock(format!("k{number}")).without_waiting();
+            calls.spawn(async move {
+                Some(tokio::time::timeout(patience, request).await.ok()?.err()?.to_string())
+            });
+            sleep(ms(10)).await;
+        }
+        assert_none(&calls.join_all().await.into_iter().flatten().collect::<Vec<_>>());
+    }
+}

@@ -1,5 +1,6 @@
 //! The primitives beside the plain lock, on in-memory nodes and paused time.
 
+mod answers;
 mod blocking;
 mod common;
 mod deadlines;

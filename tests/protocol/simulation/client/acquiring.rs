@@ -303,7 +303,7 @@ impl World {
         }
     }
 
-    /// The replies to a probe of a semaphore's slots.
+    /// The replies to a probe of a semaphore's slots, or to a check of rivals.
     pub fn answer_query(&mut self, task: usize) {
         let Some((nodes, query)) = self.tasks[task].acquiring.query.take() else { return };
         let first = self.link_of(self.tasks[task].client, 0);

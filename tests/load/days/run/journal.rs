@@ -1,0 +1,56 @@
+//! Records which client had which key on which node, from what the nodes execute.
+
+use std::collections::HashMap;
+
+use redquorum::protocol::message::{Holder, HolderValue, Key, Operation, Owner};
+
+use crate::history::{NEVER, StoredKey, Time};
+
+#[derive(Default)]
+pub struct Journal {
+    pub keys: Vec<StoredKey>,
+    pub commands: u64,
+    clients: HashMap<Owner, usize>,
+    /// For each node and key, its present value and that value's index in `keys`.
+    present: HashMap<(usize, Key), (HolderValue, usize)>,
+}
+
+impl Journal {
+    pub fn record(
+        &mut self,
+        client: usize,
+        node: usize,
+        operation: &Operation,
+        holder: Option<Holder>,
+        now: Time,
+    ) {
+        self.commands += 1;
+        let Some(owner) = operation.owner() else { return };
+        if operation.creates() {
+            self.clients.insert(owner, client);
+        }
+        let place = (node, operation.key().clone());
+        let expires = holder.as_ref().and_then(|holder| holder.remaining).map_or(NEVER, |left| now + left);
+        if let Some((value, index)) = self.present.get(&place) {
+            let stored = &mut self.keys[*index].during;
+            if now <= stored.end && holder.as_ref().is_some_and(|holder| holder.value == *value) {
+                stored.end = expires;
+                return;
+            }
+            stored.end = stored.end.min(now);
+            self.present.remove(&place);
+        }
+        let Some(Holder { value, .. }) = holder else { return };
+        let client = if let HolderValue::Owner(owner) = &value { Some(self.clients[owner]) } else { None };
+        let key = String::from_utf8_lossy(operation.key().as_bytes()).into_owned();
+        self.present.insert(place, (value, self.keys.len()));
+        self.keys.push(StoredKey { key, node, client, during: now..expires });
+    }
+
+    pub fn wipe(&mut self, node: usize, now: Time) {
+        self.present.retain(|(other, _), _| *other != node);
+        for key in self.keys.iter_mut().filter(|key| key.node == node) {
+            key.during.end = key.during.end.min(now);
+        }
+    }
+}
