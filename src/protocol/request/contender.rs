@@ -297,6 +297,13 @@ impl Contender {
                 {
                     failed.failure = Failure::of(&failed.round);
                 }
+                // The round counts on its pending nodes, but a rival's key beside silent ones proves no holder.
+                let silent = failed.round.pending().filter(|node| !host.is_usable(*node)).collect();
+                if failed.failure == Failure::Contended
+                    && !spec.params.quorum.is_reached_without(failed.round.failed() | silent)
+                {
+                    failed.failure = Failure::Unavailable;
+                }
                 if self.queued.is_some() {
                     self.handle_failed_claim(failed, spec, host);
                 } else {

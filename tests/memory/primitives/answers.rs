@@ -229,6 +229,19 @@ async fn timeout_names_an_outage_and_not_an_earlier_holder<G: Guard>(make: Make<
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_key_beside_a_silent_majority_proves_no_holder() {
+    let (cluster, clients) = nodes(1, RTT, Duration::ZERO).await;
+    plant(cluster.minority()).await;
+    cluster.majority().iter().for_each(MemoryNode::hang);
+    let attempt = tokio::spawn(clients[0].lock("k").without_waiting().into_future());
+    sleep(SECOND).await;
+
+    cluster.node(2).crash();
+
+    assert!(matches!(attempt.await.unwrap(), Err(AcquireError::NoQuorum { .. })));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_inspection_says_when_it_cannot_tell() {
     let cluster = MemoryCluster::new(3);
     cluster.nodes().iter().for_each(|node| node.set_age(10 * TTL));
