@@ -104,7 +104,8 @@ impl Redlock {
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// let seen = redlock.inspect("nightly-report").await?;
-    /// println!("held by {}, {} waiting", seen.holder().unwrap_or("no client"), seen.waiting());
+    /// // The state is "held", "free", or "unknown" if too few nodes can tell.
+    /// println!("{}, {} waiting", seen.state(), seen.waiting());
     /// # Ok(())
     /// # }
     /// ```
@@ -255,7 +256,8 @@ impl Redlock {
     ///
     /// 1. Waiting and future acquires fail with [`AcquireError::Closed`].
     /// 2. The client waits up to `deadline` for all guards to be released and their keys deleted. It stops waiting for
-    ///    an unresponsive node once the keys there must have expired.
+    ///    an unresponsive node once the keys there must have expired. It waits for a
+    ///    [minimum hold](LockRequest::hold_at_least) only if that ends in time.
     /// 3. The connections close, which takes up to another 500 ms.
     ///
     /// Auto-renewed locks are extended until the deadline. Then [`LockGuard::lost`] resolves, and the client waits up to
@@ -263,7 +265,7 @@ impl Redlock {
     /// holder may work until any deadline that [`LockGuard::remaining`] has shown. Other guards stay valid for their
     /// remaining time but can no longer be extended or released.
     ///
-    /// Returns `true` if every lock was released and cleaned up in time. If the client's runtime has ended, it returns
+    /// Returns `true` if no key of this client remains on any node. If the client's runtime has ended, it returns
     /// immediately, with `false` if a lock was left to expire.
     ///
     /// ```no_run

@@ -222,7 +222,7 @@ impl<G> LockRequest<G> {
     /// not exceed the TTL minus the drift allowance, or `max_hold`.
     ///
     /// An earlier release returns `Ok` immediately, and the client deletes the keys when the time is up. If the client
-    /// is closed or dropped first, they expire with their TTL. An earlier `into_parts` fails.
+    /// is dropped first, or `close` has an earlier deadline, they expire with their TTL. An earlier `into_parts` fails.
     ///
     /// Waiters get the lock afterwards, so end a scheduled job with [`try_run`](Self::try_run). For
     /// longer times, use [`once_per`](LockRequest::once_per).

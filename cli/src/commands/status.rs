@@ -26,7 +26,7 @@ use crate::output::table::{Table, cell, plain};
 /// Shows who holds a lock, for how long, and who waits. For a scheduled job, also its latest periods.
 ///
 /// A lock is called held or free only if a majority of the nodes says so. Otherwise its state is unknown, and the exit
-/// code is 69.
+/// code is 69. Waiters that were killed count until the next release.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// For scripts: exits with 0 if the lock is free, with 75 if it or any permit is held, with 69 if that is not known
