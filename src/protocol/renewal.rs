@@ -6,11 +6,10 @@
 
 use std::time::Duration;
 
-use crate::protocol::lease::{Event, Lease, NotExtended};
+use crate::protocol::lease::{Event, Lease, MIN_RESERVATION, NotExtended};
 use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::rank::MIN_RESERVATION;
 
 /// An extension is due after a third of the TTL. The other two thirds are for retries.
 pub const INTERVAL_DIVISOR: u32 = 3;

@@ -20,6 +20,7 @@ use super::timer::Timer;
 use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
+use crate::protocol::admission::shedding::Traffic;
 use crate::protocol::lease::{Event, Lease, NotExtended};
 use crate::protocol::message::Operation;
 use crate::protocol::obstacle::Obstacle;
@@ -320,7 +321,7 @@ impl Driver {
                 self.listening.get_or_insert_with(listen);
             }
             let cleanup = send.cleanup.map(Box::new);
-            let traffic = self.lease.traffic(&operation);
+            let traffic = Traffic::of_lease(&self.lease, &operation);
             let accepted = self.shared.send(
                 send.node,
                 traffic,

@@ -8,7 +8,7 @@ use harness::Server;
 use redis::{Connection, Pipeline, Value};
 use redquorum::protocol::message::{ClientId, Key, Operation, Owner, Reply};
 use redquorum::protocol::validity::Ttl;
-use redquorum::protocol::wait_queue::rank::MAX_SKIPPED_ENTRIES;
+use redquorum::protocol::wait_queue::MAX_SKIPPED_ENTRIES;
 use redquorum::testing::{script_command, script_reply};
 
 use crate::history::{channel, client, helper, keys, owner};

@@ -14,7 +14,7 @@ use redquorum::protocol::fencing::{Carry, Counter, END, Fence, FencingToken, Ret
 use redquorum::protocol::message::{ClientId, Holder, HolderValue, Key, Operation, Owner, Reply};
 use redquorum::protocol::time::Instant;
 use redquorum::protocol::validity::Ttl;
-use redquorum::protocol::wait_queue::rank::MAX_QUEUED_WAITERS;
+use redquorum::protocol::wait_queue::MAX_QUEUED_WAITERS;
 use redquorum::testing::script_command;
 
 mod legacy;

@@ -7,7 +7,7 @@ use redquorum::node::store::QueueRecord;
 use redquorum::protocol::fencing::{Counter, Fence};
 use redquorum::protocol::message::{ClientId, Found, Key, Operation, Reply};
 use redquorum::protocol::validity::Ttl;
-use redquorum::protocol::wait_queue::rank::SILENT_AFTER;
+use redquorum::protocol::wait_queue::SILENT_AFTER;
 
 use crate::history::{Answer, Drawing, Staging, helper};
 

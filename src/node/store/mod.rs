@@ -18,7 +18,7 @@ use crate::protocol::message::{ClientId, Found, Holder, HolderValue, Key, Operat
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
+use crate::protocol::wait_queue::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 
 pub use self::queue::{PollRecord, QueueRecord, WakeUp};
 

@@ -5,10 +5,11 @@ mod turns;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{Store, StoredValue, millis};
+use crate::protocol::lease::QUEUE_TTL;
 use crate::protocol::message::{ClientId, GATE_SUFFIX, Holder, Key, Owner, Position, Reply};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::rank::{QUEUE_TTL, SILENT_AFTER};
+use crate::protocol::wait_queue::SILENT_AFTER;
 
 /// A queue entry: the waiter's owner and client ID.
 type Member = (Owner, ClientId);
@@ -477,12 +478,12 @@ impl Store {
         }
     }
 
-    /// Overrides [`MAX_QUEUED_WAITERS`](crate::protocol::wait_queue::rank::MAX_QUEUED_WAITERS), for tests.
+    /// Overrides [`MAX_QUEUED_WAITERS`](crate::protocol::wait_queue::MAX_QUEUED_WAITERS), for tests.
     pub fn set_max_queued(&mut self, limit: u64) {
         self.max_queued = limit;
     }
 
-    /// Overrides [`MAX_SKIPPED_ENTRIES`](crate::protocol::wait_queue::rank::MAX_SKIPPED_ENTRIES), for tests.
+    /// Overrides [`MAX_SKIPPED_ENTRIES`](crate::protocol::wait_queue::MAX_SKIPPED_ENTRIES), for tests.
     pub fn set_max_skipped(&mut self, limit: u64) {
         self.max_skipped = limit;
     }

@@ -6,6 +6,7 @@
 //!   window* limits the polls in flight on a saturated node.
 
 use crate::protocol::delay::{Delay, Load};
+use crate::protocol::lease::Lease;
 use crate::protocol::message::{Auxiliary, NotSent, Operation, Owner};
 use crate::protocol::primitives::owner::OwnerKind;
 
@@ -27,6 +28,10 @@ pub enum Traffic {
 }
 
 impl Traffic {
+    pub fn of_lease(lease: &Lease, operation: &Operation) -> Self {
+        if lease.is_attempt() && operation.creates() { Self::NewWork } else { Self::Essential }
+    }
+
     /// What an operation outside any lease is for.
     pub fn of(operation: &Operation) -> Self {
         use Auxiliary::{Probe, ReadLongRecord, ReadRecord, ReadTtl};

@@ -4,14 +4,12 @@
 //! no extension is confirmed until the key is back on the others. So healing does not wait for a confirmation. That is
 //! safe because a heal writes only a free key and counts for nothing: only a later extension moves the deadline.
 
-use super::Lease;
+use super::{HOLDER_SCORE, Lease, QueueNodes};
 use crate::protocol::fencing::Fence;
 use crate::protocol::message::{Holder, HolderValue, Operation, Reply};
-use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::rank::{HOLDER_SCORE, QueueNodes};
 
 /// The healing that follows one round.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -40,7 +38,7 @@ impl Lease {
 
     /// Whether rivals can hand a key back to this lease. A reader's key cannot be handed over.
     pub fn can_queue_as_holder(&self) -> bool {
-        self.queues.is_some() && self.reader.is_none()
+        self.queue.nodes.is_some() && self.reader.is_none()
     }
 
     /// Schedules a heal for each node that has denied the owner in this round. Call it only while the lease is valid and
@@ -67,10 +65,7 @@ impl Lease {
             let ttl = self.ttl_of_round();
             return Some((node, Operation::Claim { key, owner, ttl, fence: self.carry().map(Fence::Carry) }));
         };
-        // The release must remove the entry, with a hand-over.
-        self.queues = Some(queues.and(node));
-        self.contended = true;
-        self.queue_entries.insert(node);
+        self.queue.enter(node);
         let operation = Operation::Queue {
             key,
             owner,
@@ -91,14 +86,13 @@ impl Lease {
     pub(super) fn queues_to_enter(&self, node: NodeId) -> Option<QueueNodes> {
         let reply = self.round.vote(node)?.reply?;
         let has_rival = matches!(reply, Reply::Held(Holder { value: HolderValue::Owner(_), .. }));
-        let queues = self.queues.filter(|_| has_rival && self.can_queue_as_holder())?;
+        let queues = self.queue.nodes.filter(|_| has_rival && self.can_queue_as_holder())?;
         if self.round.verdict() != Verdict::Reached {
             return Some(queues);
         }
         // A lease with a quorum enters only if that harms no waiter. Unless an extension takes the key that is handed over,
         // the node takes the whole client for hung. An entry for a slot drives waiters out of their semaphore's queue.
         let can_renew = self.validity().is_some_and(|validity| validity.until() < self.limit);
-        (self.healing.expects_renewal && can_renew && Semaphore::of_slot(&self.key).is_none())
-            .then_some(queues)
+        (self.healing.expects_renewal && can_renew && self.key.as_slot().is_none()).then_some(queues)
     }
 }

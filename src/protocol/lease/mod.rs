@@ -14,6 +14,7 @@
 mod extending;
 mod fenced;
 mod healing;
+mod queue_duties;
 mod reader;
 mod releasing;
 mod retry_budget;
@@ -24,7 +25,10 @@ mod transfer;
 use std::fmt;
 use std::time::Duration;
 
-use crate::protocol::admission::shedding::Traffic;
+use self::queue_duties::QueueDuties;
+pub use self::queue_duties::{
+    HOLDER_SCORE, MIN_RESERVATION, QUEUE_TTL, QueueNodes, Reservation, reservation_ttl,
+};
 use crate::protocol::answer::{Answer, DeferrableGrants};
 use crate::protocol::fencing::{Carry, Fence, Fencing};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
@@ -38,8 +42,6 @@ use crate::protocol::round::{Round, Verdict};
 use crate::protocol::time::Instant;
 use crate::protocol::timeout::{RoundTrip, Timeouts};
 use crate::protocol::validity::{Drift, Ttl, Validity};
-use crate::protocol::wait_queue::rank::{QUEUE_TTL, QueueNodes};
-use crate::protocol::wait_queue::waiter::Reservation;
 
 /// The validated parameters of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -281,26 +283,10 @@ pub struct Lease {
     event: Option<Event>,
     /// The deadline set by `max_hold`.
     limit: Instant,
-    /// See [`Options::queues`].
-    queues: Option<QueueNodes>,
-    /// See [`Options::contended`].
-    contended: bool,
+    queue: QueueDuties,
     healing: Healing,
     /// See [`Options::skipped`].
     skipped: NodeSet,
-    /// The slowest round trip among the granting nodes. It determines the TTL of the next waiter's reservation.
-    round_trip: Duration,
-    /// The queue node that reserved the key for this lease, if the lease was started by a queued waiter.
-    reserved_by: Option<NodeId>,
-    /// See [`Lease::queue_entries`].
-    queue_entries: NodeSet,
-    /// The connection and the number of the waiter's queue polls that were unanswered when this lease began. Their
-    /// replies go to the waiter. A reply to the lease's claim on the same connection proves that the node has executed
-    /// them.
-    unanswered_polls: (ConnectionId, u8),
-    /// Whether a waiter's claim has failed and [`Lease::surrender`] has not been called yet. The queue node's
-    /// reservation then still belongs to this lease.
-    can_surrender: bool,
     /// Whether the lock was still valid when its release began.
     was_valid_at_release: bool,
     /// The nodes that were sent a release and have not replied to it.
@@ -323,15 +309,11 @@ impl Lease {
         now: Instant,
     ) -> Self {
         let mut doubts = PerNode::<Doubt>::new(params.quorum.node_count());
-        let reservation = options
-            .reservation
-            .and_then(|reservation| Some((reservation, doubts.get_mut(reservation.node.index())?)));
-        let reserved_by = reservation.map(|(reservation, own)| {
-            *own = reservation.doubt;
-            reservation.node
-        });
-        let unanswered_polls =
-            options.reservation.map(|reservation| reservation.doubt.unanswered_here()).unwrap_or_default();
+        if let Some(reservation) = options.reservation
+            && let Some(doubt) = doubts.get_mut(reservation.node.index())
+        {
+            *doubt = reservation.doubt;
+        }
         let mut lease = Self {
             params,
             key,
@@ -346,17 +328,9 @@ impl Lease {
             voters: NodeSet::EMPTY,
             event: None,
             limit: options.max_hold.map_or(Instant::FAR_FUTURE, |max_hold| now.after(max_hold)),
-            // The release must also check for waiters on the node that made the reservation. Others may be queued
-            // there, even if that node is no longer the key's preferred queue node.
-            queues: options.queues.map(|queues| reserved_by.map_or(queues, |node| queues.and(node))),
-            contended: options.contended || options.reservation.is_some(),
+            queue: QueueDuties::new(&options),
             healing: Healing::default(),
             skipped: options.skipped,
-            round_trip: Duration::ZERO,
-            reserved_by,
-            queue_entries: reserved_by.into_iter().collect(),
-            unanswered_polls,
-            can_surrender: false,
             was_valid_at_release: false,
             releasing: NodeSet::EMPTY,
             reader: None,
@@ -390,7 +364,8 @@ impl Lease {
     /// Before it sends an [`Operation::Queue`], the driver must listen for the owner's wake-ups, and set `polls` if its
     /// client gets none from that node.
     pub fn poll_send(&mut self) -> Option<ToSend> {
-        let (node, mut operation) = match self.next_unsent() {
+        let is_release = matches!(self.request, Purpose::Release | Purpose::Undo);
+        let (node, mut operation) = match self.queue.pop_next(&mut self.unsent, is_release) {
             Some(node) => (node, self.operation(node)),
             None => self.poll_heal()?,
         };
@@ -427,15 +402,7 @@ impl Lease {
             Purpose::Raise(carry) => Operation::Raise { key, owner, carry },
             Purpose::Resume { .. } => Operation::Extend { key, owner, ttl, carry },
             Purpose::Extend { sent: ttl, .. } => Operation::Extend { key, owner, ttl, carry },
-            Purpose::Release | Purpose::Undo => match self.queues_on(node) {
-                Some(QueueNodes { client, .. }) if self.hands_over_at_once() => {
-                    Operation::HandOver { key, owner, client, hand_over: self.hand_over() }
-                }
-                queues => {
-                    let asks = queues.is_some_and(|queues| self.asks(node, queues));
-                    Operation::Release { key, owner, asks }
-                }
-            },
+            Purpose::Release | Purpose::Undo => self.release_operation(node, key),
         }
     }
 
@@ -449,16 +416,6 @@ impl Lease {
     /// release. If the node refuses, the retry uses the script.
     fn is_expected_free(&self, node: NodeId) -> bool {
         self.retry_budget.is_some() && !self.doubts.get(node.index()).is_some_and(Doubt::is_written)
-    }
-
-    fn next_unsent(&mut self) -> Option<NodeId> {
-        // A release and the next waiter's claim visit the nodes in the same order, so that the claim does not overtake
-        // the release. For other requests the order does not matter.
-        let ordered = self.reserved_by.is_some() || matches!(self.request, Purpose::Release | Purpose::Undo);
-        let Some(queues) = self.queues.filter(|_| ordered) else { return self.unsent.pop() };
-        let node = queues.next(self.unsent)?;
-        self.unsent.remove(node);
-        Some(node)
     }
 
     /// Reports whether the node accepted a call: on which connection, or why not.
@@ -494,7 +451,7 @@ impl Lease {
     /// For the model checker: erases the measured latencies. They decide only reports, pauses and the TTL of a reservation.
     pub fn erase_timings(&mut self) {
         self.round.erase_timings();
-        self.round_trip = Duration::ZERO;
+        self.queue.round_trip = Duration::ZERO;
         if let Some(displaced_at) = &mut self.healing.displaced_at {
             *displaced_at = self.round.started();
         }
@@ -541,13 +498,7 @@ impl Lease {
         }
         if let (true, Some(doubt)) = (creates, self.doubts.get_mut(node.index())) {
             doubt.answered(connection, &reply, now);
-            let (polled_on, unanswered_polls) = self.unanswered_polls;
-            let is_answer = !matches!(reply, Reply::Unknown(_));
-            if unanswered_polls > 0 && is_answer && self.reserved_by == Some(node) && connection == polled_on
-            {
-                doubt.executed(connection, unanswered_polls);
-                self.unanswered_polls = (polled_on, 0);
-            }
+            self.queue.settle_polls(&answer, doubt);
         }
         if reply.is_granted() && self.doubts.get(node.index()).is_some_and(Doubt::is_answered) {
             self.voters.insert(node);
@@ -734,15 +685,14 @@ impl Lease {
         }
     }
 
-    /// What one of the lease's operations is for.
-    pub fn traffic(&self, operation: &Operation) -> Traffic {
-        let is_attempt = matches!(self.request, Purpose::Acquire(_)) && operation.creates();
-        if is_attempt { Traffic::NewWork } else { Traffic::Essential }
+    /// Whether the current round asks for a new lock.
+    pub fn is_attempt(&self) -> bool {
+        matches!(self.request, Purpose::Acquire(_))
     }
 
     /// See [`Options::skipped`].
     fn waits_only_for_skipped_nodes(&self) -> bool {
-        matches!(self.request, Purpose::Acquire(_))
+        self.is_attempt()
             && !self.skipped.is_empty()
             && (self.round.pending() - self.skipped).is_empty()
             && !self.round.held().is_empty()
@@ -777,7 +727,7 @@ impl Lease {
         };
         self.settle_token();
         let granted = self.round.votes().filter(|vote| vote.reply == Some(&Reply::Granted));
-        self.round_trip = granted.map(|vote| vote.elapsed).max().unwrap_or_default();
+        self.queue.round_trip = granted.map(|vote| vote.elapsed).max().unwrap_or_default();
         self.phase = Phase::Held(validity);
         self.event = Some(Event::Held(validity));
     }

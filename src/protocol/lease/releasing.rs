@@ -1,28 +1,13 @@
 //! Ending a lease: releases, the undo of a failed round, and the cleanups that they leave. Rules 2 to 4.
 
 use super::{End, Event, Failure, Lease, Phase, Purpose, Released};
-use crate::protocol::in_doubt::{Cleanup, Doubt};
+use crate::protocol::in_doubt::Cleanup;
 use crate::protocol::message::{NotSent, Operation, Reply};
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::round::Verdict;
 use crate::protocol::time::Instant;
-use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::rank::{self, QueueNodes};
 
 impl Lease {
-    /// Returns the queue node's reservation to the waiter after a failed claim. The result is the record of this
-    /// owner's writes to that node. Without this call, [`Lease::abandon`] releases the reservation.
-    pub fn surrender(&mut self) -> Option<Doubt> {
-        let node = self.reserved_by.filter(|_| std::mem::take(&mut self.can_surrender))?;
-        self.doubts.get(node.index()).copied()
-    }
-
-    /// Adds the key's current queue nodes to those known at the acquire. Call it before a release. The ranking of the
-    /// nodes may have changed in between, so waiters can be queued on either set.
-    pub fn note_queues(&mut self, queues: QueueNodes) {
-        self.queues = self.queues.map(|earlier| queues.and_earlier(earlier));
-    }
-
     /// Releases the lease on every node that may have the key. The lease is invalid from this call on (rule 8), and
     /// [`Event::Released`] follows.
     pub fn release(&mut self, now: Instant) {
@@ -37,7 +22,7 @@ impl Lease {
             self.transfer();
         } else if self.end().is_none() || self.keeps_keys() {
             self.start_release(now);
-        } else if let (true, Some(node)) = (std::mem::take(&mut self.can_surrender), self.reserved_by) {
+        } else if let Some(node) = self.queue.kept_on.take() {
             self.unsent.insert(node);
         }
     }
@@ -46,12 +31,6 @@ impl Lease {
     pub fn keeps_keys(&self) -> bool {
         matches!(self.end(), Some(End::Lost | End::TakenOver | End::Expired))
             && !matches!(self.request, Purpose::Release | Purpose::Undo)
-    }
-
-    /// Whether the waiter behind this lease is next. One that its queue's node has refused has passed another waiter.
-    pub fn makes_way_for_the_next(&self) -> bool {
-        let refused = |node: NodeId| !self.voters.contains(node) && self.doubts[node.index()].is_answered();
-        self.end() == Some(End::Released) && !self.reserved_by.is_some_and(refused)
     }
 
     /// The operation for repeating a release. It only deletes the key; any hand-over is left to the pending cleanups.
@@ -87,9 +66,9 @@ impl Lease {
     /// overtake them.
     pub(super) fn fail(&mut self, failure: Failure) {
         self.start_undo(End::NotAcquired);
-        if let Some(node) = self.reserved_by {
+        if let Some(node) = self.queue.reserved_by {
             self.unsent.remove(node);
-            self.can_surrender = true;
+            self.queue.kept_on = Some(node);
         }
         self.event = Some(Event::Failed(failure));
     }
@@ -109,13 +88,7 @@ impl Lease {
             Phase::Held(_) => End::Released,
             Phase::Over(end) => end,
         });
-        // Waiters move to another node while the top-ranked one is unreachable.
-        let has_failed = |node| {
-            self.round.vote(node).and_then(|vote| vote.reply).is_some_and(|reply| !reply.is_an_answer())
-        };
-        if let Some(queues) = self.queues.as_mut().filter(|queues| { queues.asked }.any(has_failed)) {
-            queues.asked = queues.nodes;
-        }
+        self.queue.handle_failed_nodes(self.round.failed());
         self.begin(Purpose::Release, now);
         self.unsent = self.written();
         for node in self.params.quorum.all().filter(|node| !self.unsent.contains(*node)) {
@@ -143,40 +116,6 @@ impl Lease {
             Some(queues) => cleanup.in_queue(queues.client, self.hand_over()),
             None => cleanup,
         })
-    }
-
-    /// The key's queues, if the release on this node must serve them.
-    ///
-    /// An attempt that a rival refused does so on every node that may have granted it. That rival may be a holder that
-    /// waits there for its key, whatever the node's rank.
-    pub(super) fn queues_on(&self, node: NodeId) -> Option<QueueNodes> {
-        let may_displace_holder = || {
-            self.request == Purpose::Undo
-                && !self.doubts[node.index()].is_clear()
-                && !self.round.held().is_empty()
-        };
-        self.queues.filter(|queues| queues.nodes.contains(node) || may_displace_holder())
-    }
-
-    /// Whether queue nodes are sent a hand-over instead of a plain release.
-    ///
-    /// If no waiters are known, the release only deletes the key and checks for waiters, so that it can join a batch. If
-    /// the check finds a waiter, the release's cleanup stays pending and sends the hand-over. Outside a batch, the node's
-    /// pipeline sends [`Cleanup::hand_over_for`] in its place.
-    pub(super) fn hands_over_at_once(&self) -> bool {
-        self.contended || self.end() != Some(End::Released)
-    }
-
-    /// Whether the release should ask this node if the key has waiters. Waiters normally queue on the top-ranked node
-    /// of their node list, which is always asked. The other possible queue nodes are asked only if a top-ranked node
-    /// did not grant the lock, or failed in the last round. A waiter that is missed polls within a second anyway.
-    pub(super) fn asks(&self, node: NodeId, queues: QueueNodes) -> bool {
-        let has_granted = |best: NodeId| self.doubts.get(best.index()).is_some_and(Doubt::is_granted);
-        queues.asked.contains(node) || !{ queues.asked }.all(has_granted)
-    }
-
-    pub(super) fn hand_over(&self) -> Ttl {
-        rank::hand_over(self.round_trip, self.params.ttl)
     }
 
     pub(super) fn released(&self, verdict: Verdict) -> Released {

@@ -16,15 +16,9 @@ impl Lease {
     /// Whether a write in flight may create the key again after it was deleted. That is so if the deleted key can have
     /// come from another write: a queue's reservation, or a claim that healed the node.
     pub fn may_be_rewritten(&self) -> bool {
-        self.reserved_by.is_some()
-            || !self.queue_entries.is_empty()
+        self.queue.reserved_by.is_some()
+            || !self.queue.entries.is_empty()
             || self.doubts.iter().any(Doubt::may_be_rewritten)
-    }
-
-    /// The nodes on which the owner may still have a queue entry: from its wait, since a claim does not remove the entry,
-    /// or from healing.
-    pub fn queue_entries(&self) -> NodeSet {
-        self.queue_entries
     }
 
     /// Stops the healing of the current round, so that no new write or queue entry keeps the lease from becoming
@@ -35,16 +29,11 @@ impl Lease {
         self.healing.done = self.params.quorum.all();
     }
 
-    /// These nodes have confirmed that they removed their [`Lease::queue_entries`].
-    pub fn handle_left_queues(&mut self, nodes: NodeSet) {
-        self.queue_entries = self.queue_entries - nodes;
-    }
-
     /// Whether the lease can be resumed without knowing its original deadline, for example on another machine. This
     /// requires that the key cannot be written again after it has expired: no write is in flight, and the owner has no
     /// queue entry that could get a hand-over.
     pub fn is_portable(&self) -> bool {
-        self.is_answered() && self.queue_entries.is_empty()
+        self.is_answered() && self.queue.entries.is_empty()
     }
 
     /// Whether a node may have this owner's key without a grant that counted. A resume then counts no node in its restart

@@ -55,7 +55,18 @@ helper_keys! {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(Arc<[u8]>);
 
+/// Separates a semaphore's name from the number of a slot.
+pub const SLOT_INFIX: &[u8] = b":slot:";
+
 impl Key {
+    /// The semaphore's name and the slot's number, if this is a slot.
+    pub(crate) fn as_slot(&self) -> Option<(&[u8], u8)> {
+        let digits = self.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+        let (stem, number) = self.split_at(self.len() - digits);
+        let name = stem.strip_suffix(SLOT_INFIX).filter(|_| !matches!(number, [b'0', _, ..]))?;
+        Some((name, std::str::from_utf8(number).ok()?.parse().ok()?))
+    }
+
     /// A cheap hash for hints within one process.
     #[doc(hidden)]
     pub fn quick_hash(&self) -> u64 {

@@ -5,13 +5,10 @@
 
 use super::nodes_where;
 use super::owner::OwnerKind;
-use crate::protocol::message::{Data, Key, Owner, PERMITS_SUFFIX, Reply};
+use crate::protocol::message::{Data, Key, Owner, PERMITS_SUFFIX, Reply, SLOT_INFIX};
 use crate::protocol::quorum::Quorum;
 
 pub const MAX_PERMITS: usize = 256;
-
-/// Separates a semaphore's name from the number of a slot.
-const SLOT_INFIX: &[u8] = b":slot:";
 
 /// The keys of one semaphore.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -45,11 +42,7 @@ impl Semaphore {
 
     /// The queue key of the semaphore that `key` is a slot of, and the slot's number.
     pub fn of_slot(key: &Key) -> Option<(Key, u8)> {
-        let digits = key.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
-        let (stem, number) = key.split_at(key.len() - digits);
-        let name = stem.strip_suffix(SLOT_INFIX).filter(|_| !matches!(number, [b'0', _, ..]))?;
-        let number = std::str::from_utf8(number).ok()?.parse().ok()?;
-        Some((Self::queue_key(name), number))
+        key.as_slot().map(|(name, number)| (Self::queue_key(name), number))
     }
 
     /// The key under which the semaphore's waiters queue.

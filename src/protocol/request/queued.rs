@@ -6,15 +6,15 @@ use std::time::Duration;
 use super::spec::{Role, Spec};
 use super::{Host, Observation};
 use crate::protocol::answer::Answer;
-use crate::protocol::lease::{Asking, Lease};
+use crate::protocol::lease::{Asking, Lease, Reservation, reservation_ttl};
 use crate::protocol::message::{Key, Operation, Position};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::cohort::PollResult;
-use crate::protocol::wait_queue::rank::{self, Ranks};
+use crate::protocol::wait_queue::rank::Ranks;
 use crate::protocol::wait_queue::signal::Signals;
-use crate::protocol::wait_queue::waiter::{Reservation, Waiter, WaiterSettings};
+use crate::protocol::wait_queue::waiter::{Waiter, WaiterSettings};
 
 /// A semaphore's waiter sometimes has to wait in the queue of a single slot. It returns to the semaphore's shared queue
 /// after this long.
@@ -248,7 +248,7 @@ fn waiter(
     let round_trip = latest.max(slowest.smoothed()).unwrap_or_default();
     let settings = WaiterSettings {
         client: host.client(),
-        hand_over: rank::hand_over(round_trip, spec.params(role, host).ttl),
+        hand_over: reservation_ttl(round_trip, spec.params(role, host).ttl),
         reply_timeout: spec.params.timeouts.adapted(slowest).reply,
         drift: spec.params.drift,
     };

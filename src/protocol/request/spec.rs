@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use super::Host;
 use crate::protocol::backoff::Backoff;
-use crate::protocol::lease::{Options, Params};
+use crate::protocol::lease::{Options, Params, QueueNodes};
 use crate::protocol::message::Key;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::rank::{QueueNodes, Ranks, SILENT_AFTER};
+use crate::protocol::wait_queue::SILENT_AFTER;
+use crate::protocol::wait_queue::rank::Ranks;
 use crate::protocol::wait_strategy::Wait;
 
 /// The most keys of one request: an eighth of the most attempts that a client has in flight.

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::protocol::delay::Delay;
 use crate::protocol::in_doubt::{Cleanup, Doubt};
-use crate::protocol::lease::{End, Lease};
+use crate::protocol::lease::{End, Lease, QUEUE_TTL};
 use crate::protocol::message::{self, ClientId, Key, Operation, Owner};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
@@ -24,7 +24,6 @@ use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
 use crate::protocol::wait_queue::pacer::{EnqueuePacer, MAX_BURST, QueueRequest};
-use crate::protocol::wait_queue::rank::QUEUE_TTL;
 use crate::protocol::wait_queue::signal::Signal;
 use crate::protocol::wait_queue::waiter::{POLL_INTERVAL, Waiter};
 

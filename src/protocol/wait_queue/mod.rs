@@ -12,3 +12,15 @@ pub mod rank;
 pub mod signal;
 pub mod slow_nodes;
 pub mod waiter;
+
+use std::time::Duration;
+
+/// A hand-over skips a client that has not polled for this long.
+pub const SILENT_AFTER: Duration = Duration::from_secs(3);
+
+/// The most waiters in the queue of one key. At 150 bytes each, a queue costs its node 15 MB at most.
+pub const MAX_QUEUED_WAITERS: u64 = 100_000;
+
+/// The most dead queue entries that one poll or release skips, because each takes the server 10 to 25 µs. The next poll
+/// continues.
+pub const MAX_SKIPPED_ENTRIES: u64 = 50;

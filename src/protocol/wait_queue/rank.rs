@@ -1,30 +1,8 @@
-//! Ranks the nodes that may keep a key's queue, in an order on which all clients agree. Also defines the queue's
-//! limits.
+//! Ranks the nodes that may keep a key's queue, in an order on which all clients agree.
 
-use std::time::Duration;
-
+use crate::protocol::lease::QueueNodes;
 use crate::protocol::message::ClientId;
 use crate::protocol::quorum::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
-use crate::protocol::validity::Ttl;
-
-/// The TTL of the queue's keys, renewed by each poll.
-pub const QUEUE_TTL: Duration = Duration::from_secs(60);
-
-/// A hand-over skips a client that has not polled for this long.
-pub const SILENT_AFTER: Duration = Duration::from_secs(3);
-
-/// The most waiters in the queue of one key. At 150 bytes each, a queue costs its node 15 MB at most.
-pub const MAX_QUEUED_WAITERS: u64 = 100_000;
-
-/// The most dead queue entries that one poll or release skips, because each takes the server 10 to 25 µs. The next poll
-/// continues.
-pub const MAX_SKIPPED_ENTRIES: u64 = 50;
-
-/// The shortest TTL of a reservation, unless the lock's own TTL is less than twice that.
-pub const MIN_RESERVATION: Duration = Duration::from_millis(500);
-
-/// The position of a holder that queues to get its key back on a node. It is ahead of every waiter's.
-pub const HOLDER_SCORE: u64 = 0;
 
 /// A hash of a node's marker. It identifies the node to all clients, however they spell its address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -165,56 +143,13 @@ impl Ranks {
     }
 }
 
-/// The nodes that may host the wait queue of a lease's key. The lease's release checks them for waiters.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct QueueNodes {
-    pub client: ClientId,
-    /// The nodes that may keep a queue for the key.
-    pub nodes: NodeSet,
-    /// The best-ranked of `nodes`.
-    pub best: NodeId,
-    /// The nodes that a release always checks for waiters. They include the top-ranked node of each node list, which
-    /// hosts the queue while it is healthy.
-    pub asked: NodeSet,
-    /// The nodes to which a release is sent before `best`. Together with `best` they form a quorum, so the waiter that
-    /// `best` wakes finds the key free on enough nodes.
-    pub early: NodeSet,
-}
-
-impl QueueNodes {
-    /// Makes releases also check `node` for waiters, even if it is not among the key's usual queue nodes.
-    pub fn and(mut self, node: NodeId) -> Self {
-        self.nodes.insert(node);
-        self.asked.insert(node);
-        self
-    }
-
-    /// Adds the nodes of an earlier ranking, which may still have waiters.
-    pub fn and_earlier(mut self, earlier: QueueNodes) -> Self {
-        self.nodes = self.nodes | earlier.nodes;
-        self.asked = self.asked | earlier.asked;
-        self
-    }
-
-    /// The next node to send a release or claim to. The order is `early`, then `best`, then the rest. If `best` came
-    /// last, the waiter would be woken later than necessary. If it came first, the woken waiter's claims could overtake
-    /// the releases to the other nodes.
-    pub(crate) fn next(&self, unsent: NodeSet) -> Option<NodeId> {
-        let early = unsent.filter(|node| self.early.contains(*node)).min();
-        early.or_else(|| unsent.contains(self.best).then_some(self.best)).or_else(|| { unsent }.pop())
-    }
-}
-
-/// The TTL of a reservation: four round trips plus 200 ms, at least 500 ms and at most half the lock's `ttl`. That
-/// gives a busy waiter time to claim, while a hung waiter does not block the others for long.
-pub fn hand_over(worst_round_trip: Duration, ttl: Ttl) -> Ttl {
-    let wanted = worst_round_trip.saturating_mul(4).saturating_add(Duration::from_millis(200));
-    Ttl::unchecked(wanted.max(MIN_RESERVATION).min(ttl.duration() / 2))
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::protocol::lease::reservation_ttl;
+    use crate::protocol::validity::Ttl;
 
     fn names(count: usize) -> Vec<Option<NodeName>> {
         (0..count).map(|index| Some(NodeName::of(format!("marker-{index}").as_bytes()))).collect()
@@ -320,7 +255,7 @@ mod tests {
     #[test]
     fn a_reservations_ttl_follows_the_round_trip_within_its_bounds() {
         let ttl = |millis| Ttl::unchecked(Duration::from_millis(millis));
-        let over = |trip, life| hand_over(Duration::from_millis(trip), ttl(life)).as_millis();
+        let over = |trip, life| reservation_ttl(Duration::from_millis(trip), ttl(life)).as_millis();
         assert_eq!((over(1, 10_000), over(200, 10_000), over(9_000, 10_000)), (500, 1_000, 5_000));
         assert_eq!((over(1, 300), over(1, 1)), (150, 1));
     }

@@ -28,6 +28,7 @@ pub use self::claims::ClaimFailure;
 use self::donation::LongQueue;
 use self::state::{Entry, FailedClaims, Offers, Pacing, Poll, Polls, QueueNode, Role, State, Target, Want};
 use crate::protocol::in_doubt::{Cleanup, Doubt};
+use crate::protocol::lease::{QUEUE_TTL, Reservation};
 use crate::protocol::message::{
     CallId, ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply, Unknown,
 };
@@ -35,7 +36,7 @@ use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::time::Instant;
 use crate::protocol::validity::{Drift, Ttl};
-use crate::protocol::wait_queue::rank::{QUEUE_TTL, Ranks};
+use crate::protocol::wait_queue::rank::Ranks;
 
 /// How often one waiter polls for all of its client's waiters on a key. Up to 40 ms of jitter is subtracted. The polls
 /// also tell the node that the client is alive.
@@ -76,19 +77,6 @@ pub struct ToSend {
     /// Whether the operation releases the waiter's current owner. The client must then unregister that owner, so that a
     /// reservation that arrives for it later is passed on to the next waiter.
     pub leaves: bool,
-}
-
-/// A short-lived key that the queue node has written for a waiter. The waiter must now acquire (*claim*) the key on a
-/// quorum.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Reservation {
-    /// The queue node that reserved the key.
-    pub node: NodeId,
-    /// The record of the owner's writes to the queue node. The claiming lease takes it over.
-    pub doubt: Doubt,
-    /// Whether the claim asks refusing nodes again within its round, since the previous holder's release may not have
-    /// reached them yet.
-    pub retries_refusals: bool,
 }
 
 /// What a waiter reports to its driver.

@@ -6,7 +6,7 @@ use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::request::Request;
 use redquorum::protocol::round::Verdict;
 use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::rank::SILENT_AFTER;
+use redquorum::protocol::wait_queue::SILENT_AFTER;
 
 use super::client::{Client, Effects};
 use super::coverage::Seen;

@@ -14,7 +14,7 @@ use crate::node::redis::query::command;
 use crate::protocol::fencing::{Carry, Fence};
 use crate::protocol::message::{Operation, Owner, OwnerHex};
 use crate::protocol::primitives::slots::Semaphore;
-use crate::protocol::wait_queue::rank::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
+use crate::protocol::wait_queue::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 
 /// The key length up to which a command fits in its initial allocation.
 const SHORT_KEY: usize = 64;

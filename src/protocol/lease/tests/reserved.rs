@@ -1,9 +1,8 @@
 //! Tests of a waiter's claim, which has a reservation on the queue node (`VOTER`).
 
 use super::*;
+use crate::protocol::lease::QueueNodes;
 use crate::protocol::message::{ClientId, HolderValue};
-use crate::protocol::wait_queue::rank;
-use crate::protocol::wait_queue::rank::QueueNodes;
 
 const VOTER: usize = 1;
 
@@ -189,7 +188,7 @@ fn the_reservation_ttl_adapts_to_the_slowest_granting_node() {
             _ => None,
         })
         .collect();
-    assert_eq!(hand_overs, [rank::hand_over(Duration::from_millis(191), ttl(10_000)); 3]);
+    assert_eq!(hand_overs, [reservation_ttl(Duration::from_millis(191), ttl(10_000)); 3]);
 }
 
 /// Ends a lease that the `granted` nodes granted. Returns each node's release operation, and whether that operation

@@ -3,7 +3,7 @@
 use super::*;
 use crate::protocol::message::ReaderAction;
 use crate::protocol::primitives::slots::Semaphore;
-use crate::protocol::wait_queue::rank::SILENT_AFTER;
+use crate::protocol::wait_queue::SILENT_AFTER;
 
 const SLOTS: [&str; 3] = ["s:slot:0", "s:slot:1", "s:slot:2"];
 const PERMITS: &str = "s:redquorum:permits";

@@ -5,12 +5,12 @@ use std::time::Duration;
 use super::state::{Blocker, State, Want};
 use super::{FOREIGN_HOLDER_POLL_INTERVAL, STRAY_CLAIM_INTERVAL, Waiter};
 use crate::protocol::in_doubt::Doubt;
+use crate::protocol::lease::HOLDER_SCORE;
 use crate::protocol::message::{Holder, HolderValue, Operation, Reply};
 use crate::protocol::quorum::NodeId;
 use crate::protocol::round::Round;
 use crate::protocol::time::Instant;
 use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::rank::HOLDER_SCORE;
 
 /// The TTL of the first waiter's reservation while the lock is blocked by a key without a TTL. The waiter then claims
 /// only every [`STRAY_CLAIM_INTERVAL`], and the reservation must outlast that.

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use redquorum::protocol::in_doubt::{Cleanup, TRANSIT_MARGIN};
+use redquorum::protocol::lease::QUEUE_TTL;
 use redquorum::protocol::message::{HolderValue, Operation, Owner};
 use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
 use redquorum::protocol::request::MAX_SPLIT_RETRIES;
 use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::rank::QUEUE_TTL;
 
 use super::queue_witness::Change;
 use super::witness::{CleanupWitness, OwnerWitness, RoundKind, RoundWitness};

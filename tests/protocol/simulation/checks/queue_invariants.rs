@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
+use redquorum::protocol::lease::QUEUE_TTL;
 use redquorum::protocol::message::Operation;
 use redquorum::protocol::quorum::NodeId;
 use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::rank::QUEUE_TTL;
 
 use super::invariants::{Finding, require};
 use super::witness::OwnerWitness;

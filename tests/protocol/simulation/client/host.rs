@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redquorum::protocol::admission::Admission;
 use redquorum::protocol::delay::Delay;
-use redquorum::protocol::lease::{Lease, Options};
+use redquorum::protocol::lease::{Lease, Options, QueueNodes};
 use redquorum::protocol::message::{
     ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Position,
 };
@@ -16,7 +16,7 @@ use redquorum::protocol::time::Instant;
 use redquorum::protocol::timeout::RoundTrip;
 use redquorum::protocol::wait_queue::cohort::Cohorts;
 use redquorum::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
-use redquorum::protocol::wait_queue::rank::{self, NodeName, QueueNodes, Ranks};
+use redquorum::protocol::wait_queue::rank::{self, NodeName, Ranks};
 use redquorum::protocol::wait_queue::signal::Signals;
 use redquorum::protocol::wait_queue::waiter::{ToSend, Waiter};
 
