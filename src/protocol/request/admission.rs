@@ -159,6 +159,6 @@ impl Request {
 
 impl Part {
     fn is_using_pass(&self) -> bool {
-        matches!(self, Self::Trying(contender) | Self::Waiting(contender) if contender.is_using_pass())
+        matches!(self, Self::Trying(key) | Self::Waiting(key) if key.is_using_pass())
     }
 }

@@ -6,7 +6,7 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | this one | The order of the keys, renewal of the held ones, and the end of the request |
-//! | `contender` | One key: attempts, immediate retries and the search for a free slot |
+//! | `key` | One key: attempts, immediate retries and the search for a free slot |
 //! | `split_vote` | Who tries again after simultaneous attempts have all failed |
 //! | `queued` | Waiting in a queue |
 //! | `admission` | Waiting for the client's permission to attempt |
@@ -14,8 +14,8 @@
 //! | `host` | What the client around the request provides |
 
 mod admission;
-mod contender;
 mod host;
+mod key;
 mod queued;
 mod retries;
 mod spec;
@@ -24,8 +24,8 @@ mod split_vote;
 mod tests;
 
 pub use self::admission::AdmissionState;
-use self::contender::{Contender, Start};
 pub use self::host::{Host, NodeStates, Observation};
+use self::key::{KeyRequest, Start};
 pub use self::retries::{Retries, Retry};
 pub use self::spec::{MAX_KEYS, Spec, Target};
 pub use self::split_vote::MAX_SPLIT_RETRIES;
@@ -83,10 +83,10 @@ pub enum Outcome {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Part {
     /// A single attempt for this key is running, in parallel with attempts for other keys.
-    Trying(Contender),
+    Trying(KeyRequest),
     /// This is the first key that the request does not hold. It is the only one for which the request may queue or back
     /// off.
-    Waiting(Contender),
+    Waiting(KeyRequest),
     Held {
         renewal: Renewal,
         extending: bool,
@@ -184,7 +184,7 @@ impl Request {
 
     /// Whether the request waits in a queue with no timeout but the end of its wait.
     pub fn is_dormant(&self) -> bool {
-        self.has_place() && self.head().is_some_and(Contender::is_dormant)
+        self.has_place() && self.head().is_some_and(KeyRequest::is_dormant)
     }
 
     /// The caller's wait, and when it began.
@@ -194,7 +194,7 @@ impl Request {
 
     /// When the caller's wait ends. A restart delay may have postponed that.
     pub fn wait_end(&self) -> Instant {
-        self.head().map_or_else(|| self.deadline(), Contender::deadline)
+        self.head().map_or_else(|| self.deadline(), KeyRequest::deadline)
     }
 
     /// Goes on for another caller, with that caller's [`Request::wait`].
@@ -224,8 +224,8 @@ impl Request {
                 self.note_use(index, event, host);
                 self.handle_event(index, event, host);
             }
-            (None, Phase::Acquiring, Some(Part::Trying(contender) | Part::Waiting(contender))) => {
-                contender.handle_late_votes(&self.spec, host);
+            (None, Phase::Acquiring, Some(Part::Trying(key) | Part::Waiting(key))) => {
+                key.handle_late_votes(&self.spec, host);
             }
             _ => {}
         }
@@ -278,8 +278,8 @@ impl Request {
         for index in 0..self.parts.len() {
             if matches!(self.phase, Phase::Acquiring) && self.due(index, host).is_some_and(|due| due <= now) {
                 match &mut self.parts[index] {
-                    Part::Trying(contender) | Part::Waiting(contender) => {
-                        contender.handle_timeout(&self.spec, host);
+                    Part::Trying(key) | Part::Waiting(key) => {
+                        key.handle_timeout(&self.spec, host);
                     }
                     Part::Held { .. } => self.extend(index, host),
                 }
@@ -302,13 +302,13 @@ impl Request {
     /// and the length of the next pause.
     pub fn erase_report(&mut self) {
         for part in &mut self.parts {
-            if let Part::Trying(contender) | Part::Waiting(contender) = part {
-                contender.erase_report();
+            if let Part::Trying(key) | Part::Waiting(key) = part {
+                key.erase_report();
             }
         }
     }
 
-    fn head(&self) -> Option<&Contender> {
+    fn head(&self) -> Option<&KeyRequest> {
         match self.parts.get(self.held)? {
             Part::Waiting(head) => Some(head),
             Part::Trying(_) | Part::Held { .. } => None,
@@ -323,7 +323,7 @@ impl Request {
     /// caller stops driving the request.
     fn due(&self, index: usize, host: &impl Host) -> Option<Instant> {
         match &self.parts[index] {
-            Part::Trying(contender) | Part::Waiting(contender) => contender.poll_timeout(),
+            Part::Trying(key) | Part::Waiting(key) => key.poll_timeout(),
             Part::Held { extending: true, .. } => None,
             Part::Held { renewal, .. } => match renewal.due(host.lease(index)?) {
                 Due::Extension(at) | Due::Verdict(at) => Some(at),
@@ -345,9 +345,9 @@ impl Request {
     fn handle_event(&mut self, index: usize, event: Event, host: &mut impl Host) {
         let Some(part) = self.parts.get_mut(index) else { return };
         match part {
-            Part::Trying(contender) | Part::Waiting(contender) => {
-                contender.handle_event(event, &self.spec, host);
-                if !contender.is_held() {
+            Part::Trying(key) | Part::Waiting(key) => {
+                key.handle_event(event, &self.spec, host);
+                if !key.is_held() {
                     return;
                 }
                 if self.spec.target.leases() == 1 {
@@ -356,8 +356,8 @@ impl Request {
                 }
                 // If a restart delay has postponed this key's wait deadline, use the later deadline for the remaining
                 // keys too.
-                if contender.deadline() > self.spec.wait.deadline(self.started).max(host.now()) {
-                    self.spec.wait = Wait::AtMost(contender.deadline().since(self.started));
+                if key.deadline() > self.spec.wait.deadline(self.started).max(host.now()) {
+                    self.spec.wait = Wait::AtMost(key.deadline().since(self.started));
                 }
                 let random = host.random() as u32;
                 if let Some(lease) = host.lease(index) {
@@ -400,7 +400,7 @@ impl Request {
         }
     }
 
-    /// Advances the acquisition of the first key that is not held yet. Returns whether the state changed, so that the
+    /// Advances the request of the first key that is not held yet. Returns whether the state changed, so that the
     /// caller should call this again.
     fn acquire(&mut self, host: &mut impl Host) -> bool {
         let index = self.held;
@@ -462,13 +462,13 @@ impl Request {
             }
             self.budget = self.budget.saturating_sub(1);
             let start = if index == self.held { Start::Leading } else { Start::Following };
-            self.parts.push(Part::Trying(Contender::start(index, start, self.started, &self.spec, host)));
+            self.parts.push(Part::Trying(KeyRequest::start(index, start, self.started, &self.spec, host)));
         }
         self.parts.len() > first
     }
 
     fn wait_for_next(&mut self, refused: bool, host: &mut impl Host) {
-        let head = Contender::start(self.held, Start::Waiting { refused }, self.started, &self.spec, host);
+        let head = KeyRequest::start(self.held, Start::Waiting { refused }, self.started, &self.spec, host);
         self.parts.push(Part::Waiting(head));
     }
 

@@ -32,7 +32,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// change, and a full queue may drain.
 const QUEUE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long an acquisition may wait for the lock.
+/// How long a request may wait for the lock.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Wait {
     /// A single attempt, which never waits for a holder.
@@ -69,34 +69,34 @@ impl Wait {
     }
 }
 
-/// The settings of an acquisition.
+/// The settings of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
     pub quorum: Quorum,
     pub wait: Wait,
     /// The pauses between attempts outside the wait queue.
     pub backoff: Backoff,
-    /// Whether the acquisition may use the wait queue.
+    /// Whether the request may use the wait queue.
     pub queues: bool,
     /// Whether the key was recently contended, so that the first attempt is skipped in favour of the queue.
     pub contended: bool,
-    /// Whether the wait is over before it starts. On a contended key, the acquisition then asks the queue but does not stay.
+    /// Whether the wait is over before it starts. On a contended key, the request then asks the queue but does not stay.
     pub is_single: bool,
 }
 
-/// What an acquisition does next.
+/// What a request does next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Make one attempt with a new owner, and report a failure to [`Acquisition::handle_failure`].
+    /// Make one attempt with a new owner, and report a failure to [`WaitStrategy::handle_failure`].
     Attempt(Asking),
-    /// Wait in the queue. Report to [`Acquisition::handle_queued`], [`Acquisition::handle_claim_failed`],
-    /// [`Acquisition::handle_unable`] and, at the deadline, [`Acquisition::handle_timeout`].
+    /// Wait in the queue. Report to [`WaitStrategy::handle_queued`], [`WaitStrategy::handle_claim_failed`],
+    /// [`WaitStrategy::handle_unable`] and, at the deadline, [`WaitStrategy::handle_timeout`].
     Queue { until: Instant },
-    /// Sleep until this time, then call [`Acquisition::handle_timeout`].
+    /// Sleep until this time, then call [`WaitStrategy::handle_timeout`].
     Sleep(Instant),
-    /// Pass the nodes' current [`Availability`] to [`Acquisition::handle_availability`].
+    /// Pass the nodes' current [`Availability`] to [`WaitStrategy::handle_availability`].
     CheckAvailability,
-    /// Give up. [`Acquisition::into_end`] has the reason.
+    /// Give up. [`WaitStrategy::into_end`] has the reason.
     Fail,
 }
 
@@ -108,13 +108,13 @@ pub struct Failed {
     pub at: Instant,
 }
 
-/// Why an acquisition gave up.
+/// Why a request gave up.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct End {
-    /// The last failure. If the acquisition only ever waited in the queue, this is `Failure::Contended` with an empty
+    /// The last failure. If the request only ever waited in the queue, this is `Failure::Contended` with an empty
     /// round.
     pub last: Box<Failed>,
-    /// The time waited, if the acquisition gave up because it reached its wait limit.
+    /// The time waited, if the request gave up because it reached its wait limit.
     pub waited: Option<Duration>,
     /// The holder, as the queue node last reported it.
     pub holder: Option<(NodeId, Holder)>,
@@ -127,7 +127,7 @@ enum State {
     Pausing {
         until: Instant,
     },
-    /// The last failure was caused by a restart delay, and the acquisition is checking when a quorum can vote. `again`
+    /// The last failure was caused by a restart delay, and the request is checking when a quorum can vote. `again`
     /// is set if it has checked before. `queued` is set if the failure was a claim from the queue.
     CheckingAvailability {
         again: bool,
@@ -146,20 +146,20 @@ enum State {
 ///
 /// # Contract
 ///
-/// After [`Acquisition::new`] and each `handle_*`, perform [`Acquisition::step`] and report the result. Events that do
-/// not belong to the current step are ignored. Drop the acquisition once an attempt or claim succeeds.
+/// After [`WaitStrategy::new`] and each `handle_*`, perform [`WaitStrategy::step`] and report the result. Events that do
+/// not belong to the current step are ignored. Drop the request once an attempt or claim succeeds.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Acquisition {
+pub struct WaitStrategy {
     quorum: Quorum,
     wait: Wait,
     started: Instant,
     deadline: Instant,
-    /// The latest known end of a restart delay that has kept the acquisition waiting.
+    /// The latest known end of a restart delay that has kept the request waiting.
     delay_end: Instant,
     backoff: Backoff,
     asking: Asking,
     is_single: bool,
-    /// The time from which the acquisition may use the queue; `None` if never.
+    /// The time from which the request may use the queue; `None` if never.
     queues_from: Option<Instant>,
     state: State,
     last: Option<Box<Failed>>,
@@ -199,7 +199,7 @@ impl Failed {
     }
 }
 
-impl Acquisition {
+impl WaitStrategy {
     pub fn new(rules: Rules, now: Instant) -> Self {
         let Rules { quorum, wait, backoff, queues, contended, is_single } = rules;
         let deadline = wait.deadline(now);
@@ -230,12 +230,12 @@ impl Acquisition {
         }
     }
 
-    /// Whether the acquisition would enter the queue if an attempt found the lock held at `now`.
+    /// Whether the request would enter the queue if an attempt found the lock held at `now`.
     pub fn would_queue(&self, now: Instant) -> bool {
         self.queues(now) && now < self.deadline
     }
 
-    /// Whether the acquisition was allowed to wait, and its deadline has passed.
+    /// Whether the request was allowed to wait, and its deadline has passed.
     pub fn is_overdue(&self, now: Instant) -> bool {
         self.started < self.deadline && self.deadline <= now
     }
@@ -369,7 +369,7 @@ impl Acquisition {
         }
     }
 
-    /// Decides how to wait out a restart delay. Until a quorum can vote, the acquisition makes no attempts and only
+    /// Decides how to wait out a restart delay. Until a quorum can vote, the request makes no attempts and only
     /// rechecks the availability. It fails immediately if the first check shows that the restart delay ends after the
     /// wait limit.
     pub fn handle_availability(&mut self, availability: Availability, random: u64, now: Instant) {

@@ -1,7 +1,7 @@
 //! What follows a failed round before the request waits or gives up: a retry after a split vote or a broken connection, or the
 //! search for a free slot.
 
-use super::{Activity, Contender, Start};
+use super::{Activity, KeyRequest, Start};
 use crate::protocol::lease::Failure;
 use crate::protocol::message::{Auxiliary, Operation, Reply};
 use crate::protocol::primitives::slots::Semaphore;
@@ -16,19 +16,19 @@ use crate::protocol::wait_strategy::Failed;
 /// A search takes a failed attempt, a probe and another attempt.
 const SEARCH_ROUND_TRIPS: u32 = 3;
 
-impl Contender {
+impl KeyRequest {
     /// A wait that is too short for a reply ends with an attempt, unless its claim has shown a holder. Another slot may be free,
     /// and a claim neither settles a split vote nor survives a broken connection.
     pub(super) fn handle_failed_claim(&mut self, failed: Failed, spec: &Spec, host: &impl Host) {
         let is_permit = matches!(spec.target, Target::Permit(_));
         let is_held = !is_permit && split_vote::is_plainly_held(&failed.round, voters(&failed.round, host));
-        let is_short = self.deadline().since(self.acquisition.started()) <= host.slowest().timeout();
-        if (is_short || self.acquisition.is_single()) && !is_held && !failed.is_final() {
-            self.acquisition.end_with_attempt(host.now());
+        let is_short = self.deadline().since(self.strategy.started()) <= host.slowest().timeout();
+        if (is_short || self.strategy.is_single()) && !is_held && !failed.is_final() {
+            self.strategy.end_with_attempt(host.now());
             // It had the key on the queue's node, so it is the one to try again.
             self.split_retries = u8::from(!is_permit);
         }
-        self.acquisition.handle_claim_failed(failed, host.now());
+        self.strategy.handle_claim_failed(failed, host.now());
     }
 
     /// Handles a failed attempt, also again with each late vote. Without time to queue, it first settles a split vote.
@@ -37,7 +37,7 @@ impl Contender {
         let began = failed.round.started();
         let until =
             began.after(spec.params.timeouts.adapted(host.slowest()).of_round(Some(failed.at.since(began))));
-        let is_last = spec.wait.deadline(self.acquisition.started()) <= until;
+        let is_last = spec.wait.deadline(self.strategy.started()) <= until;
         let may_retry =
             is_last && self.start != Start::Following && self.split_retries < host.max_split_retries();
         let may_be_split = failed.failure == Failure::Contended && !failed.is_final();
@@ -50,7 +50,7 @@ impl Contender {
         let voters = voters(&failed.round, host);
         let round_trip = host.slowest().smoothed().unwrap_or_default();
         match split_vote::judge(&failed.round, ranked, voters, now < until, self.has_split_the_vote()) {
-            Verdict::CheckRivals(rivals) if !self.acquisition.would_queue(now) => {
+            Verdict::CheckRivals(rivals) if !self.strategy.would_queue(now) => {
                 let until = now.after(split_vote::time_for_undo(round_trip));
                 self.activity = Activity::AwaitingUndos { failed: Box::new(failed), rivals, until };
             }
@@ -69,9 +69,8 @@ impl Contender {
         if self.split_retries == host.max_split_retries() {
             // A rival that has yet to learn of a hung node keeps its keys for a reply timeout.
             let timeout = spec.params.timeouts.adapted(host.slowest()).reply;
-            until = until.max(
-                self.acquisition.started().after(timeout).after(2 * split_vote::time_for_undo(round_trip)),
-            );
+            until = until
+                .max(self.strategy.started().after(timeout).after(2 * split_vote::time_for_undo(round_trip)));
         }
         self.activity = Activity::PausingAfterSplit { until };
     }
@@ -102,7 +101,7 @@ impl Contender {
     }
 
     /// Repeats a failed attempt at once if it failed only on broken connections, or if another semaphore slot may be free.
-    /// Otherwise the acquisition decides how to wait.
+    /// Otherwise the strategy decides how to wait.
     pub(super) fn repeat_or_wait(&mut self, failed: Failed, spec: &Spec, host: &mut impl Host) {
         let now = host.now();
         match self.retries.after(&failed.round, spec.params.quorum, spec.params.timeouts, host, now) {
@@ -132,7 +131,7 @@ impl Contender {
             }
         }
         self.candidates = None;
-        self.acquisition.handle_failure(failed, host.random(), now);
+        self.strategy.handle_failure(failed, host.random(), now);
     }
 
     pub(in crate::protocol::request) fn handle_query(
@@ -149,7 +148,7 @@ impl Contender {
             (Activity::Probing(failed), Role::Permit(semaphore)) => {
                 let candidates = semaphore.candidates(spec.params.quorum, replies, host.random() as u32);
                 if candidates.is_empty() {
-                    self.acquisition.handle_failure(*failed, host.random(), host.now());
+                    self.strategy.handle_failure(*failed, host.random(), host.now());
                 } else {
                     self.candidates = Some(candidates);
                 }
@@ -162,16 +161,16 @@ impl Contender {
     /// Whether to ask the nodes which semaphore slots are free after a failed attempt. That is unnecessary if the
     /// request is going to queue.
     fn probes(&self, semaphore: &Semaphore, now: Instant) -> bool {
-        let has_time = self.acquisition.is_first_attempt() || !self.acquisition.is_overdue(now);
-        semaphore.slots().len() > 1 && !self.acquisition.would_queue(now) && has_time
+        let has_time = self.strategy.is_first_attempt() || !self.strategy.is_overdue(now);
+        semaphore.slots().len() > 1 && !self.strategy.would_queue(now) && has_time
     }
 
     /// The search for a free slot ends with the wait. A wait that is too short for a search counts as none, so that it is
     /// never less successful.
     fn may_search(&self, host: &impl Host) -> bool {
-        let wait = self.deadline().since(self.acquisition.started());
+        let wait = self.deadline().since(self.strategy.started());
         let is_short = wait <= SEARCH_ROUND_TRIPS * host.slowest().smoothed().unwrap_or_default();
-        is_short && self.acquisition.is_first_attempt() || !self.acquisition.is_overdue(host.now())
+        is_short && self.strategy.is_first_attempt() || !self.strategy.is_overdue(host.now())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Acquires one of a request's keys. The key's [`Acquisition`] decides whether to attempt, queue or back off, and this
+//! Acquires one of a request's keys. The key's [`WaitStrategy`] decides whether to attempt, queue or back off, and this
 //! module carries that out.
 
 mod failures;
@@ -15,13 +15,13 @@ use crate::protocol::time::Instant;
 use crate::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
 use crate::protocol::wait_queue::signal::Signals;
 use crate::protocol::wait_queue::waiter::{Event as WaiterEvent, Waiter};
-use crate::protocol::wait_strategy::{Acquisition, Availability, End, Failed, Rules, Step, Wait};
+use crate::protocol::wait_strategy::{Availability, End, Failed, Rules, Step, Wait, WaitStrategy};
 
 /// The state of acquiring one lease.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Contender {
+pub(super) struct KeyRequest {
     index: usize,
-    acquisition: Acquisition,
+    strategy: WaitStrategy,
     activity: Activity,
     retries: Retries,
     start: Start,
@@ -47,7 +47,7 @@ pub(super) enum Start {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Activity {
-    /// No attempt or query is in progress. [`Acquisition::step`] determines what happens next.
+    /// No attempt or query is in progress. [`WaitStrategy::step`] determines what happens next.
     Idle,
     Attempting,
     /// The attempt failed, but could have reached a quorum with nodes that have stopped replying. Those nodes may
@@ -81,7 +81,7 @@ enum Activity {
     Stopped,
 }
 
-impl Contender {
+impl KeyRequest {
     /// Starts acquiring lease `index`, for a request whose wait began at `started`.
     pub(super) fn start(
         index: usize,
@@ -110,9 +110,9 @@ impl Contender {
         let wait = if let Start::Waiting { .. } = start { spec.wait } else { Wait::No };
         let Spec { backoff, queues, .. } = *spec;
         let rules = Rules { quorum: spec.params.quorum, wait, backoff, queues, contended, is_single };
-        let mut contender = Self {
+        let mut request = Self {
             index,
-            acquisition: Acquisition::new(rules, started),
+            strategy: WaitStrategy::new(rules, started),
             start,
             split_retries: 0,
             activity: Activity::Idle,
@@ -120,8 +120,8 @@ impl Contender {
             queued: None,
             candidates: None,
         };
-        contender.advance(spec, host);
-        contender
+        request.advance(spec, host);
+        request
     }
 
     pub(super) fn is_held(&self) -> bool {
@@ -154,7 +154,7 @@ impl Contender {
     /// Whether an attempt or a search for a free slot is in flight, or a single attempt's poll.
     pub(super) fn is_using_pass(&self) -> bool {
         matches!(self.activity, Activity::Attempting | Activity::Probing(_))
-            || self.acquisition.is_single() && self.awaits_first_poll()
+            || self.strategy.is_single() && self.awaits_first_poll()
     }
 
     /// A wait does not end meanwhile, because the reply may show that the key is free.
@@ -165,7 +165,7 @@ impl Contender {
 
     /// Whether a pause between two attempts is over, by its time or because silent nodes reply again.
     pub(super) fn ends_backoff(&self, spec: &Spec, host: &impl Host, now: Instant) -> bool {
-        match (&self.activity, self.acquisition.step()) {
+        match (&self.activity, self.strategy.step()) {
             (Activity::Idle, Step::Sleep(until)) => until <= now,
             (Activity::AwaitingNodes { failed, check_at }, _) => {
                 let mut retries = self.retries;
@@ -178,7 +178,7 @@ impl Contender {
     }
 
     pub(super) fn follows_outage(&self) -> bool {
-        self.acquisition.follows_outage()
+        self.strategy.follows_outage()
     }
 
     pub(super) fn is_dormant(&self) -> bool {
@@ -187,19 +187,19 @@ impl Contender {
     }
 
     pub(super) fn change_wait(&mut self, wait: Wait, started: Instant) {
-        if started < self.acquisition.started() {
+        if started < self.strategy.started() {
             // An earlier caller takes this place to give it up, and leaves its own to a later one.
             self.start = Start::Waiting { refused: true };
         }
-        self.acquisition.change_wait(wait, started);
+        self.strategy.change_wait(wait, started);
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        self.acquisition.step() == Step::Fail
+        self.strategy.step() == Step::Fail
     }
 
     pub(super) fn deadline(&self) -> Instant {
-        self.acquisition.deadline()
+        self.strategy.deadline()
     }
 
     pub(super) fn waiter(&self) -> Option<&Waiter> {
@@ -207,16 +207,16 @@ impl Contender {
     }
 
     pub(super) fn erase_report(&mut self) {
-        self.acquisition.erase_report();
+        self.strategy.erase_report();
     }
 
-    /// Why the acquisition failed.
+    /// Why the request failed.
     pub(super) fn end(&self) -> End {
-        self.acquisition.clone().into_end()
+        self.strategy.clone().into_end()
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        match (&self.activity, self.acquisition.step()) {
+        match (&self.activity, self.strategy.step()) {
             (Activity::AwaitingNodes { check_at, .. }, _) => Some(*check_at),
             (
                 Activity::AwaitingVotes { until, .. }
@@ -264,11 +264,11 @@ impl Contender {
             let is_outage =
                 !quorum.is_reached_by(quorum.all().filter(|node| host.is_usable(*node)).collect());
             if is_outage || self.waiter().is_some_and(|waiter| is_doubtful(waiter.node())) {
-                self.acquisition.end_with_attempt(now);
+                self.strategy.end_with_attempt(now);
             }
-            self.acquisition.handle_timeout(now);
+            self.strategy.handle_timeout(now);
         }
-        if let (Some(queued), Step::Queue { .. }) = (&mut self.queued, self.acquisition.step()) {
+        if let (Some(queued), Step::Queue { .. }) = (&mut self.queued, self.strategy.step()) {
             if queued.is_over(now) {
                 let score = self.leave_queue(host);
                 self.queued = Queued::new(spec, role, score, host).map(Box::new);
@@ -336,21 +336,21 @@ impl Contender {
 
     /// See [`Waiter::donate_turn`]. A single attempt has withdrawn its entry, which the node would take for its turn.
     pub(super) fn donate_turn(&mut self, host: &mut impl Host) {
-        if let Some(queued) = self.queued.as_mut().filter(|_| !self.acquisition.is_single()) {
+        if let Some(queued) = self.queued.as_mut().filter(|_| !self.strategy.is_single()) {
             queued.donate_turn(host);
         }
     }
 
-    /// Leaves the queue, if the contender is in one. Returns the waiter's score, which restores its position in another
+    /// Leaves the queue, if the request is in one. Returns the waiter's score, which restores its position in another
     /// queue.
     pub(super) fn leave_queue(&mut self, host: &mut impl Host) -> Option<u64> {
         self.queued.take()?.leave(host)
     }
 
-    /// Carries out the acquisition's steps until one of them has to wait.
+    /// Carries out the strategy's steps until one of them has to wait.
     fn advance(&mut self, spec: &Spec, host: &mut impl Host) {
         while matches!(self.activity, Activity::Idle) {
-            let step = self.acquisition.step();
+            let step = self.strategy.step();
             if step == Step::Fail {
                 self.donate_turn(host);
             }
@@ -373,7 +373,7 @@ impl Contender {
                 Step::CheckAvailability => {
                     let availability = availability(spec, host);
                     host.observe(Observation::Availability(availability));
-                    self.acquisition.handle_availability(availability, host.random(), host.now());
+                    self.strategy.handle_availability(availability, host.random(), host.now());
                 }
                 // Keep the failed lease, so that the request can wait until its keys have been released.
                 Step::Fail => return,
@@ -402,8 +402,8 @@ impl Contender {
         let params = spec.params(role, host);
         let mut options = spec.options(role, host);
         // Only a first attempt, which leaves time for a full round from the queue.
-        if self.acquisition.is_first_attempt()
-            && self.acquisition.would_queue(host.now().after(params.timeouts.reply))
+        if self.strategy.is_first_attempt()
+            && self.strategy.would_queue(host.now().after(params.timeouts.reply))
         {
             options.skipped = host.slow_nodes();
         } else if let Some(earlier) = host.lease(self.index) {
@@ -426,14 +426,14 @@ impl Contender {
             self.queued = Queued::new(spec, role, None, host).map(Box::new);
         }
         let Some(queued) = &mut self.queued else {
-            self.acquisition.handle_unable(&Reply::QueueFull, host.random(), host.now());
+            self.strategy.handle_unable(&Reply::QueueFull, host.random(), host.now());
             return true;
         };
-        if !queued.flush(role, self.acquisition.is_single(), host) {
+        if !queued.flush(role, self.strategy.is_single(), host) {
             self.activity = Activity::Stopped;
             return false;
         }
-        let has_time = host.now().after(spec.params.timeouts.reply) < self.acquisition.deadline();
+        let has_time = host.now().after(spec.params.timeouts.reply) < self.strategy.deadline();
         match (queued.waiter.poll_event(), role) {
             (None, _) => return false,
             (Some(WaiterEvent::Claim(reservation)), _) => {
@@ -447,13 +447,13 @@ impl Contender {
             }
             (Some(WaiterEvent::Queued { position, dropped }), _) => {
                 queued.join_cohort(&position, dropped, host);
-                self.acquisition.handle_queued(queued.waiter.node(), position, queued.waiter.hand_over());
-                if self.acquisition.is_single() && !self.acquisition.is_behind_a_waiter() {
+                self.strategy.handle_queued(queued.waiter.node(), position, queued.waiter.hand_over());
+                if self.strategy.is_single() && !self.strategy.is_behind_a_waiter() {
                     host.observe(Observation::NobodyWaits(&queued.waiter));
                 }
             }
             (Some(WaiterEvent::Unable(Reply::SlotQueuesInUse)), Role::Permit(semaphore))
-                if !self.acquisition.is_single() =>
+                if !self.strategy.is_single() =>
             {
                 let score = self.leave_queue(host);
                 let slot = semaphore.random_slot(host.random());
@@ -461,7 +461,7 @@ impl Contender {
             }
             (Some(WaiterEvent::Unable(reply)), _) => {
                 host.observe(Observation::QueueUnavailable(role.queue(), &reply));
-                self.acquisition.handle_unable(&reply, host.random(), host.now());
+                self.strategy.handle_unable(&reply, host.random(), host.now());
             }
         }
         true
