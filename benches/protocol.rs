@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use divan::{AllocProfiler, Bencher};
-use redquorum::protocol::answer::Answer;
-use redquorum::protocol::lease::{Asking, Event, Lease, Options, Params, Released};
-use redquorum::protocol::message::{ConnectionId, Key, Owner, Reply};
-use redquorum::protocol::quorum::Quorum;
-use redquorum::protocol::restart::Eligibility;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::{Drift, Ttl};
+use redquorum::protocol::lock::answer::Answer;
+use redquorum::protocol::lock::lease::{Asking, Event, Lease, Options, Params, Released};
+use redquorum::protocol::lock::message::{ConnectionId, Key, Owner, Reply};
+use redquorum::protocol::lock::quorum::Quorum;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::nodes::restart::Eligibility;
 
 #[global_allocator]
 static ALLOCATOR: AllocProfiler = AllocProfiler::system();

@@ -144,9 +144,9 @@ pub use client::{
 #[cfg(feature = "runtime")]
 pub use config::Credentials;
 #[cfg(feature = "runtime")]
-pub use protocol::fencing::FencingToken;
+pub use protocol::lock::fencing::FencingToken;
 #[cfg(feature = "runtime")]
-pub use protocol::message::Key;
+pub use protocol::lock::message::Key;
 #[cfg(feature = "runtime")]
 pub use protocol::primitives::holder::LockState;
 #[cfg(feature = "runtime")]

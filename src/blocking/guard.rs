@@ -10,8 +10,8 @@ use crate::client::error::{ExtendError, ReleaseError};
 use crate::client::guards::{Guard, first_loss};
 use crate::client::parts::LockParts;
 use crate::client::report::Report;
-use crate::protocol::fencing::FencingToken;
-use crate::protocol::message::Key;
+use crate::protocol::lock::fencing::FencingToken;
+use crate::protocol::lock::message::Key;
 use crate::runtime::loss::Lost;
 
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock. The guard

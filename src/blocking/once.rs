@@ -10,7 +10,7 @@ use crate::client::error::{AcquireError, Error, QueryError, WithLockError};
 use crate::client::primitives::once::{Nested, error_message, error_type, merge_errors};
 use crate::client::with_lock::{judge, released};
 use crate::client::{JobRun, Once};
-use crate::protocol::fencing::FencingToken;
+use crate::protocol::lock::fencing::FencingToken;
 
 /// The blocking form of [`redquorum::OnceGuard`](crate::OnceGuard).
 pub type OnceGuard = LockGuard<crate::OnceGuard>;

@@ -8,8 +8,8 @@ use super::{LockGuard, LockRequest, Redlock};
 use crate::client::{
     AcquireError, Inspection, Leader, LeaderError, LockParts, QueryError, ReleaseError, RevokeError, Revoked,
 };
-use crate::protocol::fencing::FencingToken;
-use crate::protocol::message::Key;
+use crate::protocol::lock::fencing::FencingToken;
+use crate::protocol::lock::message::Key;
 
 /// The blocking form of [`redquorum::MultiLockGuard`](crate::MultiLockGuard).
 pub type MultiLockGuard = LockGuard<crate::MultiLockGuard>;

@@ -7,8 +7,8 @@ use crate::client::address::{IntoNode, NodeAddress, entries_of};
 use crate::client::error::BuildError;
 use crate::clock::Clock;
 use crate::config::{Config, Delay};
-use crate::protocol::validity::Drift;
-use crate::protocol::wait_strategy::Wait;
+use crate::protocol::lock::validity::Drift;
+use crate::protocol::waiting::strategy::Wait;
 
 /// Builds a [`Redlock`]. Only the nodes must be given; every other setting has a default.
 ///
@@ -500,7 +500,7 @@ mod tests {
         BACKLOG, DEFAULT_FENCING_RETENTION, DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST, DEFAULT_STARTUP_TIMEOUT,
         DEFAULT_TTL, DEFAULT_WAIT, KeepAlive, MAX_KEY_LENGTH,
     };
-    use crate::protocol::renewal;
+    use crate::protocol::lock::renewal;
 
     /// `docs/defaults.md` agrees with the constants in the code.
     #[test]
@@ -517,25 +517,25 @@ mod tests {
             format!("| `retry_delay` | random, up to {least} at first, doubling to {most} |"),
             format!("| `startup_timeout` | {}, or", seconds(DEFAULT_STARTUP_TIMEOUT)),
             "| `restart_delay`, `without_restart_delay` | the longest TTL of a request".to_owned(),
-            format!("its marker | | every {}", seconds(crate::protocol::restart::PROBE_INTERVAL)),
+            format!("its marker | | every {}", seconds(crate::protocol::nodes::restart::PROBE_INTERVAL)),
             format!("from 1 byte to {MAX_KEY_LENGTH} bytes |"),
             format!(
                 "from {} to {}, by",
-                crate::protocol::admission::MIN_ATTEMPTS,
-                crate::protocol::admission::MAX_ATTEMPTS
+                crate::protocol::load::admission::MIN_ATTEMPTS,
+                crate::protocol::load::admission::MAX_ATTEMPTS
             ),
             format!("{BACKLOG} sets at most, {} with releases", 2 * BACKLOG),
             format!(
                 "{} at most, then the one that ends first",
-                crate::protocol::in_doubt::MAX_CLEANUPS_PER_NODE
+                crate::protocol::lock::in_doubt::MAX_CLEANUPS_PER_NODE
             ),
-            format!("from 1 to {} are possible", crate::protocol::quorum::MAX_NODES),
+            format!("from 1 to {} are possible", crate::protocol::lock::quorum::MAX_NODES),
             format!("| {} before the end of validity |", millis(crate::runtime::loss::LOSS_LEAD_TIME)),
             format!("| {} at most; one, if", crate::node::redis::MAX_BATCH),
             format!("| {} at most, others wait |", crate::runtime::renewal::work::MAX_EXTENSIONS_IN_FLIGHT),
             "| `keep_alive` | only if a request asks for it |".to_owned(),
             format!("| `fencing_retention` | {} days", DEFAULT_FENCING_RETENTION.as_secs() / 86_400),
-            format!("more than {} ahead", seconds(crate::protocol::fencing::MAX_CLOCK_LEAD)),
+            format!("more than {} ahead", seconds(crate::protocol::lock::fencing::MAX_CLOCK_LEAD)),
             "| `max_hold` | none: until it is released |".to_owned(),
             format!("again after a {}th of the TTL", renewal::RETRY_DIVISOR),
         ];

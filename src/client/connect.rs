@@ -9,9 +9,9 @@ use crate::client::topology;
 use crate::config::{DEFAULT_STARTUP_TIMEOUT, LONGEST_CONNECT};
 use crate::node::redis::REJECTED;
 use crate::node::{Node, State};
-use crate::protocol::lists_in_use::{Compatibility, ENTRY_LIFETIME};
-use crate::protocol::quorum::NodeId;
-use crate::protocol::time::Instant;
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::lists_in_use::{Compatibility, ENTRY_LIFETIME};
 use crate::runtime::shared::Shared;
 
 /// Once a quorum is connected, `build` waits for the other nodes, so that the client starts with all healthy ones. They

@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 
 use crate::client::error::{ExtendError, ReleaseError};
 use crate::client::guard::LockGuard;
-use crate::protocol::message::Key;
+use crate::protocol::lock::message::Key;
 use crate::runtime::loss::Lost;
 
 /// Any kind of held lock, for code that is generic over them. Only this crate implements it.

@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 
 use crate::client::format::Printable;
-use crate::protocol::fencing::FencingToken;
-use crate::protocol::message::HolderValue;
+use crate::protocol::lock::fencing::FencingToken;
+use crate::protocol::lock::message::HolderValue;
 use crate::protocol::primitives::holder::HolderRecord;
 
 /// The description that a holder published with [`LockRequest::metadata`](crate::LockRequest::metadata).

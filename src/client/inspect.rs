@@ -8,7 +8,7 @@ use crate::client::Redlock;
 use crate::client::error::{NodeTroubles, QueryError};
 use crate::client::holder::HolderInfo;
 use crate::client::report::Inspection;
-use crate::protocol::message::{
+use crate::protocol::lock::message::{
     Auxiliary, Data, GATE_SUFFIX, HOLDER_SUFFIX, HolderValue, Key, Reply, Unknown, auxiliary_key,
 };
 use crate::protocol::primitives::holder::{Occupancy, is_writer_waiting, value_in};

@@ -5,9 +5,9 @@ use std::time::Duration;
 use crate::client::Redlock;
 use crate::client::error::AcquireError;
 use crate::client::target::{Acquired, Target};
-use crate::protocol::backoff::Backoff;
-use crate::protocol::primitives::job_retries::JobRetries;
-use crate::protocol::wait_strategy::Wait;
+use crate::protocol::waiting::backoff::Backoff;
+use crate::protocol::waiting::job_retries::JobRetries;
+use crate::protocol::waiting::strategy::Wait;
 
 /// Acquires `target`, and then retries until another client has the lock or `outages` is over.
 pub(super) async fn acquire(

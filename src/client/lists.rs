@@ -7,9 +7,9 @@ use crate::client::error::BuildError;
 use crate::config::InvalidRequest;
 use crate::node::Address;
 use crate::node::topology::Topology;
-use crate::protocol::message::has_tag;
-use crate::protocol::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
-use crate::protocol::wait_queue::rank::NodeName;
+use crate::protocol::lock::message::has_tag;
+use crate::protocol::lock::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
+use crate::protocol::nodes::rank::NodeName;
 
 /// The distinct nodes of all lists, and the quorum over them.
 #[derive(Clone, Debug)]

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::config::{Config, InvalidRequest, KeepAlive};
-use crate::protocol::lease::Params;
-use crate::protocol::quorum::Quorum;
-use crate::protocol::wait_strategy::Wait;
+use crate::protocol::lock::lease::Params;
+use crate::protocol::lock::quorum::Quorum;
+use crate::protocol::waiting::strategy::Wait;
 
 /// The options of one request. `None` means the client's setting.
 #[derive(Clone, Copy, Debug)]

@@ -7,11 +7,11 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::config::{Config, InvalidRequest};
-use crate::protocol::fencing::{END, FencingToken};
-use crate::protocol::lease::{Lease, Resumed};
-use crate::protocol::message::{Key, Owner};
-use crate::protocol::time::Instant;
-use crate::protocol::validity::Ttl;
+use crate::protocol::lock::fencing::{END, FencingToken};
+use crate::protocol::lock::lease::{Lease, Resumed};
+use crate::protocol::lock::message::{Key, Owner};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::Ttl;
 use crate::runtime::shared::Shared;
 
 /// A held lock as plain data, for transfer to another process. [`LockGuard::into_parts`](crate::LockGuard::into_parts)
@@ -66,7 +66,7 @@ pub struct LockParts {
 mod bytes {
     use serde::{Deserialize as _, Deserializer, Serializer};
 
-    use crate::protocol::message::Key;
+    use crate::protocol::lock::message::Key;
 
     pub(super) fn serialize<S: Serializer>(key: &Key, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(key.as_bytes())

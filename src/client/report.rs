@@ -7,12 +7,12 @@ use std::time::Duration;
 use crate::client::format::rounded;
 use crate::client::holder::HolderInfo;
 use crate::node::Node;
-use crate::protocol::message::{Found, Holder, HolderValue, Key, NotSent, Reply, Uncounted};
+use crate::protocol::lock::message::{Found, Holder, HolderValue, Key, NotSent, Reply, Uncounted};
+use crate::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
+use crate::protocol::lock::round::{Round, Vote};
+use crate::protocol::lock::time::Instant;
 use crate::protocol::primitives::holder::{LockState, Occupancy, lock_state, value_in};
 use crate::protocol::primitives::revocation::may_be_owner;
-use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
-use crate::protocol::round::{Round, Vote};
-use crate::protocol::time::Instant;
 use crate::runtime::shared::Shared;
 
 /// The verb for a successful reply to an acquire.

@@ -11,7 +11,7 @@ use crate::client::guard::LockGuard;
 use crate::client::guards::Guard;
 use crate::client::options::Options;
 use crate::client::target::{Acquired, Kind, Target};
-use crate::protocol::wait_strategy::Wait;
+use crate::protocol::waiting::strategy::Wait;
 
 /// # Options and guards
 impl Redlock {

@@ -11,7 +11,7 @@ use crate::client::options::Options;
 use crate::client::parts::LockParts;
 use crate::client::report::Report;
 use crate::config::InvalidRequest;
-use crate::protocol::fencing::{Carry, FencingToken};
+use crate::protocol::lock::fencing::{Carry, FencingToken};
 use crate::runtime::loss::Lost;
 use crate::runtime::resume::{self, NotResumed};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::client::error::{NodeTroubles, RevokeError};
 use crate::client::{LockParts, Redlock};
-use crate::protocol::message::{Auxiliary, Data, Reply};
+use crate::protocol::lock::message::{Auxiliary, Data, Reply};
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::revocation::{self, Obstacle};
 use crate::runtime::broadcast::Broadcast;

@@ -18,7 +18,7 @@ use crate::clock::Clock;
 use crate::config::{Config, InvalidRequest};
 use crate::metrics;
 use crate::node::Address;
-use crate::protocol::restart::RestartDelay;
+use crate::protocol::nodes::restart::RestartDelay;
 use crate::runtime::executor::Executor;
 use crate::runtime::executor::thread::ClientThread;
 use crate::runtime::start::ClientSettings;

@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use crate::client::format::rounded;
 use crate::node::{Node, State};
-use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::{self, Eligibility};
-use crate::protocol::time::Instant;
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::restart::{self, Eligibility};
 use crate::registry::{ConnectFault, GroupInfo, ScriptUse, ServerInfo};
 use crate::runtime::shared::Shared;
 

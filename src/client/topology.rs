@@ -2,8 +2,8 @@
 
 use crate::client::error::BuildError;
 use crate::node::State;
-use crate::protocol::quorum::{NodeId, NodeSet};
-use crate::protocol::restart::Role;
+use crate::protocol::lock::quorum::{NodeId, NodeSet};
+use crate::protocol::nodes::restart::Role;
 use crate::runtime::shared::Shared;
 
 /// The error if waiting cannot bring a quorum, as far as the first connection attempts show.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::credentials::CredentialsProvider;
-use crate::protocol::restart::PROBE_INTERVAL;
-use crate::protocol::set_batching::FREE_SETS_BEFORE_BATCHING;
+use crate::protocol::nodes::restart::PROBE_INTERVAL;
+use crate::protocol::nodes::set_batching::FREE_SETS_BEFORE_BATCHING;
 
 /// Shared by the connections to all nodes.
 #[derive(Clone, Debug)]

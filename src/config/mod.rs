@@ -8,17 +8,17 @@ mod tls;
 
 use std::time::Duration;
 
-use crate::protocol::admission::MAX_ATTEMPTS;
-use crate::protocol::fencing::Retention;
-use crate::protocol::group::predecessor_wait;
-use crate::protocol::lease::Params;
-use crate::protocol::message::{Key, RESERVED_SUFFIXES};
-use crate::protocol::quorum::Quorum;
-use crate::protocol::renewal;
-use crate::protocol::restart::RestartDelay;
-use crate::protocol::timeout::Timeouts;
-use crate::protocol::validity::{Drift, Ttl};
-use crate::protocol::wait_strategy::Wait;
+use crate::protocol::load::admission::MAX_ATTEMPTS;
+use crate::protocol::lock::fencing::Retention;
+use crate::protocol::lock::lease::Params;
+use crate::protocol::lock::message::{Key, RESERVED_SUFFIXES};
+use crate::protocol::lock::quorum::Quorum;
+use crate::protocol::lock::renewal;
+use crate::protocol::lock::timeout::Timeouts;
+use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::nodes::group::predecessor_wait;
+use crate::protocol::nodes::restart::RestartDelay;
+use crate::protocol::waiting::strategy::Wait;
 
 pub(crate) use connection::ConnectionOptions;
 pub use credentials::Credentials;

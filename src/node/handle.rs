@@ -14,18 +14,20 @@ use std::time::Duration;
 use futures::task::AtomicWaker;
 
 use crate::metrics;
-use crate::protocol::admission::shedding::{InFlight, Traffic, poll_cost, poll_window_after};
-use crate::protocol::answer::Answer;
-use crate::protocol::delay::{Delay, ShortestDelay};
-use crate::protocol::in_doubt::Cleanup;
-use crate::protocol::message::{CallId, ConnectionId, NotSent, Operation, Reply, ServerMessage, Unknown};
-use crate::protocol::quorum::NodeId;
+use crate::protocol::load::admission::shedding::{InFlight, Traffic, poll_cost, poll_window_after};
+use crate::protocol::load::delay::{Delay, ShortestDelay};
+use crate::protocol::lock::answer::Answer;
+use crate::protocol::lock::in_doubt::Cleanup;
+use crate::protocol::lock::message::{
+    CallId, ConnectionId, NotSent, Operation, Reply, ServerMessage, Unknown,
+};
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::timeout::RoundTrip;
+use crate::protocol::nodes::rank::NodeName;
 #[cfg(feature = "testing")]
-use crate::protocol::restart::Eligibility;
-use crate::protocol::time::Instant;
-use crate::protocol::timeout::RoundTrip;
-use crate::protocol::wait_queue::contended_keys::as_hint;
-use crate::protocol::wait_queue::rank::NodeName;
+use crate::protocol::nodes::restart::Eligibility;
+use crate::protocol::waiting::contended_keys::as_hint;
 use crate::registry::{CleanupChannel, ContendedKeys, Mailbox, NodeTable, Notice};
 use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex, mpsc, watch, yield_now};
 

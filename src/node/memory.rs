@@ -21,12 +21,12 @@ use self::route::{Conditions, Link, Route};
 use super::handle::{Call, Inbox};
 use super::store::{Store, WakeUp};
 use crate::clock::Clock;
-use crate::protocol::message::{NotSent, Operation, Reply, Unknown};
-use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::{Eligibility, RestartDelay};
-use crate::protocol::time::Instant;
-use crate::protocol::timeout::Timeouts;
-use crate::protocol::wait_queue::rank::NodeName;
+use crate::protocol::lock::message::{NotSent, Operation, Reply, Unknown};
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::timeout::Timeouts;
+use crate::protocol::nodes::rank::NodeName;
+use crate::protocol::nodes::restart::{Eligibility, RestartDelay};
 use crate::registry::Wakeups;
 
 /// One server in memory, as seen over one route.
@@ -499,7 +499,7 @@ impl Session<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::message::ClientId;
+    use crate::protocol::lock::message::ClientId;
     use crate::registry::CleanupChannel;
 
     /// Invariant: a server keeps nothing of a connection that has ended.

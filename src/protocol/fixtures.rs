@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::answer::Answer;
-use super::lease::{Asking, Event, Lease, Options, Params};
-use super::message::{ConnectionId, Key, Owner, Reply};
-use super::quorum::Quorum;
-use super::restart::Eligibility;
-use super::time::Instant;
-use super::timeout::Timeouts;
-use super::validity::{Drift, Ttl};
+use crate::protocol::lock::answer::Answer;
+use crate::protocol::lock::lease::{Asking, Event, Lease, Options, Params};
+use crate::protocol::lock::message::{ConnectionId, Key, Owner, Reply};
+use crate::protocol::lock::quorum::Quorum;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::timeout::Timeouts;
+use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::nodes::restart::Eligibility;
 
 pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

@@ -8,8 +8,8 @@ use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use crate::metrics;
-use crate::protocol::admission::{Admission, Ticket};
-use crate::protocol::time::Instant;
+use crate::protocol::load::admission::{Admission, Ticket};
+use crate::protocol::lock::time::Instant;
 
 #[derive(Debug)]
 pub(crate) struct Backlog {

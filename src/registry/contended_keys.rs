@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::slow_nodes::SlowNodes;
-use crate::protocol::message::{Key, Reply};
-use crate::protocol::quorum::NodeId;
-use crate::protocol::wait_queue::contended_keys;
+use crate::protocol::lock::message::{Key, Reply};
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::waiting::contended_keys;
 
 #[derive(Debug)]
 pub(crate) struct ContendedKeys {

@@ -1,15 +1,15 @@
 //! This client's latest copy of each node's *record*, in which clients register the node lists that they use.
 //!
-//! The node tasks store their readings here. The decisions are in [`lists_in_use`](crate::protocol::lists_in_use).
+//! The node tasks store their readings here. The decisions are in [`lists_in_use`](crate::protocol::nodes::lists_in_use).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use crate::protocol::lists_in_use::{Change, Compatibility, NodeLists, Record};
-use crate::protocol::quorum::{NodeId, Quorum};
-use crate::protocol::restart::PROBE_VALIDITY;
-use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::rank::NodeName;
+use crate::protocol::lock::quorum::{NodeId, Quorum};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::lists_in_use::{Change, Compatibility, NodeLists, Record};
+use crate::protocol::nodes::rank::NodeName;
+use crate::protocol::nodes::restart::PROBE_VALIDITY;
 
 /// The records of one client's nodes.
 #[derive(Debug)]

@@ -10,9 +10,9 @@ use std::task::{Context, Poll, Waker};
 
 use smallvec::SmallVec;
 
-use crate::protocol::answer::{Answer, DeferrableGrants};
-use crate::protocol::message::CallId;
-use crate::protocol::wait_queue::signal::{Signal, Signals};
+use crate::protocol::lock::answer::{Answer, DeferrableGrants};
+use crate::protocol::lock::message::CallId;
+use crate::protocol::waiting::signal::{Signal, Signals};
 use crate::sync::{AtomicBool, AtomicU64, Mutex, MutexGuard};
 
 /// The initial capacity, which fits one round of most clients.

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::protocol::quorum::{NodeId, NodeSet};
-use crate::protocol::wait_queue::rank::NodeName;
-use crate::protocol::wait_queue::slow_nodes;
+use crate::protocol::lock::quorum::{NodeId, NodeSet};
+use crate::protocol::nodes::rank::NodeName;
+use crate::protocol::waiting::slow_nodes;
 
 #[derive(Debug, Default)]
 pub(crate) struct SlowNodes {

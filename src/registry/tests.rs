@@ -4,11 +4,11 @@ use futures::FutureExt;
 
 use super::{CleanupChannel, Mailbox, Wakeups};
 use crate::clock::Clock;
-use crate::protocol::answer::Answer;
-use crate::protocol::message::{CallId, ClientId, ConnectionId, Key, Owner, Reply};
-use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::Eligibility;
-use crate::protocol::time::Instant;
+use crate::protocol::lock::answer::Answer;
+use crate::protocol::lock::message::{CallId, ClientId, ConnectionId, Key, Owner, Reply};
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::restart::Eligibility;
 
 /// The task that paces queue entries is notified of the first waiter that must wait for its turn.
 #[tokio::test(start_paused = true)]

@@ -9,11 +9,11 @@ use smallvec::SmallVec;
 use super::{CleanupChannel, Mailbox, Notice};
 use crate::clock::Clock;
 use crate::metrics;
-use crate::protocol::message::{ClientId, Key, Owner};
-use crate::protocol::quorum::NodeId;
-use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::cohort::Cohorts;
-use crate::protocol::wait_queue::signal::Signal;
+use crate::protocol::lock::message::{ClientId, Key, Owner};
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::waiting::cohort::Cohorts;
+use crate::protocol::waiting::signal::Signal;
 use crate::sync::{AtomicBool, Mutex, MutexGuard, Notify};
 
 /// The waiters of one client.

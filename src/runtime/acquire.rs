@@ -10,8 +10,8 @@ use super::places::SharedPlaces;
 use super::running::Running;
 use super::shared::Shared;
 use crate::metrics;
+use crate::protocol::lock::time::Instant;
 use crate::protocol::request::{AdmissionState, Outcome, Spec};
-use crate::protocol::time::Instant;
 
 /// Acquires the leases of a request whose wait began at `started`.
 ///

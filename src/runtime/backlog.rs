@@ -11,9 +11,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::shared::Shared;
 use crate::clock::Clock;
-use crate::protocol::admission::Ticket;
+use crate::protocol::load::admission::Ticket;
+use crate::protocol::lock::time::Instant;
 use crate::protocol::request::{AdmissionState, Spec};
-use crate::protocol::time::Instant;
 use crate::registry::Backlog;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);

@@ -6,10 +6,10 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 
 use crate::node::Outgoing;
-use crate::protocol::admission::shedding::Traffic;
-use crate::protocol::message::{Auxiliary, CallId, Key, Operation, Reply, Unknown};
-use crate::protocol::quorum::NodeSet;
-use crate::protocol::timeout::Timeouts;
+use crate::protocol::load::admission::shedding::Traffic;
+use crate::protocol::lock::message::{Auxiliary, CallId, Key, Operation, Reply, Unknown};
+use crate::protocol::lock::quorum::NodeSet;
+use crate::protocol::lock::timeout::Timeouts;
 use crate::registry::Mailbox;
 use crate::runtime::shared::Shared;
 

@@ -1,9 +1,9 @@
 //! Words an [`Obstacle`], with what the client knows of the node. The text has no addresses.
 
-use crate::protocol::group::CONFIRMATION_VALIDITY;
-use crate::protocol::obstacle::{Kind, Obstacle};
-use crate::protocol::restart::Evidence;
-use crate::protocol::round::Round;
+use crate::protocol::lock::obstacle::{Kind, Obstacle};
+use crate::protocol::lock::round::Round;
+use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
+use crate::protocol::nodes::restart::Evidence;
 use crate::runtime::shared::Shared;
 
 /// A clause that begins with the node's name.

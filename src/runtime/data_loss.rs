@@ -8,8 +8,8 @@ use tokio_util::sync::CancellationToken;
 use super::renewal::Renewal;
 use crate::clock::Clock;
 use crate::node::{Node, State};
-use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::LossWatch;
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::nodes::restart::LossWatch;
 use crate::registry::NodeTable;
 
 /// Runs until the client shuts down.

@@ -14,23 +14,25 @@ use super::shared::{Counted, Shared};
 use super::timer::Timer;
 use crate::metrics;
 use crate::node::{Node, Outgoing, State};
-use crate::protocol::admission::shedding::Traffic;
-use crate::protocol::admission::{Admission, Ticket};
-use crate::protocol::delay::Delay;
-use crate::protocol::fencing::Fence;
-use crate::protocol::lease::{Event, Lease, Options};
-use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply};
+use crate::protocol::load::admission::shedding::Traffic;
+use crate::protocol::load::admission::{Admission, Ticket};
+use crate::protocol::load::delay::Delay;
+use crate::protocol::lock::fencing::Fence;
+use crate::protocol::lock::lease::{Event, Lease, Options};
+use crate::protocol::lock::message::{
+    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply,
+};
+use crate::protocol::lock::quorum::{NodeId, NodeSet};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::timeout::RoundTrip;
+use crate::protocol::nodes::rank::Ranks;
+use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::quorum::{NodeId, NodeSet};
 use crate::protocol::request::{Host, NodeStates, Observation, Request, Spec};
-use crate::protocol::restart::Eligibility;
-use crate::protocol::time::Instant;
-use crate::protocol::timeout::RoundTrip;
-use crate::protocol::wait_queue::cohort::Cohorts;
-use crate::protocol::wait_queue::rank::Ranks;
-use crate::protocol::wait_queue::waiter::ToSend;
-use crate::protocol::wait_strategy::End;
+use crate::protocol::waiting::cohort::Cohorts;
+use crate::protocol::waiting::strategy::End;
+use crate::protocol::waiting::waiter::ToSend;
 use crate::registry::{Attempt, Listening, Mailbox};
 
 /// A request logs a message after waiting this long for a lock that its own client holds, because the waiting task may

@@ -1,6 +1,6 @@
 //! Reading a key's state from all nodes.
 
-use crate::protocol::message::{Found, Key, Operation, Reply};
+use crate::protocol::lock::message::{Found, Key, Operation, Reply};
 use crate::runtime::broadcast::Broadcast;
 use crate::runtime::shared::Shared;
 

@@ -10,11 +10,11 @@ use tokio_util::sync::CancellationToken;
 use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
-use crate::protocol::delay::Load;
-use crate::protocol::in_doubt::{CleanupCounts, CleanupId, CleanupQueue};
-use crate::protocol::message::{CallId, ConnectionId, Reply};
-use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
-use crate::protocol::time::Instant;
+use crate::protocol::load::delay::Load;
+use crate::protocol::lock::in_doubt::{CleanupCounts, CleanupId, CleanupQueue};
+use crate::protocol::lock::message::{CallId, ConnectionId, Reply};
+use crate::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
+use crate::protocol::lock::time::Instant;
 use crate::registry::{CleanupChannel, Mailbox, Notice, Wakeups};
 use crate::runtime::leftovers::Leftovers;
 
@@ -150,9 +150,9 @@ fn publish(balance: &Published, queue: &CleanupQueue) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::in_doubt::{Cleanup, Doubt, MAX_CLEANUPS_PER_NODE};
-    use crate::protocol::message::{ClientId, Key, NotSent, Owner};
-    use crate::protocol::validity::{Drift, Ttl};
+    use crate::protocol::lock::in_doubt::{Cleanup, Doubt, MAX_CLEANUPS_PER_NODE};
+    use crate::protocol::lock::message::{ClientId, Key, NotSent, Owner};
+    use crate::protocol::lock::validity::{Drift, Ttl};
     use crate::registry::warnings::Warnings;
 
     fn cleanup(now: Instant) -> Cleanup {

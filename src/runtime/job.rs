@@ -7,10 +7,10 @@ use futures::future::join_all;
 use super::broadcast::Broadcast;
 use super::query::{admitted_by, unasked};
 use super::shared::Shared;
-use crate::protocol::message::Reply;
+use crate::protocol::lock::message::Reply;
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
 use crate::protocol::primitives::once::{Batch, Context, Job, Step, Until, is_recorded};
-use crate::protocol::quorum::NodeId;
-use crate::protocol::time::Instant;
 
 /// The current time and quorum, for a job whose lock has this `validity` left.
 pub(crate) fn context(shared: &Shared, validity: Duration) -> Context {

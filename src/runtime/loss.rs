@@ -8,11 +8,11 @@ use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
 use crate::clock::Clock;
-use crate::protocol::holder_view::HolderView;
-pub use crate::protocol::holder_view::Lost;
-use crate::protocol::lease::Lease;
-use crate::protocol::time::Instant;
-use crate::protocol::validity::Validity;
+use crate::protocol::lock::holder_view::HolderView;
+pub use crate::protocol::lock::holder_view::Lost;
+use crate::protocol::lock::lease::Lease;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::Validity;
 use crate::sync::{Mutex, MutexGuard, watch};
 
 /// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine takes milliseconds: with

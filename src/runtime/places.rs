@@ -1,4 +1,4 @@
-//! Shares the [places](crate::protocol::wait_queue::places) of a client's callers that wait with the same request.
+//! Shares the [places](crate::protocol::waiting::places) of a client's callers that wait with the same request.
 //!
 //! A place is a [`Running`] request. The caller that has it *borrows* it for each step, so no request code runs under the
 //! mutex, and a caller whose future is not polled lets its turn pass as any silent waiter does. Each place has a waker of
@@ -15,10 +15,10 @@ use super::running::Running;
 use super::shared::Shared;
 use super::timer::Timer;
 use crate::metrics;
+use crate::protocol::lock::time::Instant;
 use crate::protocol::request::Spec;
-use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::places::{Id, Places, Removed, cede_timeout};
-use crate::protocol::wait_strategy::Wait;
+use crate::protocol::waiting::places::{Id, Places, Removed, cede_timeout};
+use crate::protocol::waiting::strategy::Wait;
 
 /// All groups of one epoch.
 #[derive(Default)]

@@ -5,9 +5,9 @@
 
 use super::backlog::Backlogged;
 use super::shared::Shared;
-use crate::protocol::admission::{Demand, Pass, Use};
-use crate::protocol::message::{NotSent, Reply};
-use crate::protocol::time::Instant;
+use crate::protocol::load::admission::{Demand, Pass, Use};
+use crate::protocol::lock::message::{NotSent, Reply};
+use crate::protocol::lock::time::Instant;
 
 /// Runs `query` when its pass comes. It costs a node about as much as so many `attempts`.
 ///

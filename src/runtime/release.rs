@@ -3,9 +3,9 @@
 use super::broadcast::Broadcast;
 use super::driver::Driver;
 use super::shared::Shared;
-use crate::protocol::message::{Auxiliary, Key, Owner, Reply};
-use crate::protocol::quorum::NodeSet;
-use crate::protocol::release::is_repetition_confirmed;
+use crate::protocol::lock::message::{Auxiliary, Key, Owner, Reply};
+use crate::protocol::lock::quorum::NodeSet;
+use crate::protocol::lock::release::is_repetition_confirmed;
 
 /// Sends a release to these nodes once more. Returns whether it is confirmed now.
 pub(crate) async fn repeat(shared: &Shared, driver: &Driver, nodes: NodeSet, was_valid: bool) -> bool {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use super::driver::Driver;
 use crate::config::KeepAlive;
-use crate::protocol::fencing::{Carry, Fence};
-use crate::protocol::lease::{Event, Failure, Lease, Options, Params, Resumed};
-use crate::protocol::message::{Key, Owner};
-use crate::protocol::round::Round;
+use crate::protocol::lock::fencing::{Carry, Fence};
+use crate::protocol::lock::lease::{Event, Failure, Lease, Options, Params, Resumed};
+use crate::protocol::lock::message::{Key, Owner};
+use crate::protocol::lock::round::Round;
 use crate::runtime::shared::{Counted, Shared};
 
 /// A validated request to resume a lock.

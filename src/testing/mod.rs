@@ -32,7 +32,7 @@ use crate::client::{IntoNode, NodeAddress, RedlockBuilder};
 use crate::clock::Clock;
 use crate::node::memory::Server;
 use crate::node::{Cork, Outgoing};
-use crate::protocol::message::{Holder, Key, Operation, Reply};
+use crate::protocol::lock::message::{Holder, Key, Operation, Reply};
 use crate::registry::Mailbox;
 
 pub use crate::clock::ManualClock;
@@ -566,22 +566,22 @@ impl RawNode {
     /// Connects to the server at `url`.
     pub async fn connect(
         url: &str,
-        client: crate::protocol::message::ClientId,
+        client: crate::protocol::lock::message::ClientId,
     ) -> Result<Self, crate::BuildError> {
         use crate::node::redis::{Settings, address::Address, serve};
 
         let (cleanups, _) = crate::registry::CleanupChannel::channel();
         let clock = Clock::system(tokio::runtime::Handle::current());
-        let Some(quorum) = crate::protocol::quorum::Quorum::of(1) else {
+        let Some(quorum) = crate::protocol::lock::quorum::Quorum::of(1) else {
             return Err(crate::BuildError::NoNodes);
         };
         let settings = Settings {
             address: Address::parse(url)?,
             connect_timeout: None,
             connection: crate::config::ConnectionOptions::default(),
-            node: crate::protocol::quorum::NodeId::new(0),
+            node: crate::protocol::lock::quorum::NodeId::new(0),
             clock: clock.clone(),
-            timeouts: crate::protocol::timeout::Timeouts::fixed(Duration::from_secs(5)),
+            timeouts: crate::protocol::lock::timeout::Timeouts::fixed(Duration::from_secs(5)),
             backlog: crate::config::BACKLOG,
             client_name: "redquorum-raw".into(),
             prefix: Arc::default(),

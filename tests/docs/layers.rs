@@ -18,8 +18,11 @@ const LAYERS: &[&[&str]] = &[
     &["deprecated"],
 ];
 
-/// Files that are tests as a whole, by their names.
-const TESTS: &[&str] = &["tests.rs", "fuzz.rs"];
+/// The folders of the protocol, the lowest first.
+const PROTOCOL: &[&str] = &["lock", "nodes", "primitives", "load", "waiting", "request"];
+
+/// Files and folders that are tests as a whole, by their names.
+const TESTS: &[&str] = &["tests.rs", "tests", "fixtures.rs"];
 
 /// The row of a layer. A name at the root of the crate belongs to the public interface.
 fn row(layer: &str) -> Option<usize> {
@@ -43,26 +46,53 @@ fn files(folder: &Path, layer: Option<&str>) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// The names right after `crate::` in the code of a file, with their lines.
-fn imports(text: &str) -> Vec<(usize, &str)> {
+/// The names right after `root` in the code of a file, with their lines.
+fn imports<'a>(text: &'a str, root: &str) -> Vec<(usize, &'a str)> {
     let mut found = Vec::new();
-    let mut lines = text.lines().map(str::trim).enumerate().peekable();
+    let mut lines = text.lines().enumerate().peekable();
     while let Some((number, line)) = lines.next() {
-        let tests_follow = lines.peek().is_some_and(|(_, next)| next.starts_with("mod "));
-        if line.starts_with("#[cfg(") && line.contains("test)") && tests_follow
-            || line.starts_with("#[cfg(all(test") && tests_follow
-        {
-            break;
-        }
-        if line.starts_with("//") {
-            continue;
-        }
-        for part in line.split("crate::").skip(1) {
-            let end = part.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(part.len());
-            found.push((number + 1, &part[..end]));
+        let opens_module =
+            lines.peek().is_some_and(|(_, next)| next.starts_with("mod ") && next.ends_with('{'));
+        if opens_module && (line == "#[cfg(test)]" || line.starts_with("#[cfg(all(test,")) {
+            lines.find(|(_, line)| *line == "}");
+        } else if !line.trim().starts_with("//") {
+            for part in line.split(root).skip(1) {
+                let end = part.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(part.len());
+                found.push((number + 1, &part[..end]));
+            }
         }
     }
     found
+}
+
+fn is_test(path: &Path, root: &Path) -> bool {
+    path.strip_prefix(root).expect("a source").iter().any(|part| TESTS.iter().any(|test| part == *test))
+}
+
+/// Invariant: the lock imports nothing else of the protocol, and each folder only from those below it.
+#[test]
+fn the_protocols_folders_import_only_from_lower_ones() {
+    let root = harness::top().join("src/protocol");
+    let level = |name: &str| PROTOCOL.iter().position(|folder| *folder == name);
+    let (mut judged, mut upward) = (0, Vec::new());
+    for (path, folder) in files(&root, None) {
+        if folder == "mod" || is_test(&path, &root) {
+            continue;
+        }
+        let own = level(&folder).unwrap_or_else(|| panic!("{} is in no known folder", path.display()));
+        let text = fs::read_to_string(&path).expect("a source");
+        let depth = path.iter().count() - root.iter().count() - usize::from(path.ends_with("mod.rs"));
+        for (line, name) in
+            [imports(&text, "crate::protocol::"), imports(&text, &"super::".repeat(depth))].concat()
+        {
+            judged += 1;
+            if level(name).is_none_or(|other| other > own) {
+                upward.push(format!("{}:{line}: {folder} imports {name}", path.display()));
+            }
+        }
+    }
+    assert!(judged > 200, "only {judged} imports found");
+    assert!(upward.is_empty(), "{}", upward.join("\n"));
 }
 
 /// Invariant: imports go downwards only.
@@ -71,10 +101,9 @@ fn layers_import_only_from_lower_layers() {
     let root = harness::top().join("src");
     let (mut judged, mut upward) = (0, Vec::new());
     for (path, layer) in files(&root, None) {
-        let is_test = path.file_name().is_some_and(|name| TESTS.iter().any(|test| name == *test));
-        let (Some(own), false) = (row(&layer), is_test) else { continue };
+        let (Some(own), false) = (row(&layer), is_test(&path, &root)) else { continue };
         let text = fs::read_to_string(&path).expect("a source");
-        for (line, name) in imports(&text) {
+        for (line, name) in imports(&text, "crate::") {
             judged += 1;
             let place = format!("{}:{line}", path.strip_prefix(&root).unwrap_or(&path).display());
             match row(name) {
@@ -105,6 +134,9 @@ fn every_module_belongs_to_a_layer() {
 fn the_import_parser_finds_imports_and_ignores_other_text() {
     let text = "//! [`crate::client`]\nuse crate::node::{self, Node};\nlet x = crate::metrics::a(crate::Lost);\n\
                 // crate::blocking\n#[cfg(feature = \"testing\")]\nuse crate::registry::X;\n#[cfg(test)]\nmod tests {\n\
-                use crate::client::Y;\n";
-    assert_eq!(imports(text), [(2, "node"), (3, "metrics"), (3, "Lost"), (6, "registry")]);
+                use crate::client::Y;\n}\n#[cfg(test)]\nmod tests;\nuse crate::runtime::Z;\n";
+    assert_eq!(
+        imports(text, "crate::"),
+        [(2, "node"), (3, "metrics"), (3, "Lost"), (6, "registry"), (13, "runtime")]
+    );
 }

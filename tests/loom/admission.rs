@@ -9,12 +9,12 @@ use loom::future::block_on;
 use loom::thread;
 
 use crate::node::handle::{Inbox, Limits, Node, Outgoing, node};
-use crate::protocol::in_doubt::{Cleanup, Doubt};
-use crate::protocol::message::{CallId, ConnectionId, Key, Operation, Owner, Reply};
-use crate::protocol::quorum::NodeId;
-use crate::protocol::time::Instant;
-use crate::protocol::validity::{Drift, Ttl};
-use crate::protocol::wait_queue::rank::NodeName;
+use crate::protocol::lock::in_doubt::{Cleanup, Doubt};
+use crate::protocol::lock::message::{CallId, ConnectionId, Key, Operation, Owner, Reply};
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::nodes::rank::NodeName;
 use crate::registry::{CleanupChannel, Mailbox, NodeTable, Notice};
 use crate::sync::{AtomicUsize, mpsc};
 

@@ -8,12 +8,12 @@ use loom::future::block_on;
 use loom::thread;
 
 use crate::clock::Clock;
-use crate::protocol::answer::{Answer, DeferrableGrants};
-use crate::protocol::message::{CallId, ClientId, ConnectionId, Key, Owner, Reply};
-use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::Eligibility;
-use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::signal::Signal;
+use crate::protocol::lock::answer::{Answer, DeferrableGrants};
+use crate::protocol::lock::message::{CallId, ClientId, ConnectionId, Key, Owner, Reply};
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::restart::Eligibility;
+use crate::protocol::waiting::signal::Signal;
 use crate::registry::{CleanupChannel, ContendedKeys, Mailbox, Notice, Wakeups};
 use crate::signal::Signal as Waking;
 

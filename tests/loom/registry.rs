@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::Eligibility;
-use crate::protocol::time::Instant;
-use crate::protocol::timeout::RoundTrip;
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::timeout::RoundTrip;
+use crate::protocol::nodes::restart::Eligibility;
 
 #[path = "../../src/registry/cleanups.rs"]
 mod cleanups;

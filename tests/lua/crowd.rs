@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use harness::Server;
 use redis::{Connection, Pipeline, Value};
-use redquorum::protocol::message::{ClientId, Key, Operation, Owner, Reply};
-use redquorum::protocol::validity::Ttl;
-use redquorum::protocol::wait_queue::MAX_SKIPPED_ENTRIES;
+use redquorum::protocol::lock::message::{ClientId, Key, Operation, Owner, Reply};
+use redquorum::protocol::lock::validity::Ttl;
+use redquorum::protocol::waiting::MAX_SKIPPED_ENTRIES;
 use redquorum::testing::{script_command, script_reply};
 
 use crate::history::{channel, client, helper, keys, owner};

@@ -10,11 +10,11 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use redquorum::node::store::{PollRecord, QueueRecord, Store};
-use redquorum::protocol::fencing::{Carry, Counter, END, Fence, FencingToken, Retention};
-use redquorum::protocol::message::{ClientId, Holder, HolderValue, Key, Operation, Owner, Reply};
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Ttl;
-use redquorum::protocol::wait_queue::MAX_QUEUED_WAITERS;
+use redquorum::protocol::lock::fencing::{Carry, Counter, END, Fence, FencingToken, Retention};
+use redquorum::protocol::lock::message::{ClientId, Holder, HolderValue, Key, Operation, Owner, Reply};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::Ttl;
+use redquorum::protocol::waiting::MAX_QUEUED_WAITERS;
 use redquorum::testing::script_command;
 
 mod legacy;

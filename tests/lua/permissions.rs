@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use redquorum::node::store::QueueRecord;
-use redquorum::protocol::fencing::{Counter, Fence};
-use redquorum::protocol::message::{ClientId, Found, Key, Operation, Reply};
-use redquorum::protocol::validity::Ttl;
-use redquorum::protocol::wait_queue::SILENT_AFTER;
+use redquorum::protocol::lock::fencing::{Counter, Fence};
+use redquorum::protocol::lock::message::{ClientId, Found, Key, Operation, Reply};
+use redquorum::protocol::lock::validity::Ttl;
+use redquorum::protocol::waiting::SILENT_AFTER;
 
 use crate::history::{Answer, Drawing, Staging, helper};
 

@@ -8,11 +8,11 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use redis::Value;
 use redquorum::node::store::Store;
-use redquorum::protocol::message::{
+use redquorum::protocol::lock::message::{
     Auxiliary, Data, Found, Holder, Key, MAX_READERS, Operation, Owner, ReaderAction, Reply,
 };
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Ttl;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::Ttl;
 use redquorum::testing::{script_command, script_reply};
 
 use crate::runner::{BEFORE, PASS};

@@ -10,7 +10,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use redis::{Connection, ConnectionLike as _, PushInfo, PushKind, Value};
-use redquorum::protocol::message::{Holder, Operation, Reply, Unknown};
+use redquorum::protocol::lock::message::{Holder, Operation, Reply, Unknown};
 use redquorum::testing::script_reply;
 
 use crate::history::{Answer, Data, History, KeepAlive, Kept, LISTENING, Sent, channel, client};

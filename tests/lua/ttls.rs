@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::fencing::Fence;
-use redquorum::protocol::message::{Holder, HolderValue, Operation, Reply};
+use redquorum::protocol::lock::fencing::Fence;
+use redquorum::protocol::lock::message::{Holder, HolderValue, Operation, Reply};
 
 use crate::history::{Answer, Drawing, Staging, helper, text};
 use crate::permissions::DENIED_ERROR;

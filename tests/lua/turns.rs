@@ -8,11 +8,11 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use redquorum::node::store::Store;
-use redquorum::protocol::message::{Auxiliary, ClientId, Key, Operation, Owner, Position, Reply};
+use redquorum::protocol::lock::message::{Auxiliary, ClientId, Key, Operation, Owner, Position, Reply};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::Ttl;
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Ttl;
 use redquorum::testing::{script_command, script_reply};
 
 use crate::runner::BEFORE;
@@ -99,7 +99,7 @@ fn comparable(mut reply: Reply, scene: Scene) -> Reply {
     }
     if let (Reply::Queued(Position { holder: Some(holder), .. }), Scene::MixedSemaphore) = (&mut reply, scene)
     {
-        holder.value = redquorum::protocol::message::HolderValue::Unnamed;
+        holder.value = redquorum::protocol::lock::message::HolderValue::Unnamed;
     }
     reply
 }

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::message::{Holder, Reply, Unknown};
-use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
-use redquorum::protocol::round::{Round, Verdict};
-use redquorum::protocol::time::Instant;
+use redquorum::protocol::lock::message::{Holder, Reply, Unknown};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
+use redquorum::protocol::lock::round::{Round, Verdict};
+use redquorum::protocol::lock::time::Instant;
 
 /// The outcomes that a round must tell apart: yes, no with a holder, another no, and unknown.
 const OUTCOMES: usize = 4;

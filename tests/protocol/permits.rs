@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use redquorum::node::store::Store;
-use redquorum::protocol::message::{ClientId, ConnectionId, Key, Operation, Owner};
+use redquorum::protocol::lock::message::{ClientId, ConnectionId, Key, Operation, Owner};
+use redquorum::protocol::lock::quorum::Quorum;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::nodes::rank::{NodeName, rank};
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
-use redquorum::protocol::quorum::Quorum;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::{Drift, Ttl};
-use redquorum::protocol::wait_queue::rank::{NodeName, rank};
-use redquorum::protocol::wait_queue::signal::{Signal, Signals};
-use redquorum::protocol::wait_queue::waiter::{ClaimFailure, Event, Waiter, WaiterSettings};
+use redquorum::protocol::waiting::signal::{Signal, Signals};
+use redquorum::protocol::waiting::waiter::{ClaimFailure, Event, Waiter, WaiterSettings};
 
 const CLIENT: ClientId = ClientId::from_bytes([9; 16]);
 const HOLDER: Owner = Owner::from_bytes([1; 16]);

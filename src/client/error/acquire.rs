@@ -9,10 +9,10 @@ use crate::client::format::rounded;
 use crate::client::primitives::history::JobRun;
 use crate::client::report::Report;
 use crate::config::InvalidRequest;
-use crate::protocol::lease::{Failure, Params};
-use crate::protocol::message::{HolderValue, Key, READERS};
-use crate::protocol::time::Instant;
-use crate::protocol::wait_strategy::{End, Failed};
+use crate::protocol::lock::lease::{Failure, Params};
+use crate::protocol::lock::message::{HolderValue, Key, READERS};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::waiting::strategy::{End, Failed};
 use crate::runtime::host::NotAcquired;
 use crate::runtime::shared::Shared;
 

@@ -11,7 +11,7 @@ use super::release::ReleaseError;
 use super::resume::ResumeError;
 use super::with_lock::WithLockError;
 use crate::config::InvalidRequest;
-use crate::protocol::message::Key;
+use crate::protocol::lock::message::Key;
 use crate::runtime::loss::Lost;
 
 /// Any error of this crate. All others convert into it with `?`.

@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::with_answers;
 use crate::client::report::Report;
 use crate::config::InvalidRequest;
-use crate::protocol::message::Key;
+use crate::protocol::lock::message::Key;
 
 /// Why a lock was not extended. [`LockGuard::extend`](crate::LockGuard::extend) has an example.
 ///

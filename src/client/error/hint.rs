@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::protocol::group::CONFIRMATION_VALIDITY;
-use crate::protocol::lease::{Failure, Params};
-use crate::protocol::obstacle::{Kind, Obstacle};
-use crate::protocol::restart::{Eligibility, Evidence};
-use crate::protocol::wait_strategy::Failed;
+use crate::protocol::lock::lease::{Failure, Params};
+use crate::protocol::lock::obstacle::{Kind, Obstacle};
+use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
+use crate::protocol::nodes::restart::{Eligibility, Evidence};
+use crate::protocol::waiting::strategy::Failed;
 use crate::runtime::cause;
 use crate::runtime::shared::Shared;
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use crate::client::report::Report;
 use crate::node::Node;
-use crate::protocol::message::{NotSent, Reply};
-use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::lock::message::{NotSent, Reply};
+use crate::protocol::lock::quorum::{NodeId, NodeSet};
 
 mod acquire;
 mod any;

@@ -5,7 +5,7 @@ use std::fmt::{self, Formatter};
 use thiserror::Error;
 
 use super::{InvalidRequest, NodeTroubles};
-use crate::protocol::message::Key;
+use crate::protocol::lock::message::Key;
 
 /// Why the leader of an election is not known.
 #[derive(Clone, Debug, Error)]

@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::with_answers;
 use crate::client::report::Report;
-use crate::protocol::message::Key;
+use crate::protocol::lock::message::Key;
 
 /// The lock had ended before its release, or the nodes have not confirmed the release. Neither needs a retry.
 ///

@@ -8,7 +8,7 @@ use super::{RUNTIME_ENDED, with_answers};
 use crate::client::parts::LockParts;
 use crate::client::report::Report;
 use crate::config::InvalidRequest;
-use crate::protocol::message::Key;
+use crate::protocol::lock::message::Key;
 
 /// Why resuming a lock from its parts failed.
 ///

@@ -5,7 +5,7 @@ use std::fmt;
 use thiserror::Error;
 
 use crate::client::error::AcquireError;
-use crate::protocol::message::Key;
+use crate::protocol::lock::message::Key;
 use crate::runtime::loss::Lost;
 
 /// The lock was not acquired, or was lost before the work finished. `T` is the work's output.

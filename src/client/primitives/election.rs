@@ -13,7 +13,7 @@ use crate::client::guards::impl_guard;
 use crate::client::inspect::holder_info;
 use crate::client::target::Kind;
 use crate::client::{LockGuard, LockRequest, Redlock};
-use crate::protocol::fencing::FencingToken;
+use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::primitives::holder::Occupancy;
 use crate::runtime::inspect::inspect_voters;
 use crate::runtime::query::admitted;

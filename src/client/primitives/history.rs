@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use crate::client::Redlock;
 use crate::client::error::{NodeTroubles, QueryError};
 use crate::client::format::Printable;
-use crate::protocol::message::Auxiliary;
+use crate::protocol::lock::message::Auxiliary;
 use crate::protocol::primitives::once::{History, Run, history_key, is_read};
 use crate::runtime::broadcast::Broadcast;
 use crate::runtime::query::admitted;

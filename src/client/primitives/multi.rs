@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use crate::client::guards::impl_guard;
 use crate::client::target::Kind;
 use crate::client::{LockGuard, LockRequest, Redlock};
-use crate::protocol::fencing::FencingToken;
-use crate::protocol::message::Key;
+use crate::protocol::lock::fencing::FencingToken;
+use crate::protocol::lock::message::Key;
 use crate::protocol::request::MAX_KEYS;
 
 /// # Several keys

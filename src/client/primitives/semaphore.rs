@@ -3,7 +3,7 @@
 use crate::client::guards::impl_guard;
 use crate::client::target::Kind;
 use crate::client::{LockGuard, LockRequest, Redlock};
-use crate::protocol::fencing::FencingToken;
+use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::primitives::slots;
 
 /// # Semaphores

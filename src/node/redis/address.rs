@@ -8,7 +8,7 @@ use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion};
 use super::sanitize::shown;
 use crate::node::topology::{Endpoint, Topology};
 pub(crate) use crate::node::url::AddressError;
-use crate::protocol::message::ServerMessage;
+use crate::protocol::lock::message::ServerMessage;
 
 /// The placeholder that replaces a password in output.
 const REDACTED: &str = "***";

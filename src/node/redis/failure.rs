@@ -5,8 +5,8 @@ use redis::{ErrorKind, RedisError};
 use crate::node::redis::address::Address;
 use crate::node::redis::query::is_unknown_command;
 use crate::node::redis::server_error;
-use crate::protocol::message::ServerMessage;
-use crate::protocol::reconnect::Failure;
+use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::nodes::reconnect::Failure;
 use crate::registry::ConnectFault;
 
 /// The hint that is appended to every authentication error. Other code recognises such errors by this text.

@@ -58,10 +58,10 @@ pub(crate) use self::session::{CLIENT_CLOSED, LINGER};
 use self::session::{Ended, History, Session};
 pub(crate) use self::settings::Settings;
 use super::Inbox;
-use crate::protocol::message::ServerMessage;
+use crate::protocol::lock::message::ServerMessage;
 #[cfg(feature = "testing")]
-use crate::protocol::message::{Operation, Reply, Unknown};
-use crate::protocol::reconnect::{Failure, Reconnect};
+use crate::protocol::lock::message::{Operation, Reply, Unknown};
+use crate::protocol::nodes::reconnect::{Failure, Reconnect};
 
 /// Keeps a connection to the server and serves the inbox over it, until the client is gone.
 pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: CancellationToken) {

@@ -6,7 +6,7 @@
 
 use smallvec::SmallVec;
 
-use crate::protocol::message::{
+use crate::protocol::lock::message::{
     ABSENT_KEY, COUNTER_SUFFIX, LISTS_KEY, MARKER_KEY, POLLS_SUFFIX, PROBE_COUNTERS_KEY, QUEUE_SUFFIX,
     TERM_KEY, write_auxiliary_key,
 };

@@ -3,7 +3,7 @@
 use redis::Value;
 
 use super::address::Address;
-use crate::protocol::message::{Auxiliary, Operation, Owner};
+use crate::protocol::lock::message::{Auxiliary, Operation, Owner};
 
 /// Masks the node's password in the displayable strings of a reply, in case the server echoes it.
 /// Fields that the client parses are left unchanged.
@@ -41,8 +41,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::protocol::message::{ClientId, Key};
-    use crate::protocol::validity::Ttl;
+    use crate::protocol::lock::message::{ClientId, Key};
+    use crate::protocol::lock::validity::Ttl;
 
     fn bulk(text: &str) -> Value {
         Value::BulkString(text.as_bytes().to_vec())

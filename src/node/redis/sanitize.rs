@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::protocol::message::ServerMessage;
+use crate::protocol::lock::message::ServerMessage;
 
 /// The maximum length of a message, in characters before escaping.
 const MAX_MESSAGE_LEN: usize = 240;

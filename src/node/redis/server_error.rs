@@ -4,7 +4,7 @@ use redis::{RedisError, RedisResult, Value};
 
 use super::address::Address;
 use super::sanitize::shown;
-use crate::protocol::message::ServerMessage;
+use crate::protocol::lock::message::ServerMessage;
 
 /// Formats a connection or server error for display, sanitized and without the password.
 pub(super) fn describe(error: &RedisError, address: &Address) -> ServerMessage {

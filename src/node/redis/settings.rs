@@ -7,10 +7,10 @@ use super::address::Address;
 use super::sanitize;
 use crate::clock::Clock;
 use crate::config::ConnectionOptions;
-use crate::protocol::message::ServerMessage;
-use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::RestartDelay;
-use crate::protocol::timeout::Timeouts;
+use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::timeout::Timeouts;
+use crate::protocol::nodes::restart::RestartDelay;
 use crate::registry::{ListsInUse, NodeTable, Wakeups};
 
 /// The settings of one node, and its handles to client-wide state.

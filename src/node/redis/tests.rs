@@ -16,9 +16,9 @@ use super::probe::{counter, marker};
 use super::settings::Settings;
 use crate::clock::Clock;
 use crate::config::ConnectionOptions;
-use crate::protocol::message::ClientId;
-use crate::protocol::quorum::{NodeId, Quorum};
-use crate::protocol::timeout::Timeouts;
+use crate::protocol::lock::message::ClientId;
+use crate::protocol::lock::quorum::{NodeId, Quorum};
+use crate::protocol::lock::timeout::Timeouts;
 use crate::registry::{CleanupChannel, ListsInUse, NodeTable, Wakeups};
 
 /// The commands that a scripted server has received.

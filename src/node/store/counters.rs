@@ -1,10 +1,10 @@
 //! The in-memory implementation of a server's fencing counters.
 
 use super::{Store, StoredValue, millis};
-use crate::protocol::fencing::{Carry, Counter, Fence, FencingToken, Retention};
-use crate::protocol::message::{Holder, Key, Owner, Reply};
-use crate::protocol::time::Instant;
-use crate::protocol::validity::Ttl;
+use crate::protocol::lock::fencing::{Carry, Counter, Fence, FencingToken, Retention};
+use crate::protocol::lock::message::{Holder, Key, Owner, Reply};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::Ttl;
 
 impl Store {
     /// A claim that atomically advances the counter, or raises it to an existing token.
@@ -91,7 +91,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::protocol::message::Operation;
+    use crate::protocol::lock::message::Operation;
 
     const TTL: Duration = Duration::from_secs(10);
 

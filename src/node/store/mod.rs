@@ -13,12 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::queue::{PollRequest, WaitQueue};
-use crate::protocol::fencing::{Carry, Counter, Fence};
-use crate::protocol::message::{ClientId, Found, Holder, HolderValue, Key, Operation, Owner, READERS, Reply};
+use crate::protocol::lock::fencing::{Carry, Counter, Fence};
+use crate::protocol::lock::message::{
+    ClientId, Found, Holder, HolderValue, Key, Operation, Owner, READERS, Reply,
+};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::Ttl;
 use crate::protocol::primitives::slots::Semaphore;
-use crate::protocol::time::Instant;
-use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
+use crate::protocol::waiting::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 
 pub use self::queue::{PollRecord, QueueRecord, WakeUp};
 

@@ -5,11 +5,11 @@ mod turns;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{Store, StoredValue, millis};
-use crate::protocol::lease::QUEUE_TTL;
-use crate::protocol::message::{ClientId, GATE_SUFFIX, Holder, Key, Owner, Position, Reply};
-use crate::protocol::time::Instant;
-use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::SILENT_AFTER;
+use crate::protocol::lock::lease::QUEUE_TTL;
+use crate::protocol::lock::message::{ClientId, GATE_SUFFIX, Holder, Key, Owner, Position, Reply};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::Ttl;
+use crate::protocol::waiting::SILENT_AFTER;
 
 /// A queue entry: the waiter's owner and client ID.
 type Member = (Owner, ClientId);
@@ -91,7 +91,7 @@ enum Turn {
     Unfinished,
 }
 
-/// The arguments of a [`crate::protocol::message::Operation::Queue`].
+/// The arguments of a [`crate::protocol::lock::message::Operation::Queue`].
 pub(super) struct PollRequest {
     pub(super) owner: Owner,
     pub(super) client: ClientId,
@@ -478,12 +478,12 @@ impl Store {
         }
     }
 
-    /// Overrides [`MAX_QUEUED_WAITERS`](crate::protocol::wait_queue::MAX_QUEUED_WAITERS), for tests.
+    /// Overrides [`MAX_QUEUED_WAITERS`](crate::protocol::waiting::MAX_QUEUED_WAITERS), for tests.
     pub fn set_max_queued(&mut self, limit: u64) {
         self.max_queued = limit;
     }
 
-    /// Overrides [`MAX_SKIPPED_ENTRIES`](crate::protocol::wait_queue::MAX_SKIPPED_ENTRIES), for tests.
+    /// Overrides [`MAX_SKIPPED_ENTRIES`](crate::protocol::waiting::MAX_SKIPPED_ENTRIES), for tests.
     pub fn set_max_skipped(&mut self, limit: u64) {
         self.max_skipped = limit;
     }
@@ -505,7 +505,7 @@ mod tests {
 
     use super::*;
     use crate::protocol::fixtures::owner;
-    use crate::protocol::message::{HolderValue, Operation};
+    use crate::protocol::lock::message::{HolderValue, Operation};
 
     const HAND_OVER: u64 = 500;
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Store, Stored, StoredValue, millis};
-use crate::protocol::message::{Holder, HolderValue, Key, MAX_READERS, Owner, ReaderAction, Reply};
+use crate::protocol::lock::message::{Holder, HolderValue, Key, MAX_READERS, Owner, ReaderAction, Reply};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::Ttl;
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::time::Instant;
-use crate::protocol::validity::Ttl;
 
 /// Each reader's expiry time, in milliseconds.
 pub(super) type Members = BTreeMap<Owner, u64>;

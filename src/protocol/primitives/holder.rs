@@ -4,9 +4,9 @@ use std::fmt;
 
 use super::nodes_where;
 use super::owner::OwnerKind;
-use crate::protocol::fencing::FencingToken;
-use crate::protocol::message::{HolderValue, Owner, Reply, Uncounted};
-use crate::protocol::quorum::{NodeId, Quorum};
+use crate::protocol::lock::fencing::FencingToken;
+use crate::protocol::lock::message::{HolderValue, Owner, Reply, Uncounted};
+use crate::protocol::lock::quorum::{NodeId, Quorum};
 
 /// The most bytes of metadata.
 pub const MAX_METADATA: usize = 512;
@@ -138,7 +138,7 @@ impl HolderRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::message::MAX_RECORD;
+    use crate::protocol::lock::message::MAX_RECORD;
 
     #[test]
     fn the_longest_holder_record_round_trips_and_matches_only_its_owner() {

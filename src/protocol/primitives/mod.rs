@@ -2,7 +2,6 @@
 //! themselves.
 
 pub mod holder;
-pub mod job_retries;
 pub mod once;
 pub mod owner;
 pub mod revocation;
@@ -10,8 +9,8 @@ pub mod slots;
 #[cfg(test)]
 mod tests;
 
-use crate::protocol::message::Reply;
-use crate::protocol::quorum::{NodeId, NodeSet};
+use crate::protocol::lock::message::Reply;
+use crate::protocol::lock::quorum::{NodeId, NodeSet};
 
 /// The nodes whose reply passes a test. `replies` has one entry for each node.
 pub fn nodes_where(replies: &[Reply], test: impl Fn(&Reply) -> bool) -> NodeSet {

@@ -3,7 +3,7 @@
 //!
 //! Tags affect only the order of waiters. A random owner may match one by chance, which is harmless.
 
-use crate::protocol::message::Owner;
+use crate::protocol::lock::message::Owner;
 
 /// The leading bytes of the owner of a queued reader, which `wake_readers.lua` tests. They do not have [`WRITER_BIT`]
 /// set, so a reader cannot be mistaken for a writer.

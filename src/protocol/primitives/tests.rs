@@ -1,16 +1,16 @@
 use std::time::Duration;
 
 use super::holder::{HolderRecord, Occupancy, is_writer_waiting};
-use super::job_retries::JobRetries;
 use super::owner::OwnerKind;
 use super::revocation::{Obstacle, free_in, target};
 use super::slots::Semaphore;
 use super::*;
-use crate::protocol::backoff::Backoff;
 use crate::protocol::fixtures::{at, ms, owner};
-use crate::protocol::message::{Data, Found, Holder, HolderValue, READERS, Unknown};
-use crate::protocol::quorum::Quorum;
-use crate::protocol::wait_strategy::Wait;
+use crate::protocol::lock::message::{Data, Found, Holder, HolderValue, READERS, Unknown};
+use crate::protocol::lock::quorum::Quorum;
+use crate::protocol::waiting::backoff::Backoff;
+use crate::protocol::waiting::job_retries::JobRetries;
+use crate::protocol::waiting::strategy::Wait;
 
 const SILENT: Reply = Reply::Unknown(Unknown::Closed);
 

@@ -4,13 +4,13 @@
 //! never makes others wait for a key while it waits for a pass itself.
 
 use super::{Host, Part, Phase, Request, Spec};
-use crate::protocol::admission::{Admission, Demand, Pass, Ticket, Use};
-use crate::protocol::lease::{Event, Failure};
-use crate::protocol::message::{NotSent, Reply};
-use crate::protocol::quorum::NodeId;
-use crate::protocol::round::Round;
-use crate::protocol::time::Instant;
-use crate::protocol::wait_strategy::{End, Failed};
+use crate::protocol::load::admission::{Admission, Demand, Pass, Ticket, Use};
+use crate::protocol::lock::lease::{Event, Failure};
+use crate::protocol::lock::message::{NotSent, Reply};
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::round::Round;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::waiting::strategy::{End, Failed};
 
 /// With its records, which need no pass, a job costs the nodes about as much as this many attempts.
 const JOB_COST: u32 = 6;

@@ -1,19 +1,21 @@
 //! What a request needs from the client that runs it.
 
 use super::MAX_SPLIT_RETRIES;
-use crate::protocol::admission::Admission;
-use crate::protocol::delay::Delay;
-use crate::protocol::lease::{Lease, Options};
-use crate::protocol::message::{ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply};
+use crate::protocol::load::admission::Admission;
+use crate::protocol::load::delay::Delay;
+use crate::protocol::lock::lease::{Lease, Options};
+use crate::protocol::lock::message::{
+    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply,
+};
+use crate::protocol::lock::quorum::{NodeId, NodeSet};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::timeout::RoundTrip;
+use crate::protocol::nodes::rank::Ranks;
+use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::quorum::{NodeId, NodeSet};
-use crate::protocol::restart::Eligibility;
-use crate::protocol::time::Instant;
-use crate::protocol::timeout::RoundTrip;
-use crate::protocol::wait_queue::cohort::Cohorts;
-use crate::protocol::wait_queue::rank::Ranks;
-use crate::protocol::wait_queue::waiter::{ToSend, Waiter};
-use crate::protocol::wait_strategy::Availability;
+use crate::protocol::waiting::cohort::Cohorts;
+use crate::protocol::waiting::strategy::Availability;
+use crate::protocol::waiting::waiter::{ToSend, Waiter};
 
 /// What a client knows about its nodes.
 pub trait NodeStates {
@@ -58,7 +60,7 @@ pub trait Host: NodeStates {
     /// `None` while no quorum replies.
     fn quorum_delay(&self) -> Option<Delay>;
 
-    /// The nodes that are [much slower](crate::protocol::wait_queue::slow_nodes) than a quorum.
+    /// The nodes that are [much slower](crate::protocol::waiting::slow_nodes) than a quorum.
     fn slow_nodes(&self) -> NodeSet;
 
     /// The nodes that may host the key's wait queue, in order of preference. `None` if the client does not use queues.

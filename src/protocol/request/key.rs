@@ -6,16 +6,16 @@ mod failures;
 use super::queued::Queued;
 use super::spec::{Role, Spec};
 use super::{Host, Observation, Retries, Retry};
-use crate::protocol::answer::Answer;
-use crate::protocol::lease::{Asking, Event, Failure, Lease};
-use crate::protocol::message::{Key, Reply};
+use crate::protocol::lock::answer::Answer;
+use crate::protocol::lock::lease::{Asking, Event, Failure, Lease};
+use crate::protocol::lock::message::{Key, Reply};
+use crate::protocol::lock::quorum::NodeSet;
+use crate::protocol::lock::time::Instant;
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::quorum::NodeSet;
-use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
-use crate::protocol::wait_queue::signal::Signals;
-use crate::protocol::wait_queue::waiter::{Event as WaiterEvent, Waiter};
-use crate::protocol::wait_strategy::{Availability, End, Failed, Rules, Step, Wait, WaitStrategy};
+use crate::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
+use crate::protocol::waiting::signal::Signals;
+use crate::protocol::waiting::strategy::{Availability, End, Failed, Rules, Step, Wait, WaitStrategy};
+use crate::protocol::waiting::waiter::{Event as WaiterEvent, Waiter};
 
 /// The state of acquiring one lease.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -29,15 +29,15 @@ use self::key::{KeyRequest, Start};
 pub use self::retries::{Retries, Retry};
 pub use self::spec::{MAX_KEYS, Spec, Target};
 pub use self::split_vote::MAX_SPLIT_RETRIES;
-use crate::protocol::answer::Answer;
-use crate::protocol::lease::{Event, Failure, Lease};
-use crate::protocol::message::Reply;
-use crate::protocol::renewal::{Due, Renewal};
-use crate::protocol::time::Instant;
-use crate::protocol::validity::Validity;
-use crate::protocol::wait_queue::signal::Signals;
-use crate::protocol::wait_queue::waiter::Waiter;
-use crate::protocol::wait_strategy::{End, Failed, Wait};
+use crate::protocol::lock::answer::Answer;
+use crate::protocol::lock::lease::{Event, Failure, Lease};
+use crate::protocol::lock::message::Reply;
+use crate::protocol::lock::renewal::{Due, Renewal};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::Validity;
+use crate::protocol::waiting::signal::Signals;
+use crate::protocol::waiting::strategy::{End, Failed, Wait};
+use crate::protocol::waiting::waiter::Waiter;
 
 /// A multi-key request may acquire its first keys long before its last. Before it succeeds, it extends every key whose
 /// validity is shorter than the last key's by more than the TTL divided by this number. The caller thus gets nearly a
@@ -175,7 +175,7 @@ impl Request {
         matches!(self.phase, Phase::Acquiring) && (is_pausing || self.ticket().is_some())
     }
 
-    /// Whether the request has a [place](crate::protocol::wait_queue::places) that another caller could take over: it is in
+    /// Whether the request has a [place](crate::protocol::waiting::places) that another caller could take over: it is in
     /// the queue for its first key, or claims from there. A held key never passes on, or callers that give up could keep
     /// it for ever.
     pub fn has_place(&self) -> bool {
@@ -400,7 +400,7 @@ impl Request {
         }
     }
 
-    /// Advances the request of the first key that is not held yet. Returns whether the state changed, so that the
+    /// Advances the request for the first key that is not held yet. Returns whether the state changed, so that the
     /// caller should call this again.
     fn acquire(&mut self, host: &mut impl Host) -> bool {
         let index = self.held;

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use super::spec::{Role, Spec};
 use super::{Host, Observation};
-use crate::protocol::answer::Answer;
-use crate::protocol::lease::{Asking, Lease, Reservation, reservation_ttl};
-use crate::protocol::message::{Key, Operation, Position};
+use crate::protocol::lock::answer::Answer;
+use crate::protocol::lock::lease::{Asking, Lease, Reservation, reservation_ttl};
+use crate::protocol::lock::message::{Key, Operation, Position};
+use crate::protocol::lock::round::Round;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::round::Round;
-use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::cohort::PollResult;
-use crate::protocol::wait_queue::rank::Ranks;
-use crate::protocol::wait_queue::signal::Signals;
-use crate::protocol::wait_queue::waiter::{Waiter, WaiterSettings};
+use crate::protocol::waiting::cohort::PollResult;
+use crate::protocol::waiting::signal::Signals;
+use crate::protocol::waiting::waiter::{Waiter, WaiterSettings};
 
 /// A semaphore's waiter sometimes has to wait in the queue of a single slot. It returns to the semaphore's shared queue
 /// after this long.

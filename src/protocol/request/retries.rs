@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use super::NodeStates;
-use crate::protocol::quorum::{NodeSet, Quorum};
-use crate::protocol::round::Round;
-use crate::protocol::time::Instant;
-use crate::protocol::timeout::Timeouts;
+use crate::protocol::lock::quorum::{NodeSet, Quorum};
+use crate::protocol::lock::round::Round;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::timeout::Timeouts;
 
 /// The most immediate retries. One is not enough, because a round can end before the client has noticed all its broken
 /// connections.
@@ -61,7 +61,7 @@ impl Retries {
     }
 
     /// Like [`Retries::after`], for an unconfirmed extension. That is also repeated once the lease has
-    /// [healed](crate::protocol::lease) enough nodes, which it does when a quorum has replied.
+    /// [healed](crate::protocol::lock::lease) enough nodes, which it does when a quorum has replied.
     pub fn after_extension(
         &mut self,
         round: &Round,

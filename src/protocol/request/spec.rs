@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Host;
-use crate::protocol::backoff::Backoff;
-use crate::protocol::lease::{Options, Params, QueueNodes};
-use crate::protocol::message::Key;
+use crate::protocol::lock::lease::{Options, Params, QueueNodes};
+use crate::protocol::lock::message::Key;
+use crate::protocol::lock::validity::Ttl;
+use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
-use crate::protocol::validity::Ttl;
-use crate::protocol::wait_queue::SILENT_AFTER;
-use crate::protocol::wait_queue::rank::Ranks;
-use crate::protocol::wait_strategy::Wait;
+use crate::protocol::waiting::SILENT_AFTER;
+use crate::protocol::waiting::backoff::Backoff;
+use crate::protocol::waiting::strategy::Wait;
 
 /// The most keys of one request: an eighth of the most attempts that a client has in flight.
 pub const MAX_KEYS: usize = 256;

@@ -9,10 +9,10 @@
 
 use std::time::Duration;
 
-use crate::protocol::message::{Holder, HolderValue, Reply};
+use crate::protocol::lock::message::{Holder, HolderValue, Reply};
+use crate::protocol::lock::quorum::{NodeId, NodeSet};
+use crate::protocol::lock::round::Round;
 use crate::protocol::primitives::holder::value_in;
-use crate::protocol::quorum::{NodeId, NodeSet};
-use crate::protocol::round::Round;
 
 /// The most retries of one request. A rival's key that outlasts them is a holder's, whose other nodes are down.
 pub const MAX_SPLIT_RETRIES: u8 = 4;
@@ -109,7 +109,7 @@ pub(super) fn pause(retries: u8, round_trip: Duration, random: u64) -> Duration 
 mod tests {
     use super::*;
     use crate::protocol::fixtures::{at, ms, owner};
-    use crate::protocol::quorum::Quorum;
+    use crate::protocol::lock::quorum::Quorum;
 
     /// One vote for each node, the best first: `+` grants, a digit is that rival, `x` a foreign value, and `?` is pending.
     fn verdict(votes: &str, awaits_votes: bool) -> Verdict {

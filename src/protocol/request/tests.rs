@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use self::scripted::{Client, Run, SCORE};
 use super::*;
-use crate::protocol::backoff::Backoff;
 use crate::protocol::fixtures::{at, ms, owner, ttl};
-use crate::protocol::lease::{Options, Params};
-use crate::protocol::message::{
+use crate::protocol::lock::lease::{Options, Params};
+use crate::protocol::lock::message::{
     Data, Holder, HolderValue, Key, NotSent, Operation, Owner, Position, Unknown,
 };
+use crate::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
+use crate::protocol::lock::round::Round;
+use crate::protocol::lock::timeout::{RoundTrip, Timeouts};
+use crate::protocol::lock::validity::Drift;
+use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::quorum::{NodeId, NodeSet, Quorum};
-use crate::protocol::restart::Eligibility;
-use crate::protocol::round::Round;
-use crate::protocol::timeout::{RoundTrip, Timeouts};
-use crate::protocol::validity::Drift;
-use crate::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
-use crate::protocol::wait_queue::signal::Signal;
+use crate::protocol::waiting::backoff::Backoff;
+use crate::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
+use crate::protocol::waiting::signal::Signal;
 
 const ADAPTIVE: Timeouts = Timeouts { reply: ms(200), limit: Some(ms(2_000)) };
 

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::{NodeTable, lock};
-use crate::protocol::quorum::{NodeId, Quorum};
-use crate::protocol::restart::{ClientClock, Jump, Paused};
-use crate::protocol::time::Instant;
+use crate::protocol::lock::quorum::{NodeId, Quorum};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::restart::{ClientClock, Jump, Paused};
 
 /// The offset of a node whose clock has not been read.
 const UNREAD: i64 = i64::MIN;

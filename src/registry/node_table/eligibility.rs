@@ -7,9 +7,9 @@ use std::task::Waker;
 use futures::task::AtomicWaker;
 
 use super::NodeTable;
-use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::{Double, Eligibility, PROBE_VALIDITY};
-use crate::protocol::time::Instant;
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::restart::{Double, Eligibility, PROBE_VALIDITY};
 
 /// The value of `same_as` for a node that duplicates no other.
 const NO_DUPLICATE: u8 = u8::MAX;

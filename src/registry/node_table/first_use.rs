@@ -1,12 +1,12 @@
-//! Shares the protocol's [`FirstUse`](crate::protocol::restart::FirstUse) among the node tasks.
+//! Shares the protocol's [`FirstUse`](crate::protocol::nodes::restart::FirstUse) among the node tasks.
 
 use std::time::Duration;
 
 use super::NodeTable;
 use crate::clock::Clock;
-use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::{Adoption, MarkerSeen};
-use crate::protocol::time::Instant;
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::restart::{Adoption, MarkerSeen};
 
 impl NodeTable {
     pub(crate) fn saw_marker(&self, node: NodeId, marker: MarkerSeen, has_canary: bool) {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{NodeTable, lock};
-use crate::protocol::group::Confirmation;
-use crate::protocol::message::ServerMessage;
-use crate::protocol::quorum::NodeId;
-use crate::protocol::time::Instant;
+use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::group::Confirmation;
 use crate::registry::ConnectFault;
 
 /// What is known of a node's replication.

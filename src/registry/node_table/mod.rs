@@ -31,9 +31,9 @@ pub(crate) use self::groups::{GroupInfo, Replica};
 use self::refusals::Refusal;
 use self::server_info::NodeRecord;
 pub(crate) use self::server_info::{Remembered, ScriptUse, ServerInfo};
-use crate::protocol::quorum::{NodeId, Quorum};
-use crate::protocol::restart::FirstUse;
-use crate::protocol::timeout::RoundTrip;
+use crate::protocol::lock::quorum::{NodeId, Quorum};
+use crate::protocol::lock::timeout::RoundTrip;
+use crate::protocol::nodes::restart::FirstUse;
 
 /// The shared state of one set of nodes. `change_nodes` creates a new table.
 #[derive(Debug)]

@@ -4,9 +4,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{NodeTable, lock};
-use crate::protocol::message::ServerMessage;
-use crate::protocol::quorum::NodeId;
-use crate::protocol::time::Instant;
+use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
 
 #[derive(Debug, Default)]
 pub(super) struct Refusal {

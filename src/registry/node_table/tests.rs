@@ -2,7 +2,7 @@ use std::task::Wake;
 
 use super::*;
 use crate::protocol::fixtures::at;
-use crate::protocol::restart::{Adoption, Eligibility, Id, Jump, Marker, MarkerSeen, Memory, Role};
+use crate::protocol::nodes::restart::{Adoption, Eligibility, Id, Jump, Marker, MarkerSeen, Memory, Role};
 
 fn found() -> MarkerSeen {
     MarkerSeen::Found(Marker { id: Id::of(b"x"), since: 0 })

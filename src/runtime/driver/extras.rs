@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use super::Driver;
-use crate::protocol::message::{Auxiliary, Data, HOLDER_SUFFIX, Key, Reply, auxiliary_key};
+use crate::protocol::lock::message::{Auxiliary, Data, HOLDER_SUFFIX, Key, Reply, auxiliary_key};
+use crate::protocol::lock::time::Instant;
 use crate::protocol::primitives::holder::HolderRecord;
-use crate::protocol::time::Instant;
 use crate::runtime::broadcast::Broadcast;
 
 #[derive(Default)]

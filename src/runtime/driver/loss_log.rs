@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Driver;
-use crate::protocol::message::Key;
+use crate::protocol::lock::message::Key;
 use crate::runtime::loss::Lost;
 
 /// The shortest interval between a client's warnings of expired guards. Code that outlives its lock tends to do so on every

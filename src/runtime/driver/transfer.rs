@@ -3,12 +3,12 @@
 use std::future::poll_fn;
 
 use super::Driver;
-use crate::protocol::message::{Auxiliary, Reply};
+use crate::protocol::lock::message::{Auxiliary, Reply};
 use crate::protocol::primitives::nodes_where;
 use crate::runtime::broadcast::Broadcast;
 
 impl Driver {
-    /// Tries to make the lease [portable](crate::protocol::lease::Lease::is_portable): removes its queue entries, and
+    /// Tries to make the lease [portable](crate::protocol::lock::lease::Lease::is_portable): removes its queue entries, and
     /// waits for the replies to its writes.
     ///
     /// # Cancellation safety

@@ -24,10 +24,10 @@ use super::driver::Driver;
 use super::loss::{Lost, Watched};
 use crate::clock::Clock;
 use crate::node::redis::LINGER;
-use crate::protocol::lease::Event;
-use crate::protocol::renewal;
-use crate::protocol::time::Instant;
-use crate::protocol::validity::Ttl;
+use crate::protocol::lock::lease::Event;
+use crate::protocol::lock::renewal;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::Ttl;
 
 /// The sender of orders to a client's renewal task.
 pub(crate) struct Renewal {

@@ -3,17 +3,19 @@
 //! It makes no decisions. The search chooses its next action (acquire, extend, drop, time out), and tries each one at
 //! every point where it is possible.
 
-use redquorum::protocol::answer::Answer;
-use redquorum::protocol::fencing::{Carry, Fence, FencingToken, Retention};
-use redquorum::protocol::in_doubt::CleanupQueue;
-use redquorum::protocol::lease::{Event, Lease, Options, Resumed};
-use redquorum::protocol::message::{ConnectionId, Holder, HolderValue, NotSent, Operation, Owner, Reply};
+use redquorum::protocol::lock::answer::Answer;
+use redquorum::protocol::lock::fencing::{Carry, Fence, FencingToken, Retention};
+use redquorum::protocol::lock::in_doubt::CleanupQueue;
+use redquorum::protocol::lock::lease::{Event, Lease, Options, Resumed};
+use redquorum::protocol::lock::message::{
+    ConnectionId, Holder, HolderValue, NotSent, Operation, Owner, Reply,
+};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::primitives::owner::OwnerKind;
-use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::request::Request;
-use redquorum::protocol::restart::Eligibility;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::waiter::Waiter;
+use redquorum::protocol::waiting::waiter::Waiter;
 
 use super::coverage::{Seen, Sights};
 use super::host::Requester;

@@ -1,13 +1,13 @@
 //! The effect of each injected bug of `simulation/injection/bugs.rs` in the model checker, if it can be expressed here. As in the
 //! simulation, bugs act at the boundary: the protocol gets false input, or its commands are not carried out.
 
-use redquorum::protocol::answer::Answer;
-use redquorum::protocol::in_doubt::Cleanup;
-use redquorum::protocol::lease::Lease;
-use redquorum::protocol::message::{CallId, ConnectionId, Operation, Reply};
-use redquorum::protocol::quorum::{NodeId, NodeSet};
-use redquorum::protocol::restart::Eligibility;
-use redquorum::protocol::time::Instant;
+use redquorum::protocol::lock::answer::Answer;
+use redquorum::protocol::lock::in_doubt::Cleanup;
+use redquorum::protocol::lock::lease::Lease;
+use redquorum::protocol::lock::message::{CallId, ConnectionId, Operation, Reply};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::nodes::restart::Eligibility;
 
 use super::client::{Client, Effects};
 use super::scope::{NODES, Scope};

@@ -1,6 +1,6 @@
 //! Partial-order reduction: events that the search applies immediately, instead of trying them in every order.
 
-use redquorum::protocol::message::Operation;
+use redquorum::protocol::lock::message::Operation;
 
 use super::client::Stimulus;
 use super::scope::NODES;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::message::ConnectionId;
-use redquorum::protocol::restart::{
+use redquorum::protocol::lock::message::ConnectionId;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::nodes::restart::{
     Eligibility, Id, Marker, MarkerSeen, Memory, Reading, RestartDelay, Role, Run,
 };
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::{Drift, Ttl};
 
 use super::scope::Scope;
 use crate::simulation::injection::bugs::Bug;

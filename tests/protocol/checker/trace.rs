@@ -1,7 +1,7 @@
 //! Formats events for a readable trace.
 
-use redquorum::protocol::lease::Event;
-use redquorum::protocol::message::{HolderValue, Operation, Reply};
+use redquorum::protocol::lock::lease::Event;
+use redquorum::protocol::lock::message::{HolderValue, Operation, Reply};
 
 use super::scope::{client_of, name};
 

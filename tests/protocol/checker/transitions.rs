@@ -1,6 +1,6 @@
 //! The transitions of single clients and nodes. Each is computed once, by the protocol itself, and then cached.
 
-use redquorum::protocol::message::{Owner, Reply, Unknown};
+use redquorum::protocol::lock::message::{Owner, Reply, Unknown};
 
 use super::client::{Client, Effects, Stimulus, Summary};
 use super::coverage::Sights;

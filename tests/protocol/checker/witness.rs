@@ -1,12 +1,12 @@
 //! An independent record of what happened to a client's lease, and the simulation's invariants checked against it.
 
-use redquorum::protocol::lease::{End, Event, Failure, Lease, NotExtended};
-use redquorum::protocol::message::{CallId, Operation, Owner};
-use redquorum::protocol::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::lease::{End, Event, Failure, Lease, NotExtended};
+use redquorum::protocol::lock::message::{CallId, Operation, Owner};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::round::Verdict;
+use redquorum::protocol::lock::time::Instant;
 use redquorum::protocol::request::Request;
-use redquorum::protocol::round::Verdict;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::SILENT_AFTER;
+use redquorum::protocol::waiting::SILENT_AFTER;
 
 use super::client::{Client, Effects};
 use super::coverage::Seen;

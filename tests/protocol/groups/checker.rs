@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::group::{Reading, Request, Step, Term};
-use redquorum::protocol::message::Reply;
-use redquorum::protocol::time::Instant;
+use redquorum::protocol::lock::message::Reply;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::nodes::group::{Reading, Request, Step, Term};
 
 use super::monitor::{Bug, Setup};
 use super::released::Released;

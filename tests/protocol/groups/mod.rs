@@ -10,14 +10,14 @@ mod world;
 
 use std::time::Duration;
 
-use redquorum::protocol::answer::Answer;
-use redquorum::protocol::lease::{Lease, Options, Params, Resumed};
-use redquorum::protocol::message::{ConnectionId, Key, Owner, Reply};
-use redquorum::protocol::quorum::{NodeId, Quorum};
-use redquorum::protocol::restart::Eligibility;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::timeout::Timeouts;
-use redquorum::protocol::validity::{Drift, Ttl};
+use redquorum::protocol::lock::answer::Answer;
+use redquorum::protocol::lock::lease::{Lease, Options, Params, Resumed};
+use redquorum::protocol::lock::message::{ConnectionId, Key, Owner, Reply};
+use redquorum::protocol::lock::quorum::{NodeId, Quorum};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::timeout::Timeouts;
+use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::nodes::restart::Eligibility;
 
 use self::checker::{Scope, search};
 use self::monitor::{Bug, Setup};

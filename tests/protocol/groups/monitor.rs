@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::group::{
+use redquorum::protocol::lock::quorum::Quorum;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::Drift;
+use redquorum::protocol::nodes::group::{
     Confirmation, Confirmer, Outcome, Reading, Request, Step, Term, Verified, predecessor_wait,
 };
-use redquorum::protocol::quorum::Quorum;
-use redquorum::protocol::restart::RestartDelay;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Drift;
+use redquorum::protocol::nodes::restart::RestartDelay;
 
 use super::released::{self, Released};
 

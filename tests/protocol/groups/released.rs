@@ -1,7 +1,7 @@
 //! Rule G3 as release 0.1.1 has it. Its clients share the term record with today's.
 
-use redquorum::protocol::group::{Reading, Request, Term};
-use redquorum::protocol::restart::Id;
+use redquorum::protocol::nodes::group::{Reading, Request, Term};
+use redquorum::protocol::nodes::restart::Id;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Released {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::group::{Counters, Link, Reading, Request, Term};
-use redquorum::protocol::message::Owner;
-use redquorum::protocol::restart::Id;
-use redquorum::protocol::time::Instant;
+use redquorum::protocol::lock::message::Owner;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::nodes::group::{Counters, Link, Reading, Request, Term};
+use redquorum::protocol::nodes::restart::Id;
 
 /// A change of the topology, or another event that raises a primary's counters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

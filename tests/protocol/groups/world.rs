@@ -3,15 +3,15 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use redquorum::protocol::answer::Answer;
-use redquorum::protocol::group::{MAX_STEPS, Reading, Request};
-use redquorum::protocol::lease::{Asking, Lease, Options, Params, ToSend};
-use redquorum::protocol::message::{ConnectionId, Holder, Key, Operation, Owner, Reply};
-use redquorum::protocol::quorum::{NodeId, Quorum};
-use redquorum::protocol::restart::{Eligibility, RestartDelay};
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::timeout::Timeouts;
-use redquorum::protocol::validity::{Drift, Ttl};
+use redquorum::protocol::lock::answer::Answer;
+use redquorum::protocol::lock::lease::{Asking, Lease, Options, Params, ToSend};
+use redquorum::protocol::lock::message::{ConnectionId, Holder, Key, Operation, Owner, Reply};
+use redquorum::protocol::lock::quorum::{NodeId, Quorum};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::timeout::Timeouts;
+use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::nodes::group::{MAX_STEPS, Reading, Request};
+use redquorum::protocol::nodes::restart::{Eligibility, RestartDelay};
 
 use super::monitor::{Bug, Monitor, Setup};
 use super::servers::{Change, Group};

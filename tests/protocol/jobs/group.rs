@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redquorum::node::store::Store;
-use redquorum::protocol::message::{Auxiliary, Data, Key, Operation, Reply};
+use redquorum::protocol::lock::message::{Auxiliary, Data, Key, Operation, Reply};
+use redquorum::protocol::lock::quorum::{NodeSet, Quorum};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::Ttl;
 use redquorum::protocol::primitives::once::{Acks, Call, Context, End, Followers, Job, Params, Step};
-use redquorum::protocol::quorum::{NodeSet, Quorum};
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Ttl;
 
 use super::invariants::{Invariant, Witness};
 use crate::simulation::engine::draw::Draw;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use redquorum::protocol::message::Key;
+use redquorum::protocol::lock::message::Key;
 use redquorum::protocol::primitives::once::End;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

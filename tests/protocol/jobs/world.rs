@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redquorum::node::store::Store;
-use redquorum::protocol::message::{Auxiliary, Data, Key, Operation, Reply, Unknown};
+use redquorum::protocol::lock::message::{Auxiliary, Data, Key, Operation, Reply, Unknown};
+use redquorum::protocol::lock::quorum::{NodeSet, Quorum};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::Ttl;
 use redquorum::protocol::primitives::once::{
     Batch, Call, Context, End, Job, Params, Step, Until, is_recorded,
 };
-use redquorum::protocol::quorum::{NodeSet, Quorum};
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Ttl;
 
 use super::invariants::Witness;
 use crate::simulation::engine::draw::Draw;

@@ -5,7 +5,7 @@
 use clients::{SOON, builder, connected, lock_keys, ms};
 use futures::future::join_all;
 use harness::{Mode, Proxy, Server, Version, eventually, server_where, skip};
-use redquorum::protocol::set_batching::FREE_SETS_BEFORE_BATCHING;
+use redquorum::protocol::nodes::set_batching::FREE_SETS_BEFORE_BATCHING;
 use redquorum::{AcquireError, LockGuard, Redlock};
 
 const LOCKS: usize = 20;

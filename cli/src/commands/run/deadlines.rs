@@ -123,8 +123,8 @@ mod tests {
     /// With the servers' default settings, a planned failover stops extensions for up to 7 s.
     #[test]
     fn the_default_stop_signal_comes_after_a_planned_failover() {
-        use redquorum::protocol::renewal::group_interval;
-        use redquorum::protocol::validity::{Drift, Ttl};
+        use redquorum::protocol::lock::renewal::group_interval;
+        use redquorum::protocol::lock::validity::{Drift, Ttl};
 
         let ttl = Ttl::unchecked(crate::config::TTL);
         let valid_until = ttl.duration() - Drift::default().allowance(ttl);

@@ -9,9 +9,9 @@ use super::{Form, decode_error};
 use crate::node::redis::names;
 use crate::node::redis::query::command;
 use crate::node::redis::server_error::ServerError;
-use crate::protocol::fencing::Carry;
-use crate::protocol::message::{Operation, Reply, Unknown};
-use crate::protocol::set_batching::Outcome;
+use crate::protocol::lock::fencing::Carry;
+use crate::protocol::lock::message::{Operation, Reply, Unknown};
+use crate::protocol::nodes::set_batching::Outcome;
 
 /// The maximum number of operations in one batch. A full batch blocks the server for 0.1 to 0.2
 /// ms.

@@ -1,7 +1,7 @@
 //! The commands that a connection can use, as determined by the handshake.
 
 use super::primitives;
-use crate::protocol::message::{Operation, ServerMessage};
+use crate::protocol::lock::message::{Operation, ServerMessage};
 
 /// The features that this server supports and this user may use. A feature that the server later
 /// refuses is disabled for the rest of the connection.

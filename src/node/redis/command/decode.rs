@@ -7,8 +7,8 @@ use super::form::Form;
 use super::primitives;
 use super::values::holder;
 use crate::node::redis::server_error::ServerError;
-use crate::protocol::fencing::{END, FencingToken, Retention};
-use crate::protocol::message::{
+use crate::protocol::lock::fencing::{END, FencingToken, Retention};
+use crate::protocol::lock::message::{
     Found, Holder, HolderValue, Operation, Owner, Position, ReaderAction, Reply, Unknown,
 };
 use crate::protocol::primitives::slots::Semaphore;

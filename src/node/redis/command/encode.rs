@@ -11,10 +11,10 @@ use super::values::ttl;
 use super::{batch, primitives};
 use crate::node::redis::names;
 use crate::node::redis::query::command;
-use crate::protocol::fencing::{Carry, Fence};
-use crate::protocol::message::{Operation, Owner, OwnerHex};
+use crate::protocol::lock::fencing::{Carry, Fence};
+use crate::protocol::lock::message::{Operation, Owner, OwnerHex};
 use crate::protocol::primitives::slots::Semaphore;
-use crate::protocol::wait_queue::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
+use crate::protocol::waiting::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 
 /// The key length up to which a command fits in its initial allocation.
 const SHORT_KEY: usize = 64;

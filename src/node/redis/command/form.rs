@@ -3,7 +3,7 @@
 use super::capabilities::{Capabilities, NativeDelete, RUN_SCRIPTS};
 use super::primitives;
 use crate::node::redis::server_error::ServerError;
-use crate::protocol::message::Operation;
+use crate::protocol::lock::message::Operation;
 
 /// The command or commands by which an operation is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

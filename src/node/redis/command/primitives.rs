@@ -8,7 +8,7 @@ use super::scripts::{
 };
 use super::values::{holder, remaining};
 use crate::node::redis::names;
-use crate::protocol::message::{
+use crate::protocol::lock::message::{
     Auxiliary, Data, Found, GATE_SUFFIX, Key, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, Operation, OwnerHex,
     POLLS_SUFFIX, READERS_SUFFIX, ReaderAction, Reply, Scanned, TOMBSTONE, auxiliary_key,
 };

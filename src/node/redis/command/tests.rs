@@ -5,9 +5,9 @@ use redis::{Cmd, Pipeline, Value};
 use super::batch::Batch;
 use super::*;
 use crate::node::redis::server_error::ServerError;
-use crate::protocol::fencing::*;
-use crate::protocol::message::*;
-use crate::protocol::validity::{Drift, Ttl};
+use crate::protocol::lock::fencing::*;
+use crate::protocol::lock::message::*;
+use crate::protocol::lock::validity::{Drift, Ttl};
 
 const OWNER: Owner = Owner::from_bytes([7; 16]);
 
@@ -102,7 +102,7 @@ fn the_wait_queue_is_unavailable_without_scripts() {
 }
 
 fn poll() -> Operation {
-    let client = crate::protocol::message::ClientId::from_bytes([1; 16]);
+    let client = crate::protocol::lock::message::ClientId::from_bytes([1; 16]);
     let hand_over = Ttl::unchecked(std::time::Duration::from_millis(500));
     let key = Key::new(*b"k");
     Operation::Queue {

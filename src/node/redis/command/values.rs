@@ -2,7 +2,7 @@
 
 use redis::Value;
 
-use crate::protocol::message::{Holder, HolderValue, Operation};
+use crate::protocol::lock::message::{Holder, HolderValue, Operation};
 
 /// Decodes a script's `[value, remaining TTL]` pair. Returns `Some(None)` if the key is free, and
 /// `None` if the reply is malformed.

@@ -15,7 +15,7 @@ use std::task::{Context, Poll};
 use futures::task::AtomicWaker;
 use smallvec::SmallVec;
 
-use crate::protocol::message::ServerMessage;
+use crate::protocol::lock::message::ServerMessage;
 
 /// The longest string that is passed on whole. It fits a wake-up message for the longest lock key. A longer string is
 /// truncated to [`TRUNCATED_LEN`], or emptied if it is in a push message.

@@ -20,14 +20,16 @@ use super::probe::lists::read_lists;
 use super::probe::reading::{Probe, micros, read_marker};
 use super::server_error::{ServerError, read};
 use crate::clock::Clock;
-use crate::protocol::fencing::{Carry, END, Fence, FencingToken, Retention};
-use crate::protocol::message::{ClientId, ConnectionId, HolderValue, Key, Operation, Owner, Reply, Unknown};
-use crate::protocol::quorum::{NodeId, Quorum};
-use crate::protocol::restart::RestartDelay;
-use crate::protocol::time::Instant;
-use crate::protocol::validity::{Drift, Ttl};
-use crate::protocol::wait_queue::rank::{NodeName, rank};
-use crate::protocol::wait_queue::waiter::{Event, POLL_INTERVAL, Waiter, WaiterSettings};
+use crate::protocol::lock::fencing::{Carry, END, Fence, FencingToken, Retention};
+use crate::protocol::lock::message::{
+    ClientId, ConnectionId, HolderValue, Key, Operation, Owner, Reply, Unknown,
+};
+use crate::protocol::lock::quorum::{NodeId, Quorum};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::nodes::rank::{NodeName, rank};
+use crate::protocol::nodes::restart::RestartDelay;
+use crate::protocol::waiting::waiter::{Event, POLL_INTERVAL, Waiter, WaiterSettings};
 use crate::registry::NodeTable;
 
 const OWNER: Owner = Owner::from_bytes([7; 16]);

@@ -15,12 +15,12 @@ use crate::node::redis::probe::reading::micros;
 use crate::node::redis::query::{Response, command, is_forbidden, query_some};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
-use crate::protocol::group::{
+use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::group::{
     ACK_TIMEOUT, Confirmation, Confirmer, Counters, Outcome, Reading, Request, Term, Verified,
 };
-use crate::protocol::message::ServerMessage;
-use crate::protocol::restart::{Id, Role};
-use crate::protocol::time::Instant;
+use crate::protocol::nodes::restart::{Id, Role};
 
 /// The field of the probe counter hash that a confirmation increments. `WAIT` proves nothing
 /// without a preceding write.

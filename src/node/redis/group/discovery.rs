@@ -1,6 +1,6 @@
 //! Searches for a group's primary, and checks that a server belongs to the seeds' cluster (rule G6).
 //!
-//! [`crate::protocol::group::discovery`] decides what follows from the seeds' replies.
+//! [`crate::protocol::nodes::group::discovery`] decides what follows from the seeds' replies.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,10 +18,10 @@ use crate::node::redis::failure::{Aborted, Failed};
 use crate::node::redis::query::{command, is_withheld, query};
 use crate::node::redis::settings::Settings;
 use crate::node::topology::{Discovery, Endpoint};
-use crate::protocol::group::discovery::{Choice, Verdict, Vote, decide, straggler_wait};
-use crate::protocol::group::discovery_pause;
-use crate::protocol::reconnect::Failure;
-use crate::protocol::restart::Id;
+use crate::protocol::nodes::group::discovery::{Choice, Verdict, Vote, decide, straggler_wait};
+use crate::protocol::nodes::group::discovery_pause;
+use crate::protocol::nodes::reconnect::Failure;
+use crate::protocol::nodes::restart::Id;
 
 /// A primary that the seeds have named.
 #[derive(Clone, Debug)]

@@ -12,8 +12,8 @@ use super::confirm::{Confirming, Kind, Verdict};
 use crate::node::redis::address::Address;
 use crate::node::redis::handshake::Link;
 use crate::node::redis::settings::Settings;
-use crate::protocol::group::{ACK_TIMEOUT, Confirmation, Schedule};
-use crate::protocol::message::ServerMessage;
+use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::nodes::group::{ACK_TIMEOUT, Confirmation, Schedule};
 
 /// Why the session should end.
 pub(crate) enum Leave {

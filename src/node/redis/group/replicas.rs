@@ -18,8 +18,8 @@ use crate::node::redis::probe::info::Info;
 use crate::node::redis::query::{Response, command, query};
 use crate::node::redis::settings::Settings;
 use crate::node::topology::Endpoint;
-use crate::protocol::group::{ACK_TIMEOUT, Link};
-use crate::protocol::restart::{Role, UPTIME_ROUNDING};
+use crate::protocol::nodes::group::{ACK_TIMEOUT, Link};
+use crate::protocol::nodes::restart::{Role, UPTIME_ROUNDING};
 
 pub(super) fn list() -> Cmd {
     command!("CLIENT", "LIST", "TYPE", "replica")

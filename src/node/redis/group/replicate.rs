@@ -20,11 +20,11 @@ use crate::node::redis::probe::info::Info;
 use crate::node::redis::query::{Response, command, query_all};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
-use crate::protocol::group::ACK_TIMEOUT;
-use crate::protocol::message::{Auxiliary, Key, MAX_RECORD, Operation, Reply, Unknown};
+use crate::protocol::lock::message::{Auxiliary, Key, MAX_RECORD, Operation, Reply, Unknown};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::group::ACK_TIMEOUT;
+use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::primitives::once::{Acks, Followers};
-use crate::protocol::restart::Eligibility;
-use crate::protocol::time::Instant;
 
 /// How long `WAIT` gives the other replicas once a majority has acknowledged.
 const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(100);

@@ -20,7 +20,7 @@ use crate::node::redis::names;
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::query::{Response, command, is_unknown_command, query_some};
 use crate::node::topology::{Endpoint, Sentinel};
-use crate::protocol::restart::Id;
+use crate::protocol::nodes::restart::Id;
 
 /// A seed or a primary.
 #[derive(Clone, Debug)]

@@ -17,9 +17,9 @@ use crate::node::redis::settings::Settings;
 use crate::node::redis::tests::{Received, bulk, connected, count, serve, settings};
 use crate::node::topology::Endpoint;
 use crate::protocol::fixtures::ms;
-use crate::protocol::group::discovery::Choice;
-use crate::protocol::reconnect::Failure;
-use crate::protocol::restart::Id;
+use crate::protocol::nodes::group::discovery::Choice;
+use crate::protocol::nodes::reconnect::Failure;
+use crate::protocol::nodes::restart::Id;
 use crate::registry::Replica;
 
 const AT_ONCE: Duration = Duration::ZERO;

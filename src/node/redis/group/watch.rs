@@ -11,7 +11,7 @@ use super::discovery::Locator;
 use super::seed::Server;
 use crate::node::redis::address::Address;
 use crate::node::redis::settings::Settings;
-use crate::protocol::group::discovery::recheck_pause;
+use crate::protocol::nodes::group::discovery::recheck_pause;
 
 /// How a connection's server was found.
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 
 use crate::node::redis::address::Address;
 use crate::node::redis::settings::Settings;
-use crate::protocol::message::ServerMessage;
+use crate::protocol::lock::message::ServerMessage;
 
 /// The time after which a provider call is considered hung, and is cancelled.
 const MAX_FETCH_TIME: Duration = Duration::from_secs(60);

@@ -28,8 +28,8 @@ use crate::node::redis::probe::reading::{self, Probe};
 use crate::node::redis::probe::{counter, marker, old_connections};
 use crate::node::redis::query::{Response, command, is_forbidden, query, query_all, query_some};
 use crate::node::redis::settings::Settings;
-use crate::protocol::message::ServerMessage;
-use crate::protocol::restart::{Adoption, Role};
+use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::nodes::restart::{Adoption, Role};
 use crate::registry::ConnectFault;
 
 /// If only some nodes have a marker, wait this long before writing a missing one. Another client may be in the middle

@@ -27,8 +27,8 @@ use super::probe::health::Health;
 use super::query::is_unknown_command;
 use super::settings::Settings;
 use crate::config::LONGEST_CONNECT;
-use crate::protocol::reconnect::Failure;
-use crate::protocol::restart::Id;
+use crate::protocol::nodes::reconnect::Failure;
+use crate::protocol::nodes::restart::Id;
 use crate::registry::ConnectFault;
 
 /// The maximum number of servers that one attempt tries, following `MOVED` errors or a newly

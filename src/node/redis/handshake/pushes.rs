@@ -22,7 +22,7 @@ use crate::node::redis::address::Address;
 use crate::node::redis::query::{Response, command, query};
 use crate::node::redis::settings::Settings;
 use crate::node::redis::{names, server_error};
-use crate::protocol::message::{Key, Owner, OwnerHex, ServerMessage};
+use crate::protocol::lock::message::{Key, Owner, OwnerHex, ServerMessage};
 
 /// How long after the reply to `PUBLISH` the test message may arrive.
 const TEST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(250);

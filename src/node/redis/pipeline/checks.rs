@@ -9,7 +9,7 @@ use super::{Next, Pending, Pipeline};
 use crate::node::redis::command::{Form, delete_if, holder_probe};
 use crate::node::redis::names;
 use crate::node::redis::query::is_forbidden;
-use crate::protocol::message::{Reply, Unknown};
+use crate::protocol::lock::message::{Reply, Unknown};
 
 /// A capability that the pipeline uses before it is confirmed.
 pub(super) enum Check {

@@ -32,11 +32,11 @@ use super::redact;
 use super::server_error::{self, ServerError};
 use super::settings::Settings;
 use crate::node::Call;
-use crate::protocol::message::{Auxiliary, Operation, Reply, ServerMessage, Unknown};
-use crate::protocol::obstacle::stops_all_writes;
-use crate::protocol::restart::Eligibility;
-use crate::protocol::set_batching::SetBatching;
-use crate::protocol::time::Instant;
+use crate::protocol::lock::message::{Auxiliary, Operation, Reply, ServerMessage, Unknown};
+use crate::protocol::lock::obstacle::stops_all_writes;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::restart::Eligibility;
+use crate::protocol::nodes::set_batching::SetBatching;
 
 /// The maximum number of commands in one write. Larger writes save no more CPU time, and delay the
 /// first reply.

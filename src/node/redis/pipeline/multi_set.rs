@@ -1,6 +1,6 @@
 //! Tests `MSETEX`, and applies its reply to each set of a batch. [`SetBatching`] makes the decisions.
 //!
-//! [`SetBatching`]: crate::protocol::set_batching::SetBatching
+//! [`SetBatching`]: crate::protocol::nodes::set_batching::SetBatching
 
 use redis::Value;
 
@@ -8,8 +8,8 @@ use super::{OutOfSync, Pending, Pipeline};
 use crate::node::redis::address::Address;
 use crate::node::redis::command::batch::{decode_multi_set, multi_set_probe};
 use crate::node::redis::server_error;
-use crate::protocol::set_batching::Outcome;
-use crate::protocol::time::Instant;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::set_batching::Outcome;
 
 impl Pipeline<'_> {
     /// Adds the test of `MSETEX` to the next write, if the connection is about to use the command.

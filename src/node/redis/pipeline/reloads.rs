@@ -1,7 +1,7 @@
 //! Sends the text of a script that the server has lost only once, however many calls in flight need it.
 
 use crate::node::redis::command::{self, Form};
-use crate::protocol::message::Operation;
+use crate::protocol::lock::message::Operation;
 
 /// The digests of the scripts that were sent again since the pipeline was last empty, and whether the text has been
 /// answered.
@@ -37,7 +37,7 @@ impl Reloads {
 mod tests {
     use super::*;
     use crate::protocol::fixtures::owner;
-    use crate::protocol::message::Key;
+    use crate::protocol::lock::message::Key;
 
     #[test]
     fn a_digest_follows_only_an_unanswered_text_of_the_same_script() {

@@ -17,15 +17,15 @@ use crate::node::redis::command::Capabilities;
 use crate::node::redis::permissions::script_use;
 use crate::node::redis::settings::Settings;
 use crate::node::topology::Topology;
-use crate::protocol::group::Confirmation;
-use crate::protocol::quorum::NodeId;
-use crate::protocol::reconnect::Demotion;
-use crate::protocol::restart::{
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::group::Confirmation;
+use crate::protocol::nodes::rank::NodeName;
+use crate::protocol::nodes::reconnect::Demotion;
+use crate::protocol::nodes::restart::{
     Eligibility, Evidence, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Role, Run,
     UPTIME_ROUNDING,
 };
-use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::rank::NodeName;
 use crate::registry::{ListsInUse, NodeTable, Remembered, ScriptUse, ServerInfo};
 
 /// What the probes have found out about one node. It persists across reconnections.

@@ -8,7 +8,7 @@ use redis::Value;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, NativeDelete};
 use crate::node::redis::sanitize::{shown, word};
-use crate::protocol::restart::Role;
+use crate::protocol::nodes::restart::Role;
 use crate::registry::Replica;
 
 /// The maximum number of replicas, or of a Sentinel's groups, to read from `INFO`.

@@ -6,7 +6,7 @@ use redis::{Cmd, Value};
 
 use crate::node::redis::names;
 use crate::node::redis::query::command;
-use crate::protocol::lists_in_use::{Change, MAX_ENTRIES_READ, Record};
+use crate::protocol::nodes::lists_in_use::{Change, MAX_ENTRIES_READ, Record};
 
 /// The sorted set's TTL, which each write renews.
 const LISTS_TTL: Duration = Duration::from_secs(7 * 86_400);

@@ -7,11 +7,11 @@ use super::info::Info;
 use super::reading::{MarkerValue, Probe};
 use crate::metrics;
 use crate::node::redis::permissions::lost_feature;
-use crate::protocol::message::ServerMessage;
-use crate::protocol::obstacle::Kind;
-use crate::protocol::quorum::NodeId;
-use crate::protocol::restart::{Eligibility, Episode, Evidence};
-use crate::protocol::time::Instant;
+use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::obstacle::Kind;
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::restart::{Eligibility, Episode, Evidence};
 use crate::registry::ServerInfo;
 
 const REFUSES_WRITES: &str = "this node refuses writes: it does not vote on new locks";

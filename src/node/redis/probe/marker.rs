@@ -12,7 +12,7 @@ use crate::node::redis::command::{Form, NativeDelete, delete_if};
 use crate::node::redis::connect::bounds::TRUNCATED_LEN;
 use crate::node::redis::names;
 use crate::node::redis::query::{Response, command, is_forbidden, query, query_some};
-use crate::protocol::restart::marker_date;
+use crate::protocol::nodes::restart::marker_date;
 
 /// A compare-and-set script: sets the key to `ARGV[2]` if its value is `ARGV[1]`.
 const REPLACE: &str =

@@ -23,9 +23,9 @@ use crate::node::redis::permissions::Permissions;
 use crate::node::redis::query::{query, query_all};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
-use crate::protocol::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
-use crate::protocol::time::Instant;
-use crate::protocol::wait_queue::rank::NodeName;
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::rank::NodeName;
+use crate::protocol::nodes::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
 
 /// The minimum interval between event-triggered probes.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(100);

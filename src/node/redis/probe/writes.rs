@@ -8,8 +8,8 @@ use redis::{Cmd, RedisError};
 use crate::node::redis::address::Address;
 use crate::node::redis::query::{Response, command};
 use crate::node::redis::{names, server_error};
-use crate::protocol::message::ServerMessage;
-use crate::protocol::obstacle::stops_all_writes;
+use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::obstacle::stops_all_writes;
 
 /// What the reply to a write shows of the server.
 #[derive(Clone, Debug, Default)]

@@ -33,8 +33,8 @@ use super::probe::schedule::{Finding, Prober};
 use super::server_error;
 use super::settings::Settings;
 use crate::node::Inbox;
-use crate::protocol::message::{ConnectionId, Operation, ServerMessage};
-use crate::protocol::wait_queue::rank::NodeName;
+use crate::protocol::lock::message::{ConnectionId, Operation, ServerMessage};
+use crate::protocol::nodes::rank::NodeName;
 
 /// How long a dropped client keeps serving accepted calls, such as the releases of its last guards.
 pub(crate) const LINGER: Duration = Duration::from_millis(500);

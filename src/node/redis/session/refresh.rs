@@ -12,7 +12,7 @@ use crate::node::redis::handshake::Link;
 use crate::node::redis::query::{command, query};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
-use crate::protocol::reconnect::{NAME_EVERY, NameWatch};
+use crate::protocol::nodes::reconnect::{NAME_EVERY, NameWatch};
 
 /// How often the credentials provider is called. Cloud tokens last for 15 minutes or more.
 pub(super) const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(60);

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::{Member, PollRequest, WaitQueue, WakeUp};
 use crate::node::store::{Store, millis};
-use crate::protocol::lease::QUEUE_TTL;
-use crate::protocol::message::{ClientId, Holder, HolderValue, Key, Owner, Position, Reply};
+use crate::protocol::lock::lease::QUEUE_TTL;
+use crate::protocol::lock::message::{ClientId, Holder, HolderValue, Key, Owner, Position, Reply};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::Ttl;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
-use crate::protocol::time::Instant;
-use crate::protocol::validity::Ttl;
 
 /// These limits mirror those in `slot_queue.lua`, `offer.lua` and `wake_readers.lua`.
 const MAX_ENTRIES_EXAMINED: usize = 16;

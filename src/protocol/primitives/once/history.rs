@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::protocol::message::{Data, Reply};
+use crate::protocol::lock::message::{Data, Reply};
 
 /// How many periods a history keeps.
 pub const MAX_HISTORY: usize = 10;
@@ -142,7 +142,7 @@ pub(super) fn stored(reply: &Reply) -> Option<&Arc<[u8]>> {
 mod tests {
     use super::super::MAX_PERIOD;
     use super::*;
-    use crate::protocol::message::{Data, MAX_LONG_RECORD, MAX_RECORD};
+    use crate::protocol::lock::message::{Data, MAX_LONG_RECORD, MAX_RECORD};
 
     fn copy(text: &str) -> Reply {
         Reply::Data(Data::Record(text.as_bytes().into()))

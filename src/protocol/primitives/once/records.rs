@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::history::{History, Run, hex, stored};
-use crate::protocol::fencing::Retention;
-use crate::protocol::message::{
+use crate::protocol::lock::fencing::Retention;
+use crate::protocol::lock::message::{
     ATTEMPTS_SUFFIX, Auxiliary, DONE_SUFFIX, Data, HISTORY_SUFFIX, Key, Reply, auxiliary_key,
 };
+use crate::protocol::lock::quorum::{NodeSet, Quorum};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::validity::Ttl;
 use crate::protocol::primitives::nodes_where;
-use crate::protocol::quorum::{NodeSet, Quorum};
-use crate::protocol::time::Instant;
-use crate::protocol::validity::Ttl;
 
 /// The longest period id, in bytes.
 pub const MAX_PERIOD: usize = 128;

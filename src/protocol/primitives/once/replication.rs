@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Call, Context, is_recorded};
-use crate::protocol::message::{Auxiliary, Data, Key, Reply};
+use crate::protocol::lock::message::{Auxiliary, Data, Key, Reply};
+use crate::protocol::lock::quorum::{NodeId, NodeSet};
+use crate::protocol::lock::time::Instant;
 use crate::protocol::primitives::nodes_where;
-use crate::protocol::quorum::{NodeId, NodeSet};
-use crate::protocol::time::Instant;
 
 /// How long a majority must keep following the primary if one replica is missing. Sentinel reconfigures the next
 /// replica about a second after a promotion.

@@ -2,16 +2,16 @@
 //! search for a free slot.
 
 use super::{Activity, KeyRequest, Start};
-use crate::protocol::lease::Failure;
-use crate::protocol::message::{Auxiliary, Operation, Reply};
+use crate::protocol::lock::lease::Failure;
+use crate::protocol::lock::message::{Auxiliary, Operation, Reply};
+use crate::protocol::lock::quorum::NodeSet;
+use crate::protocol::lock::round::Round;
+use crate::protocol::lock::time::Instant;
 use crate::protocol::primitives::slots::Semaphore;
-use crate::protocol::quorum::NodeSet;
 use crate::protocol::request::spec::{Role, Spec, Target};
 use crate::protocol::request::split_vote::{self, Verdict};
 use crate::protocol::request::{Host, Retry};
-use crate::protocol::round::Round;
-use crate::protocol::time::Instant;
-use crate::protocol::wait_strategy::Failed;
+use crate::protocol::waiting::strategy::Failed;
 
 /// A search takes a failed attempt, a probe and another attempt.
 const SEARCH_ROUND_TRIPS: u32 = 3;

@@ -1,9 +1,9 @@
 //! Requests for several keys, read-write locks and permits.
 
 use super::*;
-use crate::protocol::message::ReaderAction;
+use crate::protocol::lock::message::ReaderAction;
 use crate::protocol::primitives::slots::Semaphore;
-use crate::protocol::wait_queue::SILENT_AFTER;
+use crate::protocol::waiting::SILENT_AFTER;
 
 const SLOTS: [&str; 3] = ["s:slot:0", "s:slot:1", "s:slot:2"];
 const PERMITS: &str = "s:redquorum:permits";

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::protocol::admission::Admission;
-use crate::protocol::delay::Delay;
-use crate::protocol::message::{Auxiliary, CallId, ClientId, ConnectionId};
-use crate::protocol::wait_queue::cohort::Cohorts;
-use crate::protocol::wait_queue::rank::Ranks;
-use crate::protocol::wait_queue::waiter::ToSend;
+use crate::protocol::load::admission::Admission;
+use crate::protocol::load::delay::Delay;
+use crate::protocol::lock::message::{Auxiliary, CallId, ClientId, ConnectionId};
+use crate::protocol::nodes::rank::Ranks;
+use crate::protocol::waiting::cohort::Cohorts;
+use crate::protocol::waiting::waiter::ToSend;
 
 const CONNECTION: ConnectionId = ConnectionId(1);
 
@@ -144,7 +144,7 @@ impl Host for Client {
         None
     }
 
-    fn slow_nodes(&self) -> crate::protocol::quorum::NodeSet {
+    fn slow_nodes(&self) -> crate::protocol::lock::quorum::NodeSet {
         Default::default()
     }
 

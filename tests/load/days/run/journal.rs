@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use redquorum::protocol::message::{Holder, HolderValue, Key, Operation, Owner};
+use redquorum::protocol::lock::message::{Holder, HolderValue, Key, Operation, Owner};
 
 use crate::history::{NEVER, StoredKey, Time};
 

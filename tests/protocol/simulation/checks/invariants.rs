@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::in_doubt::{Cleanup, TRANSIT_MARGIN};
-use redquorum::protocol::lease::QUEUE_TTL;
-use redquorum::protocol::message::{HolderValue, Operation, Owner};
-use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
+use redquorum::protocol::lock::in_doubt::{Cleanup, TRANSIT_MARGIN};
+use redquorum::protocol::lock::lease::QUEUE_TTL;
+use redquorum::protocol::lock::message::{HolderValue, Operation, Owner};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
+use redquorum::protocol::lock::time::Instant;
 use redquorum::protocol::request::MAX_SPLIT_RETRIES;
-use redquorum::protocol::time::Instant;
 
 use super::queue_witness::Change;
 use super::witness::{CleanupWitness, OwnerWitness, RoundKind, RoundWitness};

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lease::QUEUE_TTL;
-use redquorum::protocol::message::Operation;
-use redquorum::protocol::quorum::NodeId;
-use redquorum::protocol::time::Instant;
+use redquorum::protocol::lock::lease::QUEUE_TTL;
+use redquorum::protocol::lock::message::Operation;
+use redquorum::protocol::lock::quorum::NodeId;
+use redquorum::protocol::lock::time::Instant;
 
 use super::invariants::{Finding, require};
 use super::witness::OwnerWitness;

@@ -3,8 +3,8 @@
 //! It is written while commands are executed and owners are sent. The nodes' own data is compared with it.
 
 use redquorum::node::store::WakeUp;
-use redquorum::protocol::message::{ConnectionId, HolderValue, Operation, Owner, Reply};
-use redquorum::protocol::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::message::{ConnectionId, HolderValue, Operation, Owner, Reply};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
 
 use super::counters::Seen;
 use super::invariants::{self, Invariant};

@@ -1,6 +1,6 @@
 //! The invariants of a whole request, and of the primitives' progress.
 
-use redquorum::protocol::message::Reply;
+use redquorum::protocol::lock::message::Reply;
 use redquorum::protocol::request::Target;
 
 use super::invariants::{Finding, require};

@@ -2,11 +2,11 @@
 //!
 //! The simulated world writes it when commands pass. The protocol neither writes nor reads it.
 
-use redquorum::protocol::in_doubt::{Cleanup, TRANSIT_MARGIN};
-use redquorum::protocol::lease::End;
-use redquorum::protocol::message::{CallId, ConnectionId, Operation, Owner, Reply, Unknown};
-use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
-use redquorum::protocol::time::Instant;
+use redquorum::protocol::lock::in_doubt::{Cleanup, TRANSIT_MARGIN};
+use redquorum::protocol::lock::lease::End;
+use redquorum::protocol::lock::message::{CallId, ConnectionId, Operation, Owner, Reply, Unknown};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
+use redquorum::protocol::lock::time::Instant;
 
 use super::counters::Seen;
 use super::invariants::{self, Invariant};

@@ -3,16 +3,16 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use redquorum::protocol::answer::Answer;
-use redquorum::protocol::backoff::Backoff;
-use redquorum::protocol::lease::{Event as LeaseEvent, Failure};
-use redquorum::protocol::message::{HolderValue, Key, NotSent, Operation, Reply, Unknown};
-use redquorum::protocol::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::answer::Answer;
+use redquorum::protocol::lock::lease::{Event as LeaseEvent, Failure};
+use redquorum::protocol::lock::message::{HolderValue, Key, NotSent, Operation, Reply, Unknown};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::request::{AdmissionState, Outcome, Request, Spec, Target};
-use redquorum::protocol::restart::Eligibility;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
-use redquorum::protocol::wait_strategy::{Availability, End, Wait};
+use redquorum::protocol::waiting::backoff::Backoff;
+use redquorum::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
+use redquorum::protocol::waiting::strategy::{Availability, End, Wait};
 
 use super::host::Actor;
 use super::leases::Driver;

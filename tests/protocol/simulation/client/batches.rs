@@ -2,8 +2,8 @@
 //!
 //! Each set remains a call of its own, but only the first travels, and stands for all. Two sets are enough for a batch.
 
-use redquorum::protocol::message::Unknown;
-use redquorum::protocol::set_batching::Outcome;
+use redquorum::protocol::lock::message::Unknown;
+use redquorum::protocol::nodes::set_batching::Outcome;
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};

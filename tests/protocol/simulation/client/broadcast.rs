@@ -1,8 +1,8 @@
 //! Requests outside any lease, sent to several nodes over the simulated network.
 
-use redquorum::protocol::message::{Auxiliary, Key, Operation, Reply, Unknown};
+use redquorum::protocol::lock::message::{Auxiliary, Key, Operation, Reply, Unknown};
+use redquorum::protocol::lock::quorum::NodeSet;
 use redquorum::protocol::primitives::once::{Until, is_recorded};
-use redquorum::protocol::quorum::NodeSet;
 
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;

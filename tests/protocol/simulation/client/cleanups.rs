@@ -1,10 +1,10 @@
 //! A client's cleanups: drives the real `CleanupQueue` as its contract says, and checks that each cleanup ends at the
 //! right time.
 
-use redquorum::protocol::in_doubt::{Cleanup, CleanupId};
-use redquorum::protocol::message::{ConnectionId, Reply};
-use redquorum::protocol::quorum::NodeId;
-use redquorum::protocol::time::Instant;
+use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId};
+use redquorum::protocol::lock::message::{ConnectionId, Reply};
+use redquorum::protocol::lock::quorum::NodeId;
+use redquorum::protocol::lock::time::Instant;
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};

@@ -1,12 +1,12 @@
 //! A client's connection to a replicated group: drives the shipped `Schedule`, `Confirmer` and `Followers`.
 
-use redquorum::protocol::group::{ACK_TIMEOUT, CONFIRM_INTERVAL, Confirmation, Reading, Schedule};
-use redquorum::protocol::message::{Data, Reply, Uncounted};
+use redquorum::protocol::lock::message::{Data, Reply, Uncounted};
+use redquorum::protocol::lock::quorum::NodeId;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::Drift;
+use redquorum::protocol::nodes::group::{ACK_TIMEOUT, CONFIRM_INTERVAL, Confirmation, Reading, Schedule};
+use redquorum::protocol::nodes::restart::{PROBE_INTERVAL, RestartDelay};
 use redquorum::protocol::primitives::once::Followers;
-use redquorum::protocol::quorum::NodeId;
-use redquorum::protocol::restart::{PROBE_INTERVAL, RestartDelay};
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Drift;
 
 use crate::groups::monitor::Monitor;
 use crate::simulation::checks::counters::Seen;

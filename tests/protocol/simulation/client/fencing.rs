@@ -9,13 +9,13 @@
 use std::time::Duration;
 
 use redquorum::node::store::Store;
-use redquorum::protocol::fencing::{
+use redquorum::protocol::lock::fencing::{
     self, Carry, Counter, END, Fence, FencingToken, MAX_CLOCK_LEAD, Retention,
 };
-use redquorum::protocol::lease::Options;
-use redquorum::protocol::message::{HolderValue, Key, Operation, Owner, Reply};
-use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
-use redquorum::protocol::time::Instant;
+use redquorum::protocol::lock::lease::Options;
+use redquorum::protocol::lock::message::{HolderValue, Key, Operation, Owner, Reply};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
+use redquorum::protocol::lock::time::Instant;
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{Finding, Invariant, require};

@@ -1,11 +1,11 @@
 //! What a guard does after a round that did not succeed: it repeats an extension or a release, or clears tombstones.
 
-use redquorum::protocol::lease::Released;
-use redquorum::protocol::message::{Auxiliary, Reply};
-use redquorum::protocol::quorum::NodeId;
-use redquorum::protocol::release::{FollowUp, is_repetition_confirmed};
+use redquorum::protocol::lock::lease::Released;
+use redquorum::protocol::lock::message::{Auxiliary, Reply};
+use redquorum::protocol::lock::quorum::NodeId;
+use redquorum::protocol::lock::release::{FollowUp, is_repetition_confirmed};
+use redquorum::protocol::lock::validity::Ttl;
 use redquorum::protocol::request::{Retries, Retry};
-use redquorum::protocol::validity::Ttl;
 
 use super::broadcast::Topic;
 use super::leases::Driver;

@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::admission::Admission;
-use redquorum::protocol::delay::Delay;
-use redquorum::protocol::lease::{Lease, Options, QueueNodes};
-use redquorum::protocol::message::{
+use redquorum::protocol::load::admission::Admission;
+use redquorum::protocol::load::delay::Delay;
+use redquorum::protocol::lock::lease::{Lease, Options, QueueNodes};
+use redquorum::protocol::lock::message::{
     ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Position,
 };
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::timeout::RoundTrip;
+use redquorum::protocol::nodes::rank::{self, NodeName, Ranks};
+use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::primitives::owner::OwnerKind;
-use redquorum::protocol::quorum::{NodeId, NodeSet};
 use redquorum::protocol::request::{Host, NodeStates, Observation};
-use redquorum::protocol::restart::Eligibility;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::timeout::RoundTrip;
-use redquorum::protocol::wait_queue::cohort::Cohorts;
-use redquorum::protocol::wait_queue::contended_keys::MAX_DIRECT_ATTEMPTS;
-use redquorum::protocol::wait_queue::rank::{self, NodeName, Ranks};
-use redquorum::protocol::wait_queue::signal::Signals;
-use redquorum::protocol::wait_queue::waiter::{ToSend, Waiter};
+use redquorum::protocol::waiting::cohort::Cohorts;
+use redquorum::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
+use redquorum::protocol::waiting::signal::Signals;
+use redquorum::protocol::waiting::waiter::{ToSend, Waiter};
 
 use super::leases::Driver;
 use crate::simulation::checks::counters::Seen;

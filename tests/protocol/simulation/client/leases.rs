@@ -3,17 +3,17 @@
 //! It decides only what the runtime would: it takes outputs, hands them to a node, and feeds back the results. Its
 //! cleanups are in `cleanups.rs`.
 
-use redquorum::protocol::admission::Admission;
-use redquorum::protocol::answer::Answer;
-use redquorum::protocol::holder_view::HolderView;
-use redquorum::protocol::in_doubt::{Cleanup, CleanupQueue};
-use redquorum::protocol::lease::{End, Event as LeaseEvent, Lease, ToSend};
-use redquorum::protocol::message::{ClientId, Key, NotSent, Operation, Reply};
-use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
-use redquorum::protocol::restart::ClientClock;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::cohort::Cohorts;
-use redquorum::protocol::wait_queue::contended_keys::ContendedKeys;
+use redquorum::protocol::load::admission::Admission;
+use redquorum::protocol::lock::answer::Answer;
+use redquorum::protocol::lock::holder_view::HolderView;
+use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupQueue};
+use redquorum::protocol::lock::lease::{End, Event as LeaseEvent, Lease, ToSend};
+use redquorum::protocol::lock::message::{ClientId, Key, NotSent, Operation, Reply};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::nodes::restart::ClientClock;
+use redquorum::protocol::waiting::cohort::Cohorts;
+use redquorum::protocol::waiting::contended_keys::ContendedKeys;
 
 use super::wakeups::client_id;
 use crate::simulation::checks::counters::Seen;

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::quorum::{NodeId, Quorum};
-use redquorum::protocol::restart::{
+use redquorum::protocol::lock::quorum::{NodeId, Quorum};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::nodes::restart::{
     Adoption, FirstUse, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Run, marker_date,
 };
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::{Drift, Ttl};
 
 use crate::simulation::engine::draw::Draw;
 

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::quorum::{NodeId, NodeSet};
-use redquorum::protocol::restart::{Eligibility, MarkerSeen, Reading};
-use redquorum::protocol::time::Instant;
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::nodes::restart::{Eligibility, MarkerSeen, Reading};
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use redquorum::node::store::WakeUp;
-use redquorum::protocol::message::{ClientId, Operation, Owner, Reply};
-use redquorum::protocol::quorum::NodeId;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::contended_keys::as_hint;
-use redquorum::protocol::wait_queue::signal::Signal;
+use redquorum::protocol::lock::message::{ClientId, Operation, Owner, Reply};
+use redquorum::protocol::lock::quorum::NodeId;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::waiting::contended_keys::as_hint;
+use redquorum::protocol::waiting::signal::Signal;
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{Invariant, require};

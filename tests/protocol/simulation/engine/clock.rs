@@ -1,6 +1,6 @@
 //! True time, which no client or node can read, and the clocks that they read instead.
 
-use redquorum::protocol::time::Instant;
+use redquorum::protocol::lock::time::Instant;
 
 /// Nanoseconds of true time since the history began.
 pub type TrueTime = u64;

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lease::Params;
-use redquorum::protocol::message::Key;
-use redquorum::protocol::quorum::{NodeId, NodeSet, Quorum};
-use redquorum::protocol::restart::{Memory, RestartDelay};
-use redquorum::protocol::timeout::Timeouts;
-use redquorum::protocol::validity::{Drift, Ttl};
+use redquorum::protocol::lock::lease::Params;
+use redquorum::protocol::lock::message::Key;
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
+use redquorum::protocol::lock::timeout::Timeouts;
+use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::nodes::restart::{Memory, RestartDelay};
 
 use super::clock::MILLI;
 use super::draw::Draw;

@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
-use redquorum::protocol::admission::Ticket;
-use redquorum::protocol::message::Key;
-use redquorum::protocol::quorum::NodeId;
-use redquorum::protocol::time::Instant;
+use redquorum::protocol::load::admission::Ticket;
+use redquorum::protocol::lock::message::Key;
+use redquorum::protocol::lock::quorum::NodeId;
+use redquorum::protocol::lock::time::Instant;
 
 use super::clock::{Clock, MILLI, TrueTime, draw_clock};
 use super::draw::Draw;

@@ -5,14 +5,16 @@
 use std::time::Duration;
 
 use redquorum::node::store::Store;
-use redquorum::protocol::answer::Answer;
-use redquorum::protocol::in_doubt::Cleanup;
-use redquorum::protocol::lease::End;
-use redquorum::protocol::message::{CallId, ConnectionId, NotSent, Operation, Owner, ReaderAction, Reply};
-use redquorum::protocol::quorum::{NodeId, NodeSet};
-use redquorum::protocol::restart::{Eligibility, Reading, Run};
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::{Drift, Ttl};
+use redquorum::protocol::lock::answer::Answer;
+use redquorum::protocol::lock::in_doubt::Cleanup;
+use redquorum::protocol::lock::lease::End;
+use redquorum::protocol::lock::message::{
+    CallId, ConnectionId, NotSent, Operation, Owner, ReaderAction, Reply,
+};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::nodes::restart::{Eligibility, Reading, Run};
 
 use super::bugs::Bug;
 use super::inject_queue::keep_queue_falsely;

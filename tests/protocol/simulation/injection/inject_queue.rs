@@ -2,14 +2,14 @@
 //! returns its input.
 
 use redquorum::node::store::Store;
-use redquorum::protocol::answer::Answer;
-use redquorum::protocol::lease::End;
-use redquorum::protocol::message::{ConnectionId, HolderValue, Operation, Owner, Reply, Unknown};
-use redquorum::protocol::quorum::NodeId;
-use redquorum::protocol::restart::Eligibility;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::rank::Ranks;
-use redquorum::protocol::wait_queue::signal::Signal;
+use redquorum::protocol::lock::answer::Answer;
+use redquorum::protocol::lock::lease::End;
+use redquorum::protocol::lock::message::{ConnectionId, HolderValue, Operation, Owner, Reply, Unknown};
+use redquorum::protocol::lock::quorum::NodeId;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::nodes::rank::Ranks;
+use redquorum::protocol::nodes::restart::Eligibility;
+use redquorum::protocol::waiting::signal::Signal;
 
 use super::bugs::Bug;
 use crate::simulation::engine::world::World;

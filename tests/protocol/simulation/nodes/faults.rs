@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::in_doubt::CleanupQueue;
+use redquorum::protocol::lock::in_doubt::CleanupQueue;
 
 use super::server::{Mood, Presence};
 use crate::simulation::checks::counters::Seen;

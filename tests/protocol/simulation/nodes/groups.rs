@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::group::{CONFIRMATION_VALIDITY, Reading, Request};
+use redquorum::protocol::lock::quorum::NodeId;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::nodes::group::{CONFIRMATION_VALIDITY, Reading, Request};
+use redquorum::protocol::nodes::restart::{Id, UPTIME_ROUNDING};
 use redquorum::protocol::primitives::once::Acks;
-use redquorum::protocol::quorum::NodeId;
-use redquorum::protocol::restart::{Id, UPTIME_ROUNDING};
-use redquorum::protocol::time::Instant;
 
 use super::server::Server;
 use crate::groups::monitor::Setup;

@@ -3,14 +3,14 @@
 
 use std::collections::VecDeque;
 
-use redquorum::protocol::in_doubt::{Cleanup, CleanupId};
-use redquorum::protocol::message::{CallId, ConnectionId, NotSent, Operation, Reply, Unknown};
+use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId};
+use redquorum::protocol::lock::message::{CallId, ConnectionId, NotSent, Operation, Reply, Unknown};
+use redquorum::protocol::lock::quorum::NodeId;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::nodes::rank::NodeName;
+use redquorum::protocol::nodes::restart::{Eligibility, Memory};
+use redquorum::protocol::nodes::set_batching::SetBatching;
 use redquorum::protocol::primitives::once::Acks;
-use redquorum::protocol::quorum::NodeId;
-use redquorum::protocol::restart::{Eligibility, Memory};
-use redquorum::protocol::set_batching::SetBatching;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::rank::NodeName;
 
 use super::server::Presence;
 use crate::simulation::checks::counters::Seen;

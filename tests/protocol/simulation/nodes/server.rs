@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redquorum::node::store::Store;
-use redquorum::protocol::fencing::{Fence, FencingToken};
-use redquorum::protocol::message::{Holder, HolderValue, Key, Operation, Owner, Reply, Unknown};
-use redquorum::protocol::restart::{Id, Marker, MarkerSeen, Reading, Run};
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::wait_queue::rank::NodeName;
+use redquorum::protocol::lock::fencing::{Fence, FencingToken};
+use redquorum::protocol::lock::message::{Holder, HolderValue, Key, Operation, Owner, Reply, Unknown};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::nodes::rank::NodeName;
+use redquorum::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Run};
 
 use super::groups::Membership;
 use super::network::{Connection, NO_OWNER, Purpose};

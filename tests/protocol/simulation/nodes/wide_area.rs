@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redquorum::node::store::Store;
-use redquorum::protocol::answer::Answer;
-use redquorum::protocol::lease::{Asking, Event, Failure, Lease, NotExtended, Options, Params};
-use redquorum::protocol::message::{ConnectionId, Key, NotSent, Operation, Owner};
-use redquorum::protocol::quorum::Quorum;
-use redquorum::protocol::renewal::{Due, Renewal};
-use redquorum::protocol::restart::Eligibility;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::timeout::{RoundTrip, Timeouts};
-use redquorum::protocol::validity::{Drift, Ttl};
+use redquorum::protocol::lock::answer::Answer;
+use redquorum::protocol::lock::lease::{Asking, Event, Failure, Lease, NotExtended, Options, Params};
+use redquorum::protocol::lock::message::{ConnectionId, Key, NotSent, Operation, Owner};
+use redquorum::protocol::lock::quorum::Quorum;
+use redquorum::protocol::lock::renewal::{Due, Renewal};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::timeout::{RoundTrip, Timeouts};
+use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::nodes::restart::Eligibility;
 
 use crate::simulation::engine::draw::Draw;
 

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::backoff::Backoff;
-use redquorum::protocol::lease::Failure;
-use redquorum::protocol::message::{Operation, Reply};
-use redquorum::protocol::primitives::job_retries::JobRetries;
+use redquorum::protocol::lock::lease::Failure;
+use redquorum::protocol::lock::message::{Operation, Reply};
+use redquorum::protocol::lock::quorum::NodeSet;
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::Ttl;
 use redquorum::protocol::primitives::once::{Batch, Context, End, Job, Params, Step};
-use redquorum::protocol::quorum::NodeSet;
 use redquorum::protocol::request::Target;
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Ttl;
-use redquorum::protocol::wait_strategy::{Failed, Wait};
+use redquorum::protocol::waiting::backoff::Backoff;
+use redquorum::protocol::waiting::job_retries::JobRetries;
+use redquorum::protocol::waiting::strategy::{Failed, Wait};
 
 use super::task::State;
 use crate::features::Feature;

@@ -4,8 +4,8 @@
 //! Faults begin at least a TTL apart, and each only once the nodes of the last one vote again. So the same majority works
 //! for the last half of every validity.
 
-use redquorum::protocol::lease::Event as LeaseEvent;
-use redquorum::protocol::renewal::{Due, Renewal};
+use redquorum::protocol::lock::lease::Event as LeaseEvent;
+use redquorum::protocol::lock::renewal::{Due, Renewal};
 
 use super::task::State;
 use crate::simulation::checks::counters::Seen;

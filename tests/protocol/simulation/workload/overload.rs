@@ -3,7 +3,7 @@
 //! During the overload the attempts stay bounded, and no request waits while its client could attempt. Afterwards every
 //! task must get its lock, as in any history.
 
-use redquorum::protocol::admission::{Admission, PERIOD, Ticket};
+use redquorum::protocol::load::admission::{Admission, PERIOD, Ticket};
 use redquorum::protocol::request::Request;
 
 use super::task::{State, Task};

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use redquorum::node::store::Store;
-use redquorum::protocol::message::{
+use redquorum::protocol::lock::message::{
     GATE_SUFFIX, Holder, HolderValue, Key, Operation, Owner, ReaderAction, auxiliary_key,
 };
+use redquorum::protocol::lock::time::Instant;
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
 use redquorum::protocol::request::Target;
-use redquorum::protocol::time::Instant;
 
 use crate::simulation::injection::bugs::Bug;
 

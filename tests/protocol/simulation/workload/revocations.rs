@@ -1,6 +1,6 @@
 //! An operator revokes locks, as `Redlock::revoke` does.
 
-use redquorum::protocol::message::{Auxiliary, Data, Operation, Reply};
+use redquorum::protocol::lock::message::{Auxiliary, Data, Operation, Reply};
 use redquorum::protocol::primitives::revocation;
 
 use crate::features::Feature;

@@ -1,8 +1,8 @@
 //! The work of users: acquire, hold, extend, release, and give up at any moment. After the last fault, each must get
 //! its lock.
 
-use redquorum::protocol::lease::{Event as LeaseEvent, NotExtended, Released};
-use redquorum::protocol::renewal::{Due, Renewal};
+use redquorum::protocol::lock::lease::{Event as LeaseEvent, NotExtended, Released};
+use redquorum::protocol::lock::renewal::{Due, Renewal};
 use redquorum::protocol::request::{Retries, Target};
 
 use super::jobs::JobRun;

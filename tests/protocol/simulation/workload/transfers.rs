@@ -1,12 +1,12 @@
 //! A holder turns its lock into parts, and a task of any client resumes it, as `into_parts` and `resume` do.
 
-use redquorum::protocol::fencing::FencingToken;
-use redquorum::protocol::lease::{Event as LeaseEvent, Failure, Lease, Options, Resumed};
-use redquorum::protocol::message::{Auxiliary, Operation, Reply};
+use redquorum::protocol::lock::fencing::FencingToken;
+use redquorum::protocol::lock::lease::{Event as LeaseEvent, Failure, Lease, Options, Resumed};
+use redquorum::protocol::lock::message::{Auxiliary, Operation, Reply};
+use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::validity::Ttl;
 use redquorum::protocol::primitives::nodes_where;
-use redquorum::protocol::quorum::{NodeId, NodeSet};
-use redquorum::protocol::time::Instant;
-use redquorum::protocol::validity::Ttl;
 
 use super::task::State;
 use crate::features::Feature;

@@ -3,7 +3,7 @@
 //!
 //! Their messages wait in their mailboxes. Their client's other waiters must still make progress.
 
-use redquorum::protocol::message::Reply;
+use redquorum::protocol::lock::message::Reply;
 
 use super::task::State;
 use crate::simulation::checks::counters::Seen;

@@ -6,8 +6,8 @@ use super::*;
 use crate::node::redis::probe::reading::MarkerValue;
 use crate::node::redis::tests::{Received, bulk, connected, count, round_trip, settings};
 use crate::protocol::fixtures::{ms, ttl};
-use crate::protocol::quorum::{NodeId, Quorum};
-use crate::protocol::restart::RestartDelay;
+use crate::protocol::lock::quorum::{NodeId, Quorum};
+use crate::protocol::nodes::restart::RestartDelay;
 use crate::registry::NodeTable;
 
 /// What a prober borrows: the state of the first of three nodes, with a restart delay.

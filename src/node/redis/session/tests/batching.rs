@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 
 use super::*;
-use crate::protocol::fencing::Retention;
 use crate::protocol::fixtures::{ms, owner, ttl};
+use crate::protocol::lock::fencing::Retention;
 
 const KEYS: [&str; 3] = ["key-a", "key-b", "key-c"];
 

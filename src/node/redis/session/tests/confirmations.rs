@@ -4,8 +4,8 @@ use super::*;
 use crate::node::redis::group::confirm::{Confirming, Kind};
 use crate::node::redis::tests::Received;
 use crate::protocol::fixtures::ms;
-use crate::protocol::group::{ACK_TIMEOUT, CONFIRMATION_VALIDITY, Confirmation};
-use crate::protocol::restart::Eligibility;
+use crate::protocol::nodes::group::{ACK_TIMEOUT, CONFIRMATION_VALIDITY, Confirmation};
+use crate::protocol::nodes::restart::Eligibility;
 use crate::registry::warnings::Warnings;
 
 /// Runs a busy session with `confirm=1` on a primary with this many replicas, which stop acknowledging after a second.

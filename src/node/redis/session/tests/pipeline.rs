@@ -7,7 +7,7 @@ use crate::node::redis::command::NativeDelete;
 use crate::node::redis::query::command;
 use crate::node::redis::tests::Received;
 use crate::protocol::fixtures::{owner, ttl};
-use crate::protocol::restart::Eligibility;
+use crate::protocol::nodes::restart::Eligibility;
 
 /// A pipeline whose replies the test supplies.
 struct Run<'a> {

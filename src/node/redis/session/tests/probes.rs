@@ -4,7 +4,7 @@ use std::sync::Mutex;
 
 use super::*;
 use crate::protocol::fixtures::{ms, ttl};
-use crate::protocol::restart::{CLOCK_SETTLES, RestartDelay};
+use crate::protocol::nodes::restart::{CLOCK_SETTLES, RestartDelay};
 
 /// A client with three nodes and a restart delay.
 fn delayed() -> Fixture {

@@ -1,9 +1,9 @@
 //! Waiting until a primary's replicas have a record.
 
 use super::*;
-use crate::protocol::group::ACK_TIMEOUT;
-use crate::protocol::message::{Auxiliary, Data};
-use crate::protocol::restart::Eligibility;
+use crate::protocol::lock::message::{Auxiliary, Data};
+use crate::protocol::nodes::group::ACK_TIMEOUT;
+use crate::protocol::nodes::restart::Eligibility;
 
 /// The reply for a record of `value`, from a primary that stores "stored" and has `replicas`, of which two acknowledge.
 async fn awaited(value: &str, replicas: usize, is_confirmed: bool) -> Reply {

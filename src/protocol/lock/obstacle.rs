@@ -1,0 +1,132 @@
+//! The likely cause of a failed round, for error messages and logs. No decision depends on it.
+
+use crate::protocol::lock::message::{NotSent, Reply, Uncounted, Unknown};
+use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::round::Round;
+
+/// Why one node did not vote.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Obstacle {
+    pub node: NodeId,
+    pub kind: Kind,
+}
+
+/// The kinds of obstacle, ordered from the most specific explanation to the least.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Kind {
+    KeyMissing,
+    Full,
+    /// The server cannot write its snapshot or its append-only file.
+    DiskFailure,
+    SlotMigrating,
+    ClusterDown,
+    /// `min-replicas-to-write` is not met.
+    WritesNeedReplicas,
+    Unconfirmed,
+    /// The node is in its restart delay, or is a group whose new primary may not vote yet.
+    TooYoung,
+    Demoted,
+    Unreachable,
+}
+
+impl Obstacle {
+    /// The obstacle that best explains a round's failure. A node that has not replied counts as unreachable.
+    pub fn of(round: &Round) -> Option<Self> {
+        let obstacle = |(node, reply): (NodeId, Option<&Reply>)| {
+            Some(Self { node, kind: reply.map_or(Some(Kind::Unreachable), Kind::of_reply)? })
+        };
+        let replies = round.quorum().all().zip(round.votes().map(|vote| vote.reply));
+        let is_denied = !round.quorum().is_reached_without(round.denied());
+        let explains_failure = |obstacle: &Self| match obstacle.kind {
+            Kind::KeyMissing => is_denied,
+            // The denials ended the round, often before a healthy node could reply.
+            Kind::Unreachable => !is_denied,
+            _ => true,
+        };
+        replies.filter_map(obstacle).filter(explains_failure).min_by_key(|it| it.kind)
+    }
+}
+
+impl Kind {
+    fn of_reply(reply: &Reply) -> Option<Self> {
+        match reply {
+            Reply::Absent | Reply::NotOurs => Some(Self::KeyMissing),
+            Reply::Uncounted(Uncounted::Unconfirmed) => Some(Self::Unconfirmed),
+            Reply::Uncounted(Uncounted::TooYoung { .. }) => Some(Self::TooYoung),
+            Reply::Uncounted(Uncounted::Replica) => Some(Self::Demoted),
+            Reply::Refused(message) | Reply::Unknown(Unknown::Error(message)) => Self::of_message(message),
+            Reply::NotSent(NotSent::Down(message)) | Reply::Unknown(Unknown::ConnectionLost(message)) => {
+                Self::of_message(message).or(Some(Self::Unreachable))
+            }
+            Reply::NotSent(NotSent::Suspect) | Reply::Unknown(Unknown::Timeout(_)) => Some(Self::Unreachable),
+            _ => None,
+        }
+    }
+
+    /// Finds a server's error code anywhere in a message. The message of a failed handshake or confirmation may quote
+    /// the server's error.
+    pub fn of_message(message: &str) -> Option<Self> {
+        message.split(' ').find_map(|word| match word {
+            "OOM" => Some(Self::Full),
+            "MISCONF" => Some(Self::DiskFailure),
+            "ASK" | "TRYAGAIN" => Some(Self::SlotMigrating),
+            "CLUSTERDOWN" => Some(Self::ClusterDown),
+            "NOREPLICAS" => Some(Self::WritesNeedReplicas),
+            "READONLY" => Some(Self::Demoted),
+            _ => None,
+        })
+    }
+}
+
+/// Whether a server that replies with this error code refuses to write any key, and so can grant no lock.
+pub fn stops_all_writes(code: &str) -> bool {
+    matches!(code, "OOM" | "MISCONF" | "NOREPLICAS" | "READONLY" | "BUSY" | "LOADING")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::fixtures::at;
+    use crate::protocol::lock::message::Holder;
+    use crate::protocol::lock::quorum::Quorum;
+
+    #[test]
+    fn the_most_specific_failure_is_reported_as_the_cause() {
+        let down = |why: &str| Reply::NotSent(NotSent::Down(why.into()));
+        let full = Reply::Refused("OOM command not allowed".into());
+        let taken = || Reply::Held(Holder::UNNAMED);
+        for (replies, expected) in [
+            (vec![taken(), taken()], None),
+            (vec![down("refused"), taken(), taken()], None),
+            (vec![down("refused"), taken(), Reply::Granted], Some((0, Kind::Unreachable))),
+            (vec![Reply::Granted, Reply::Granted, Reply::Granted], None),
+            (vec![Reply::Granted], Some((1, Kind::Unreachable))),
+            (vec![down("refused"), Reply::Absent, full], Some((2, Kind::Full))),
+            (vec![down("refused"), Reply::Absent, Reply::Absent], Some((1, Kind::KeyMissing))),
+            (vec![down("primary a:1: ASK 7 b:1")], Some((0, Kind::SlotMigrating))),
+        ] {
+            let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
+            for (node, reply) in replies.iter().enumerate() {
+                round.record(NodeId::new(node), reply.clone(), at(1));
+            }
+            assert_eq!(Obstacle::of(&round).map(|it| (it.node.index(), it.kind)), expected, "{replies:?}");
+        }
+    }
+
+    #[test]
+    fn each_refusal_has_its_kind() {
+        let refused = |message: &str| Reply::Refused(message.into());
+        for (reply, kind) in [
+            (refused("CLUSTERDOWN Hash slot not served"), Kind::ClusterDown),
+            (refused("NOREPLICAS Not enough good replicas"), Kind::WritesNeedReplicas),
+            (refused("MISCONF Errors writing to the AOF file"), Kind::DiskFailure),
+            (refused("READONLY"), Kind::Demoted),
+            (Reply::Uncounted(Uncounted::Replica), Kind::Demoted),
+            (Reply::Uncounted(Uncounted::Unconfirmed), Kind::Unconfirmed),
+            (Reply::Uncounted(Uncounted::TooYoung { until: at(1) }), Kind::TooYoung),
+            (Reply::NotSent(NotSent::Suspect), Kind::Unreachable),
+        ] {
+            assert_eq!(Kind::of_reply(&reply), Some(kind), "{reply:?}");
+        }
+    }
+}

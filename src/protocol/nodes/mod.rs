@@ -1,0 +1,8 @@
+//! Which nodes may vote, how they rank for a key, and how a client uses its connections to them.
+
+pub mod group;
+pub mod lists_in_use;
+pub mod rank;
+pub mod reconnect;
+pub mod restart;
+pub mod set_batching;

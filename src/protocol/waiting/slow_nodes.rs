@@ -1,0 +1,145 @@
+//! The nodes that a client finds too slow to keep a queue, and the keys on which other clients disagree.
+//!
+//! Every hand-over passes through the key's queue node, so one slow node would slow down all of its queues. Such a node
+//! therefore ranks last. But slowness is each client's own view, and if clients wait in two queues, those of one queue can
+//! starve the others. So a client that avoids nodes puts a tag for them into its owners. For a key on which it sees an
+//! owner with another tag or none, it falls back to the plain ranking, on which all clients and releases agree.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use crate::protocol::lock::message::{Holder, HolderValue, Key, Owner, Reply};
+use crate::protocol::lock::quorum::{NodeId, NodeSet};
+use crate::protocol::lock::time::Instant;
+use crate::protocol::nodes::rank::NodeName;
+use crate::protocol::primitives::slots::Semaphore;
+
+/// How long a key keeps the plain ranking after another client's tag was seen on it. Waiters poll once a second.
+const DISPUTE: Duration = Duration::from_secs(2);
+
+/// The most disputed keys. While there are this many, every key keeps the plain ranking.
+const MAX_DISPUTED_KEYS: usize = 4_096;
+
+/// Where an owner has its tag. The primitives use the leading bytes and the last one.
+const TAG: std::ops::Range<usize> = 13..15;
+
+/// One client's slow nodes.
+#[derive(Debug, Default)]
+pub struct SlowNodes {
+    nodes: NodeSet,
+    /// A hash of their names.
+    tag: [u8; 2],
+    /// The disputed keys, each with the end of its dispute.
+    disputed: HashMap<Key, Instant>,
+    /// When ended disputes are next removed.
+    sweep: Instant,
+}
+
+impl SlowNodes {
+    pub fn nodes(&self) -> NodeSet {
+        self.nodes
+    }
+
+    /// Takes the nodes that are now [distant](crate::protocol::load::delay::Delay::is_distant).
+    pub fn set(&mut self, nodes: NodeSet, name: impl Fn(NodeId) -> Option<NodeName>) {
+        let hash = nodes.filter_map(name).fold(0, |hash, name| hash ^ name.to_bits());
+        self.nodes = nodes;
+        self.tag = (hash as u16).to_be_bytes();
+    }
+
+    /// Puts the tag into the random bytes of a new owner, if any node is slow.
+    pub fn tag(&self, random: &mut [u8; 16]) {
+        if !self.nodes.is_empty() {
+            random[TAG].copy_from_slice(&self.tag);
+        }
+    }
+
+    /// Looks for other clients' owners in a node's reply about `key`.
+    pub fn handle_reply(&mut self, key: &Key, reply: &Reply, now: Instant) {
+        let owners = match reply {
+            Reply::Held(holder) => [owner(holder), None],
+            Reply::Queued(position) => [position.holder.as_ref().and_then(owner), position.ahead],
+            _ => return,
+        };
+        if self.nodes.is_empty() || owners.iter().flatten().all(|owner| owner.to_bytes()[TAG] == self.tag) {
+            return;
+        }
+        self.remove_ended(now);
+        let key = queue_of(key);
+        if self.disputed.len() < MAX_DISPUTED_KEYS || self.disputed.contains_key(&key) {
+            self.disputed.insert(key, now.after(DISPUTE));
+        }
+    }
+
+    /// The nodes that rank last for this key's queue.
+    pub fn avoided(&mut self, key: &Key, now: Instant) -> NodeSet {
+        self.remove_ended(now);
+        let is_disputed = self.disputed.get(&queue_of(key)).is_some_and(|until| now < *until);
+        if is_disputed || self.disputed.len() >= MAX_DISPUTED_KEYS { NodeSet::EMPTY } else { self.nodes }
+    }
+
+    fn remove_ended(&mut self, now: Instant) {
+        if now >= self.sweep {
+            self.sweep = now.after(DISPUTE);
+            self.disputed.retain(|_, until| now < *until);
+        }
+    }
+}
+
+fn owner(holder: &Holder) -> Option<Owner> {
+    if let HolderValue::Owner(owner) = holder.value { Some(owner) } else { None }
+}
+
+/// All slots of a semaphore share one queue.
+fn queue_of(key: &Key) -> Key {
+    Semaphore::of_slot(key).map_or_else(|| key.clone(), |(queue, _)| queue)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::fixtures::at;
+
+    fn avoiding(nodes: NodeSet) -> SlowNodes {
+        let mut slow = SlowNodes::default();
+        slow.set(nodes, |node| Some(NodeName::of(&[node.index() as u8])));
+        slow
+    }
+
+    fn held_by_a_client_that_avoids(nodes: NodeSet) -> Reply {
+        let mut bytes = [7; 16];
+        avoiding(nodes).tag(&mut bytes);
+        Reply::Held(Holder { value: HolderValue::Owner(Owner::from_bytes(bytes)), remaining: None })
+    }
+
+    #[test]
+    fn a_key_keeps_the_plain_ranking_while_a_client_with_another_view_uses_it() {
+        let (key, other_key) = (Key::new(*b"k"), Key::new(*b"other"));
+        let own = NodeSet::first(1);
+        for (theirs, avoided) in
+            [(own, own), (NodeSet::EMPTY, NodeSet::EMPTY), (NodeSet::first(2), NodeSet::EMPTY)]
+        {
+            let mut slow = avoiding(own);
+            slow.handle_reply(&key, &held_by_a_client_that_avoids(theirs), at(0));
+            assert_eq!(slow.avoided(&key, at(1_999)), avoided);
+            assert_eq!(slow.avoided(&other_key, at(1_999)), own);
+            assert_eq!(slow.avoided(&key, at(2_000)), own);
+        }
+    }
+
+    /// Rule 10.
+    #[test]
+    fn the_number_of_disputed_keys_is_bounded() {
+        let mut slow = avoiding(NodeSet::first(1));
+        for number in 0..2 * MAX_DISPUTED_KEYS {
+            slow.handle_reply(
+                &Key::new(number.to_le_bytes()),
+                &held_by_a_client_that_avoids(NodeSet::EMPTY),
+                at(0),
+            );
+        }
+        assert_eq!(slow.disputed.len(), MAX_DISPUTED_KEYS);
+        assert_eq!(slow.avoided(&Key::new(*b"k"), at(1)), NodeSet::EMPTY);
+        assert_eq!(slow.avoided(&Key::new(*b"k"), at(2_000)), NodeSet::first(1));
+    }
+}
