@@ -747,9 +747,9 @@ fn a_lock_is_lost_once_no_quorum_can_have_its_key() {
     let mut lease = lease(3);
     let sends = drain(&mut lease, at(0));
     answer(&mut lease, &sends[0], Reply::Absent, at(1));
-    assert!(!lease.is_denied_by_each_list(), "two may still have it");
+    assert!(!lease.is_lost_without(lease.round.denied()), "two may still have it");
     answer(&mut lease, &sends[1], Reply::Absent, at(1));
-    assert!(lease.is_denied_by_each_list());
+    assert!(lease.is_lost_without(lease.round.denied()));
 }
 
 /// A failure is classified by the first rule that applies:
