@@ -241,15 +241,13 @@ fn the_sample_config_files_set_only_nodes_and_prefix() {
     let help = out(&home.shell("redquorum help nodes"));
     let in_help =
         help.split("\n\n").find_map(|part| part.strip_prefix("An example file:\n")).expect("a sample");
+    let nodes_line = Regex::new("nodes = .*").expect("a pattern");
     for sample in [block(PAGE, "toml\n", "nodes ="), in_help] {
         let keys: Vec<_> = sample.lines().filter_map(|line| line.split_whitespace().next()).collect();
         assert_eq!(keys, ["nodes", "prefix"]);
 
         let nodes = format!("nodes = [\"{}\"]", home.cluster.urls().join("\", \""));
-        home.write(
-            "mine.toml",
-            &Regex::new("nodes = .*").expect("a pattern").replace(sample, nodes.as_str()),
-        );
+        home.write("mine.toml", &nodes_line.replace(sample, nodes.as_str()));
         let output = home.shell("redquorum --config mine.toml --no-restart-delay run --ttl 30s job -- true");
         assert_eq!(code(&output), 0, "{}", out(&output));
     }
