@@ -8,9 +8,7 @@ use divan::{AllocProfiler, Bencher};
 use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::lease::{Asking, Event, Lease, Options, Params, Released};
 use redquorum::protocol::lock::message::{ConnectionId, Key, Owner, Reply};
-use redquorum::protocol::lock::quorum::Quorum;
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::lock::{Drift, Instant, Quorum, Ttl};
 use redquorum::protocol::nodes::restart::Eligibility;
 
 #[global_allocator]

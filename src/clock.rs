@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use self::timer::Timer;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 /// The longest sleep before the clock is reread, since timers stop during suspend.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);

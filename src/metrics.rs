@@ -26,10 +26,10 @@ mod on {
     use super::Kind;
     pub(crate) use super::handles::has_local_recorder;
     use super::handles::{Series, tick};
+    use crate::protocol::lock::Instant;
     use crate::protocol::lock::in_doubt::CleanupCounts;
     use crate::protocol::lock::lease::{End, Event, Lease, NotExtended, Released};
     use crate::protocol::lock::message::Reply;
-    use crate::protocol::lock::time::Instant;
 
     /// Registers units and descriptions with the current recorder.
     pub(crate) fn describe() {
@@ -305,10 +305,10 @@ mod off {
     use std::time::Duration;
 
     use super::Kind;
+    use crate::protocol::lock::Instant;
     use crate::protocol::lock::in_doubt::CleanupCounts;
     use crate::protocol::lock::lease::{Event, Lease};
     use crate::protocol::lock::message::Reply;
-    use crate::protocol::lock::time::Instant;
 
     #[derive(Debug)]
     pub(crate) struct Acquire(());

@@ -7,7 +7,7 @@ use crate::client::address::{IntoNode, NodeAddress, entries_of};
 use crate::client::error::BuildError;
 use crate::clock::Clock;
 use crate::config::{Config, Delay};
-use crate::protocol::lock::validity::Drift;
+use crate::protocol::lock::Drift;
 use crate::protocol::waiting::strategy::Wait;
 
 /// Builds a [`Redlock`]. Only the nodes must be given; every other setting has a default.
@@ -529,7 +529,7 @@ mod tests {
                 "{} at most, then the one that ends first",
                 crate::protocol::lock::in_doubt::MAX_CLEANUPS_PER_NODE
             ),
-            format!("from 1 to {} are possible", crate::protocol::lock::quorum::MAX_NODES),
+            format!("from 1 to {} are possible", crate::protocol::lock::MAX_NODES),
             format!("| {} before the end of validity |", millis(crate::runtime::loss::LOSS_LEAD_TIME)),
             format!("| {} at most; one, if", crate::node::redis::MAX_BATCH),
             format!("| {} at most, others wait |", crate::runtime::renewal::work::MAX_EXTENSIONS_IN_FLIGHT),

@@ -9,8 +9,7 @@ use crate::client::topology;
 use crate::config::{DEFAULT_STARTUP_TIMEOUT, LONGEST_CONNECT};
 use crate::node::redis::REJECTED;
 use crate::node::{Node, State};
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::lists_in_use::{Compatibility, ENTRY_LIFETIME};
 use crate::runtime::shared::Shared;
 

@@ -18,7 +18,7 @@ use crate::clock::Clock;
 use crate::config::Config;
 use crate::node::Node;
 use crate::node::redis::LINGER;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 use crate::protocol::nodes::restart::PROBE_INTERVAL;
 use crate::registry::NodeTable;
 use crate::runtime::places::SharedPlaces;

@@ -13,11 +13,11 @@ use crate::client::error::{InvalidRequest, ListError, NodeTroubles};
 use crate::client::holder::HolderInfo;
 use crate::client::inspect::inspection;
 use crate::client::report::Inspection;
+use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::{
     Auxiliary, Data, Found, GATE_SUFFIX, Key, RESERVED_SUFFIXES, Reply, Scanned, auxiliary_key,
     key_of_auxiliary,
 };
-use crate::protocol::lock::quorum::NodeId;
 use crate::protocol::primitives::holder::value_in;
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::slots::Semaphore;

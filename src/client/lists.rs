@@ -8,7 +8,7 @@ use crate::config::InvalidRequest;
 use crate::node::Address;
 use crate::node::topology::Topology;
 use crate::protocol::lock::message::has_tag;
-use crate::protocol::lock::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
+use crate::protocol::lock::{MAX_NODES, NodeId, NodeSet, Quorum};
 use crate::protocol::nodes::rank::NodeName;
 
 /// The distinct nodes of all lists, and the quorum over them.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::config::{Config, InvalidRequest, KeepAlive};
+use crate::protocol::lock::Quorum;
 use crate::protocol::lock::lease::Params;
-use crate::protocol::lock::quorum::Quorum;
 use crate::protocol::waiting::strategy::Wait;
 
 /// The options of one request. `None` means the client's setting.

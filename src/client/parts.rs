@@ -10,8 +10,7 @@ use crate::config::{Config, InvalidRequest};
 use crate::protocol::lock::fencing::{END, FencingToken};
 use crate::protocol::lock::lease::{Lease, Resumed};
 use crate::protocol::lock::message::{Key, Owner};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, Ttl};
 use crate::runtime::shared::Shared;
 
 /// A held lock as plain data, for transfer to another process. [`LockGuard::into_parts`](crate::LockGuard::into_parts)

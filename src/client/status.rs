@@ -6,8 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::client::format::rounded;
 use crate::node::{Node, State};
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{self, Eligibility};
 use crate::registry::{ConnectFault, GroupInfo, ScriptUse, ServerInfo};
 use crate::runtime::shared::Shared;

@@ -2,7 +2,7 @@
 
 use crate::client::error::BuildError;
 use crate::node::State;
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
+use crate::protocol::lock::{NodeId, NodeSet};
 use crate::protocol::nodes::restart::Role;
 use crate::runtime::shared::Shared;
 

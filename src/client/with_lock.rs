@@ -8,7 +8,7 @@ use crate::client::error::{ReleaseError, WithLockError};
 use crate::client::guard::LockGuard;
 use crate::client::guards::{Guard, first_loss};
 use crate::client::{LockRequest, Redlock};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 use crate::runtime::loss::Lost;
 
 /// # Keeping the work's result apart

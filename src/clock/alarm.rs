@@ -6,7 +6,7 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 
 use super::{RECHECK_INTERVAL, system_now};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 /// One alarm, for one waiting thread.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use std::{process, thread};
 
 use super::alarm::Alarm;
 use super::system_now;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 use crate::sync::{Mutex, MutexGuard};
 
 /// The sleeping futures, by their deadlines on the machine's clock.

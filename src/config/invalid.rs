@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::protocol::lock::validity::TtlError;
+use crate::protocol::lock::TtlError;
 
 /// An invalid setting or request. Nothing was sent to the nodes.
 ///

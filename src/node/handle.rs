@@ -21,9 +21,7 @@ use crate::protocol::lock::in_doubt::Cleanup;
 use crate::protocol::lock::message::{
     CallId, ConnectionId, NotSent, Operation, Reply, ServerMessage, Unknown,
 };
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::timeout::RoundTrip;
+use crate::protocol::lock::{Instant, NodeId, RoundTrip};
 use crate::protocol::nodes::rank::NodeName;
 #[cfg(feature = "testing")]
 use crate::protocol::nodes::restart::Eligibility;

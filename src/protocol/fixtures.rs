@@ -5,10 +5,7 @@ use std::time::Duration;
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::lease::{Asking, Event, Lease, Options, Params};
 use crate::protocol::lock::message::{ConnectionId, Key, Owner, Reply};
-use crate::protocol::lock::quorum::Quorum;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::timeout::Timeouts;
-use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::lock::{Drift, Instant, Quorum, Timeouts, Ttl};
 use crate::protocol::nodes::restart::Eligibility;
 
 pub(crate) const fn ms(millis: u64) -> Duration {

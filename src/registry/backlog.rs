@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use crate::metrics;
 use crate::protocol::load::admission::{Admission, Ticket};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 #[derive(Debug)]
 pub(crate) struct Backlog {

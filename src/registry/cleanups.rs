@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::protocol::lock::NodeId;
 use crate::protocol::lock::in_doubt::Cleanup;
 use crate::protocol::lock::message::ConnectionId;
-use crate::protocol::lock::quorum::NodeId;
 use crate::sync::{AtomicBool, AtomicUsize, mpsc};
 
 /// A node task's message to the janitor.

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::slow_nodes::SlowNodes;
+use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::{Key, Reply};
-use crate::protocol::lock::quorum::NodeId;
 use crate::protocol::waiting::contended_keys;
 
 #[derive(Debug)]

@@ -5,8 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use crate::protocol::lock::quorum::{NodeId, Quorum};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, Quorum};
 use crate::protocol::nodes::lists_in_use::{Change, Compatibility, NodeLists, Record};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::restart::PROBE_VALIDITY;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
+use crate::protocol::lock::{NodeId, NodeSet};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::waiting::slow_nodes;
 

@@ -6,8 +6,7 @@ use super::{CleanupChannel, Mailbox, Wakeups};
 use crate::clock::Clock;
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::message::{CallId, ClientId, ConnectionId, Key, Owner, Reply};
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::Eligibility;
 
 /// The task that paces queue entries is notified of the first waiter that must wait for its turn.

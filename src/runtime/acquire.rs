@@ -10,7 +10,7 @@ use super::places::SharedPlaces;
 use super::running::Running;
 use super::shared::Shared;
 use crate::metrics;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 use crate::protocol::request::{AdmissionState, Outcome, Spec};
 
 /// Acquires the leases of a request whose wait began at `started`.

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::shared::Shared;
 use crate::clock::Clock;
 use crate::protocol::load::admission::Ticket;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 use crate::protocol::request::{AdmissionState, Spec};
 use crate::registry::Backlog;
 

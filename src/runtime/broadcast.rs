@@ -8,8 +8,7 @@ use tokio::task::coop::consume_budget;
 use crate::node::Outgoing;
 use crate::protocol::load::admission::shedding::Traffic;
 use crate::protocol::lock::message::{Auxiliary, CallId, Key, Operation, Reply, Unknown};
-use crate::protocol::lock::quorum::NodeSet;
-use crate::protocol::lock::timeout::Timeouts;
+use crate::protocol::lock::{NodeSet, Timeouts};
 use crate::registry::Mailbox;
 use crate::runtime::shared::Shared;
 

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::renewal::Renewal;
 use crate::clock::Clock;
 use crate::node::{Node, State};
-use crate::protocol::lock::quorum::NodeId;
+use crate::protocol::lock::NodeId;
 use crate::protocol::nodes::restart::LossWatch;
 use crate::registry::NodeTable;
 

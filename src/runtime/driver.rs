@@ -24,9 +24,8 @@ use crate::protocol::load::admission::shedding::Traffic;
 use crate::protocol::lock::lease::{Event, Lease, NotExtended};
 use crate::protocol::lock::message::Operation;
 use crate::protocol::lock::obstacle::Obstacle;
-use crate::protocol::lock::quorum::NodeId;
 use crate::protocol::lock::round::{Round, Verdict};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::registry::{Answers, Listening, Mailbox};
 use crate::runtime::shared::{Counted, Shared};
 

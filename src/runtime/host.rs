@@ -22,9 +22,7 @@ use crate::protocol::lock::lease::{Event, Lease, Options};
 use crate::protocol::lock::message::{
     ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply,
 };
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::timeout::RoundTrip;
+use crate::protocol::lock::{Instant, NodeId, NodeSet, RoundTrip};
 use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::primitives::nodes_where;

@@ -13,8 +13,7 @@ use crate::node::{Node, Outgoing};
 use crate::protocol::load::delay::Load;
 use crate::protocol::lock::in_doubt::{CleanupCounts, CleanupId, CleanupQueue};
 use crate::protocol::lock::message::{CallId, ConnectionId, Reply};
-use crate::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 use crate::registry::{CleanupChannel, Mailbox, Notice, Wakeups};
 use crate::runtime::leftovers::Leftovers;
 
@@ -152,7 +151,7 @@ mod tests {
     use super::*;
     use crate::protocol::lock::in_doubt::{Cleanup, Doubt, MAX_CLEANUPS_PER_NODE};
     use crate::protocol::lock::message::{ClientId, Key, NotSent, Owner};
-    use crate::protocol::lock::validity::{Drift, Ttl};
+    use crate::protocol::lock::{Drift, Ttl};
     use crate::registry::warnings::Warnings;
 
     fn cleanup(now: Instant) -> Cleanup {

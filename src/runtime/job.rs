@@ -8,8 +8,7 @@ use super::broadcast::Broadcast;
 use super::query::{admitted_by, unasked};
 use super::shared::Shared;
 use crate::protocol::lock::message::Reply;
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::primitives::once::{Batch, Context, Job, Step, Until, is_recorded};
 
 /// The current time and quorum, for a job whose lock has this `validity` left.

@@ -6,7 +6,7 @@ use super::executor::Releases;
 use super::shared::Shared;
 use crate::node::redis::CLIENT_CLOSED;
 use crate::node::{Node, State};
-use crate::protocol::lock::quorum::{NodeId, Quorum};
+use crate::protocol::lock::{NodeId, Quorum};
 
 /// A view of an epoch that does not keep it alive.
 #[derive(Debug)]

@@ -11,8 +11,7 @@ use crate::clock::Clock;
 use crate::protocol::lock::holder_view::HolderView;
 pub use crate::protocol::lock::holder_view::Lost;
 use crate::protocol::lock::lease::Lease;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Validity;
+use crate::protocol::lock::{Instant, Validity};
 use crate::sync::{Mutex, MutexGuard, watch};
 
 /// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine takes milliseconds: with

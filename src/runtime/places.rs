@@ -15,7 +15,7 @@ use super::running::Running;
 use super::shared::Shared;
 use super::timer::Timer;
 use crate::metrics;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 use crate::protocol::request::Spec;
 use crate::protocol::waiting::places::{Id, Places, Removed, cede_timeout};
 use crate::protocol::waiting::strategy::Wait;

@@ -6,8 +6,8 @@
 use super::backlog::Backlogged;
 use super::shared::Shared;
 use crate::protocol::load::admission::{Demand, Pass, Use};
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{NotSent, Reply};
-use crate::protocol::lock::time::Instant;
 
 /// Runs `query` when its pass comes. It costs a node about as much as so many `attempts`.
 ///

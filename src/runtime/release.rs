@@ -3,8 +3,8 @@
 use super::broadcast::Broadcast;
 use super::driver::Driver;
 use super::shared::Shared;
+use crate::protocol::lock::NodeSet;
 use crate::protocol::lock::message::{Auxiliary, Key, Owner, Reply};
-use crate::protocol::lock::quorum::NodeSet;
 use crate::protocol::lock::release::is_repetition_confirmed;
 
 /// Sends a release to these nodes once more. Returns whether it is confirmed now.

@@ -6,7 +6,7 @@ use super::host::RequestHost;
 use super::shared::Shared;
 use super::timer::Timer;
 use crate::metrics;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 use crate::protocol::request::{AdmissionState, Request, Spec};
 
 /// A request that is abandoned when it is dropped. It holds no timer, so any caller's task can drive it.

@@ -1,7 +1,7 @@
 //! Waiting for the next timeout of a request or a lease.
 
 use crate::clock::Clock;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 pub(super) struct Timer {
     due: Instant,

@@ -572,16 +572,16 @@ impl RawNode {
 
         let (cleanups, _) = crate::registry::CleanupChannel::channel();
         let clock = Clock::system(tokio::runtime::Handle::current());
-        let Some(quorum) = crate::protocol::lock::quorum::Quorum::of(1) else {
+        let Some(quorum) = crate::protocol::lock::Quorum::of(1) else {
             return Err(crate::BuildError::NoNodes);
         };
         let settings = Settings {
             address: Address::parse(url)?,
             connect_timeout: None,
             connection: crate::config::ConnectionOptions::default(),
-            node: crate::protocol::lock::quorum::NodeId::new(0),
+            node: crate::protocol::lock::NodeId::new(0),
             clock: clock.clone(),
-            timeouts: crate::protocol::lock::timeout::Timeouts::fixed(Duration::from_secs(5)),
+            timeouts: crate::protocol::lock::Timeouts::fixed(Duration::from_secs(5)),
             backlog: crate::config::BACKLOG,
             client_name: "redquorum-raw".into(),
             prefix: Arc::default(),

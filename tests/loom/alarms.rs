@@ -9,7 +9,7 @@ use loom::thread;
 use crate::clock::alarm::Alarm;
 use crate::clock::timer::Timer;
 use crate::clock::{BEGIN, NOW};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 /// Two holders wait for their ends, one second apart. Each is woken in time, in whatever order they come.
 #[test]

@@ -5,7 +5,7 @@ pub(crate) mod timer;
 
 use std::cell::Cell;
 
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 /// When each test begins.
 pub(crate) const BEGIN: Instant = Instant::from_nanos(1_000_000_000);
@@ -35,7 +35,7 @@ pub(crate) mod alarm {
     use std::sync::PoisonError;
 
     use super::NOW;
-    use crate::protocol::lock::time::Instant;
+    use crate::protocol::lock::Instant;
     use crate::sync::{Condvar, Mutex};
 
     #[derive(Debug, Default)]

@@ -9,9 +9,7 @@ use crate::clock::Clock;
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::lease::{Asking, Lease, Options, Params};
 use crate::protocol::lock::message::{ConnectionId, Key, Owner, Reply};
-use crate::protocol::lock::quorum::{NodeId, Quorum};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::lock::{Drift, Instant, NodeId, Quorum, Ttl};
 use crate::protocol::nodes::restart::Eligibility;
 use crate::runtime::loss::{Lost, Watched};
 
@@ -27,7 +25,7 @@ fn held_since(now: Instant) -> Lease {
         ttl,
         drift: Drift::default(),
         min_validity: std::time::Duration::ZERO,
-        timeouts: crate::protocol::lock::timeout::Timeouts::fixed(std::time::Duration::from_secs(1)),
+        timeouts: crate::protocol::lock::Timeouts::fixed(std::time::Duration::from_secs(1)),
     };
     let owner = Owner::from_bytes([1; 16]);
     let mut lease = Lease::acquire(params, Key::new(*b"k"), owner, Asking::Set, Options::default(), now);

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::timeout::RoundTrip;
+use crate::protocol::lock::{Instant, NodeId, RoundTrip};
 use crate::protocol::nodes::restart::Eligibility;
 
 #[path = "../../src/registry/cleanups.rs"]

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use harness::Server;
 use redis::{Cmd, Connection, Pipeline, cmd};
+use redquorum::protocol::lock::Ttl;
 use redquorum::protocol::lock::fencing::{Carry, Fence, FencingToken, Retention};
 use redquorum::protocol::lock::message::{Key, Operation};
-use redquorum::protocol::lock::validity::Ttl;
 use redquorum::testing::script_command;
 
 use crate::history::{client, owner};

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use harness::Server;
 use redis::{Connection, Pipeline, Value};
+use redquorum::protocol::lock::Ttl;
 use redquorum::protocol::lock::message::{ClientId, Key, Operation, Owner, Reply};
-use redquorum::protocol::lock::validity::Ttl;
 use redquorum::protocol::waiting::MAX_SKIPPED_ENTRIES;
 use redquorum::testing::{script_command, script_reply};
 

@@ -12,8 +12,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use redquorum::node::store::{PollRecord, QueueRecord, Store};
 use redquorum::protocol::lock::fencing::{Carry, Counter, END, Fence, FencingToken, Retention};
 use redquorum::protocol::lock::message::{ClientId, Holder, HolderValue, Key, Operation, Owner, Reply};
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::Ttl;
+use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::protocol::waiting::MAX_QUEUED_WAITERS;
 use redquorum::testing::script_command;
 

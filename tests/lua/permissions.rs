@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use redquorum::node::store::QueueRecord;
+use redquorum::protocol::lock::Ttl;
 use redquorum::protocol::lock::fencing::{Counter, Fence};
 use redquorum::protocol::lock::message::{ClientId, Found, Key, Operation, Reply};
-use redquorum::protocol::lock::validity::Ttl;
 use redquorum::protocol::waiting::SILENT_AFTER;
 
 use crate::history::{Answer, Drawing, Staging, helper};

@@ -11,8 +11,7 @@ use redquorum::node::store::Store;
 use redquorum::protocol::lock::message::{
     Auxiliary, Data, Found, Holder, Key, MAX_READERS, Operation, Owner, ReaderAction, Reply,
 };
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::Ttl;
+use redquorum::protocol::lock::{Instant, Ttl};
 use redquorum::testing::{script_command, script_reply};
 
 use crate::runner::{BEFORE, PASS};

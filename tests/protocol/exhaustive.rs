@@ -7,9 +7,8 @@
 use std::time::Duration;
 
 use redquorum::protocol::lock::message::{Holder, Reply, Unknown};
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
 use redquorum::protocol::lock::round::{Round, Verdict};
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 
 /// The outcomes that a round must tell apart: yes, no with a holder, another no, and unknown.
 const OUTCOMES: usize = 4;

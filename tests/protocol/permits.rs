@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::message::{ClientId, ConnectionId, Key, Operation, Owner};
-use redquorum::protocol::lock::quorum::Quorum;
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::lock::{Drift, Instant, Quorum, Ttl};
 use redquorum::protocol::nodes::rank::{NodeName, rank};
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;

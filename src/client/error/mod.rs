@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::client::report::Report;
 use crate::node::Node;
 use crate::protocol::lock::message::{NotSent, Reply};
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
+use crate::protocol::lock::{NodeId, NodeSet};
 
 mod acquire;
 mod any;

@@ -4,8 +4,8 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use crate::node::store::Store;
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Holder, Operation, Reply};
-use crate::protocol::lock::time::Instant;
 
 /// What a route does with its messages. Not part of the stable API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -41,8 +41,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::protocol::lock::Ttl;
     use crate::protocol::lock::message::{ClientId, Key};
-    use crate::protocol::lock::validity::Ttl;
 
     fn bulk(text: &str) -> Value {
         Value::BulkString(text.as_bytes().to_vec())

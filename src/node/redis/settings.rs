@@ -8,8 +8,7 @@ use super::sanitize;
 use crate::clock::Clock;
 use crate::config::ConnectionOptions;
 use crate::protocol::lock::message::ServerMessage;
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::timeout::Timeouts;
+use crate::protocol::lock::{NodeId, Timeouts};
 use crate::protocol::nodes::restart::RestartDelay;
 use crate::registry::{ListsInUse, NodeTable, Wakeups};
 

@@ -17,8 +17,7 @@ use super::settings::Settings;
 use crate::clock::Clock;
 use crate::config::ConnectionOptions;
 use crate::protocol::lock::message::ClientId;
-use crate::protocol::lock::quorum::{NodeId, Quorum};
-use crate::protocol::lock::timeout::Timeouts;
+use crate::protocol::lock::{NodeId, Quorum, Timeouts};
 use crate::registry::{CleanupChannel, ListsInUse, NodeTable, Wakeups};
 
 /// The commands that a scripted server has received.

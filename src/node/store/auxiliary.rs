@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Store, StoredValue, millis};
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{
     Auxiliary, Data, Found, HOLDER_SUFFIX, Holder, HolderValue, Key, Reply, Scanned, TOMBSTONE, auxiliary_key,
 };
-use crate::protocol::lock::time::Instant;
 
 impl Store {
     pub(super) fn auxiliary(&mut self, key: &Key, request: &Auxiliary, now: Instant) -> Reply {

@@ -3,8 +3,7 @@
 use super::{Store, StoredValue, millis};
 use crate::protocol::lock::fencing::{Carry, Counter, Fence, FencingToken, Retention};
 use crate::protocol::lock::message::{Holder, Key, Owner, Reply};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, Ttl};
 
 impl Store {
     /// A claim that atomically advances the counter, or raises it to an existing token.

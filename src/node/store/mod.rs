@@ -17,8 +17,7 @@ use crate::protocol::lock::fencing::{Carry, Counter, Fence};
 use crate::protocol::lock::message::{
     ClientId, Found, Holder, HolderValue, Key, Operation, Owner, READERS, Reply,
 };
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, Ttl};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::waiting::{MAX_QUEUED_WAITERS, MAX_SKIPPED_ENTRIES};
 

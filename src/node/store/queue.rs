@@ -7,8 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::{Store, StoredValue, millis};
 use crate::protocol::lock::lease::QUEUE_TTL;
 use crate::protocol::lock::message::{ClientId, GATE_SUFFIX, Holder, Key, Owner, Position, Reply};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, Ttl};
 use crate::protocol::waiting::SILENT_AFTER;
 
 /// A queue entry: the waiter's owner and client ID.

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use super::{Store, Stored, StoredValue, millis};
 use crate::protocol::lock::message::{Holder, HolderValue, Key, MAX_READERS, Owner, ReaderAction, Reply};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, Ttl};
 use crate::protocol::primitives::owner::OwnerKind;
 
 /// Each reader's expiry time, in milliseconds.

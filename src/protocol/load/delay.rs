@@ -1,12 +1,11 @@
 //! The one model of a node's delay, and what it says about the load.
 //!
 //! Admission, shedding, the pacer and the ranking of queue nodes all ask [`Delay`] for a verdict. With a threshold of its own,
-//! a mechanism would disagree with the others in some range. Timeouts are no part of this: see [`timeout`](crate::protocol::lock::timeout).
+//! a mechanism would disagree with the others in some range. Timeouts are no part of this: see [`Timeouts`](crate::protocol::lock::Timeouts).
 
 use std::time::Duration;
 
-use crate::protocol::lock::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, MAX_NODES, NodeId, NodeSet, Quorum};
 
 /// What a delay may add to one and a half times the usual one before the node is slow, congested or saturated.
 pub const SLOW_MARGIN: Duration = Duration::from_millis(15);

@@ -2,8 +2,7 @@
 
 use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::message::{CallId, ConnectionId, Reply};
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 
 /// The reply to one call, with the context that a lease needs to count it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use crate::protocol::lock::message::{Reply, Uncounted};
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 
 /// How often a client probes each node.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(5);

@@ -9,8 +9,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 
 /// How far a candidate (the token that a client proposes) may exceed the most advanced node clock. This limits the
 /// effect of a client clock that is far ahead. Synchronized clocks differ by less than a second.

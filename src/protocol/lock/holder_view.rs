@@ -6,8 +6,7 @@
 use std::fmt;
 
 use crate::protocol::lock::lease::{End, Event, Lease, NotExtended};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Validity;
+use crate::protocol::lock::{Instant, Validity};
 
 /// Why a lock is no longer held. Whatever the reason, the holder must stop working.
 ///

@@ -1,5 +1,5 @@
-//! The lock alone. A [`lease`] sends one request to all nodes, a [`round`] counts the votes against the [`quorum`], and the
-//! [`validity`] says how long they hold. Whatever may have been written is [`in_doubt`] until its cleanup has deleted it.
+//! The lock alone. A [`lease`] sends one request to all nodes, a [`round`] counts the votes against the [`Quorum`], and the
+//! [`Validity`] says how long they hold. Whatever may have been written is [`in_doubt`] until its cleanup has deleted it.
 
 pub mod answer;
 pub mod eligibility;
@@ -10,10 +10,15 @@ pub mod lease;
 pub mod message;
 pub mod obstacle;
 pub(super) mod per_node;
-pub mod quorum;
+mod quorum;
 pub mod release;
 pub mod renewal;
 pub mod round;
-pub mod time;
-pub mod timeout;
-pub mod validity;
+mod time;
+mod timeout;
+mod validity;
+
+pub use self::quorum::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
+pub use self::time::Instant;
+pub use self::timeout::{RoundTrip, Timeouts};
+pub use self::validity::{Drift, Ttl, TtlError, Validity};

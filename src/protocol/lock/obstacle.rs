@@ -1,7 +1,7 @@
 //! The likely cause of a failed round, for error messages and logs. No decision depends on it.
 
+use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::{NotSent, Reply, Uncounted, Unknown};
-use crate::protocol::lock::quorum::NodeId;
 use crate::protocol::lock::round::Round;
 
 /// Why one node did not vote.
@@ -87,8 +87,8 @@ pub fn stops_all_writes(code: &str) -> bool {
 mod tests {
     use super::*;
     use crate::protocol::fixtures::at;
+    use crate::protocol::lock::Quorum;
     use crate::protocol::lock::message::Holder;
-    use crate::protocol::lock::quorum::Quorum;
 
     #[test]
     fn the_most_specific_failure_is_reported_as_the_cause() {

@@ -3,9 +3,8 @@
 use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::lease::Released;
 use crate::protocol::lock::message::Reply;
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
 use crate::protocol::lock::round::Round;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
 
 /// A request that the caller of a release sends before it reports the result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,8 +49,8 @@ pub fn is_repetition_confirmed(
 mod tests {
     use super::*;
     use crate::protocol::fixtures::{at, owner};
+    use crate::protocol::lock::Quorum;
     use crate::protocol::lock::message::{Holder, HolderValue, TOMBSTONE, Unknown};
-    use crate::protocol::lock::quorum::Quorum;
 
     fn after(votes: [Reply; 3]) -> Round {
         let mut round = Round::new(Quorum::of(3).unwrap(), at(0));

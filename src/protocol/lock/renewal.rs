@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use crate::protocol::lock::lease::{Event, Lease, MIN_RESERVATION, NotExtended};
 use crate::protocol::lock::round::Verdict;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, Ttl};
 
 /// An extension is due after a third of the TTL. The other two thirds are for retries.
 pub const INTERVAL_DIVISOR: u32 = 3;

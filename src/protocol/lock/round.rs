@@ -5,8 +5,7 @@ use std::time::Duration;
 use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::message::{Holder, HolderValue, NotSent, Owner, Reply, Uncounted, Unknown};
 use crate::protocol::lock::per_node::PerNode;
-use crate::protocol::lock::quorum::{NodeId, NodeSet, Quorum, majority};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum, majority};
 
 /// The outcome of a round so far.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

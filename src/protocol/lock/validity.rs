@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 /// The constant part of the drift allowance. Servers count expiry in whole milliseconds, so a key may expire up to 1 ms
 /// early. The other millisecond is a margin. Redlock's specification has the same 2 ms.

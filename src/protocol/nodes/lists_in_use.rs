@@ -8,7 +8,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::protocol::lock::quorum::{MAX_NODES, NodeId, NodeSet, Quorum};
+use crate::protocol::lock::{MAX_NODES, NodeId, NodeSet, Quorum};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::restart::PROBE_INTERVAL;
 

@@ -2,7 +2,7 @@
 
 use crate::protocol::lock::lease::QueueNodes;
 use crate::protocol::lock::message::ClientId;
-use crate::protocol::lock::quorum::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
+use crate::protocol::lock::{MAX_NODES, NodeId, NodeSet, Quorum, majority};
 
 /// A hash of a node's marker. It identifies the node to all clients, however they spell its address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -148,8 +148,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::protocol::lock::Ttl;
     use crate::protocol::lock::lease::reservation_ttl;
-    use crate::protocol::lock::validity::Ttl;
 
     fn names(count: usize) -> Vec<Option<NodeName>> {
         (0..count).map(|index| Some(NodeName::of(format!("marker-{index}").as_bytes()))).collect()

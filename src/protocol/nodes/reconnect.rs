@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 /// The shortest interval between the starts of two attempts.
 const MIN_PAUSE: Duration = Duration::from_millis(100);

@@ -122,8 +122,7 @@ mod tests {
     use super::*;
     use crate::protocol::lock::in_doubt::Doubt;
     use crate::protocol::lock::message::{ConnectionId, Holder, Key, Owner};
-    use crate::protocol::lock::time::Instant;
-    use crate::protocol::lock::validity::Ttl;
+    use crate::protocol::lock::{Instant, Ttl};
 
     fn ttl(seconds: u64) -> Ttl {
         Ttl::unchecked(Duration::from_secs(seconds))

@@ -6,7 +6,7 @@ use super::nodes_where;
 use super::owner::OwnerKind;
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::message::{HolderValue, Owner, Reply, Uncounted};
-use crate::protocol::lock::quorum::{NodeId, Quorum};
+use crate::protocol::lock::{NodeId, Quorum};
 
 /// The most bytes of metadata.
 pub const MAX_METADATA: usize = 512;

@@ -10,7 +10,7 @@ pub mod slots;
 mod tests;
 
 use crate::protocol::lock::message::Reply;
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
+use crate::protocol::lock::{NodeId, NodeSet};
 
 /// The nodes whose reply passes a test. `replies` has one entry for each node.
 pub fn nodes_where(replies: &[Reply], test: impl Fn(&Reply) -> bool) -> NodeSet {

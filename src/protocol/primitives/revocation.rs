@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::holder::{Occupancy, value_in};
 use super::nodes_where;
 use crate::protocol::lock::message::{Data, Found, HolderValue, READERS, Reply, TOMBSTONE};
-use crate::protocol::lock::quorum::{NodeSet, Quorum, majority};
+use crate::protocol::lock::{NodeSet, Quorum, majority};
 
 /// The longest value that can be revoked, in bytes. The value's tombstone must be short enough for an inspection to
 /// show it without truncation.

@@ -5,8 +5,8 @@
 
 use super::nodes_where;
 use super::owner::OwnerKind;
+use crate::protocol::lock::Quorum;
 use crate::protocol::lock::message::{Data, Key, Owner, PERMITS_SUFFIX, Reply, SLOT_INFIX};
-use crate::protocol::lock::quorum::Quorum;
 
 pub const MAX_PERMITS: usize = 256;
 

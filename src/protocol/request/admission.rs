@@ -7,9 +7,8 @@ use super::{Host, Part, Phase, Request, Spec};
 use crate::protocol::load::admission::{Admission, Demand, Pass, Ticket, Use};
 use crate::protocol::lock::lease::{Event, Failure};
 use crate::protocol::lock::message::{NotSent, Reply};
-use crate::protocol::lock::quorum::NodeId;
 use crate::protocol::lock::round::Round;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::waiting::strategy::{End, Failed};
 
 /// With its records, which need no pass, a job costs the nodes about as much as this many attempts.

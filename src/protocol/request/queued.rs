@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::spec::{Role, Spec};
 use super::{Host, Observation};
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::lease::{Asking, Lease, Reservation, reservation_ttl};
 use crate::protocol::lock::message::{Key, Operation, Position};
 use crate::protocol::lock::round::Round;
-use crate::protocol::lock::time::Instant;
 use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::waiting::cohort::PollResult;

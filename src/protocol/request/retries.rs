@@ -4,10 +4,8 @@
 use std::time::Duration;
 
 use super::NodeStates;
-use crate::protocol::lock::quorum::{NodeSet, Quorum};
 use crate::protocol::lock::round::Round;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::timeout::Timeouts;
+use crate::protocol::lock::{Instant, NodeSet, Quorum, Timeouts};
 
 /// The most immediate retries. One is not enough, because a round can end before the client has noticed all its broken
 /// connections.

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Host;
+use crate::protocol::lock::Ttl;
 use crate::protocol::lock::lease::{Options, Params, QueueNodes};
 use crate::protocol::lock::message::Key;
-use crate::protocol::lock::validity::Ttl;
 use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;

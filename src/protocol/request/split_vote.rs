@@ -10,8 +10,8 @@
 use std::time::Duration;
 
 use crate::protocol::lock::message::{Holder, HolderValue, Reply};
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
 use crate::protocol::lock::round::Round;
+use crate::protocol::lock::{NodeId, NodeSet};
 use crate::protocol::primitives::holder::value_in;
 
 /// The most retries of one request. A rival's key that outlasts them is a holder's, whose other nodes are down.
@@ -109,7 +109,7 @@ pub(super) fn pause(retries: u8, round_trip: Duration, random: u64) -> Duration 
 mod tests {
     use super::*;
     use crate::protocol::fixtures::{at, ms, owner};
-    use crate::protocol::lock::quorum::Quorum;
+    use crate::protocol::lock::Quorum;
 
     /// One vote for each node, the best first: `+` grants, a digit is that rival, `x` a foreign value, and `?` is pending.
     fn verdict(votes: &str, awaits_votes: bool) -> Verdict {

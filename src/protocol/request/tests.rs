@@ -12,10 +12,8 @@ use crate::protocol::lock::lease::{Options, Params};
 use crate::protocol::lock::message::{
     Data, Holder, HolderValue, Key, NotSent, Operation, Owner, Position, Unknown,
 };
-use crate::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::lock::round::Round;
-use crate::protocol::lock::timeout::{RoundTrip, Timeouts};
-use crate::protocol::lock::validity::Drift;
+use crate::protocol::lock::{Drift, NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
 use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::waiting::backoff::Backoff;

@@ -5,9 +5,9 @@
 
 use std::collections::HashMap;
 
+use crate::protocol::lock::NodeId;
 use crate::protocol::lock::lease::UNDO;
 use crate::protocol::lock::message::{CallId, Key, Reply};
-use crate::protocol::lock::quorum::NodeId;
 use crate::protocol::primitives::slots::Semaphore;
 
 /// The most keys remembered, about half a megabyte. On overflow an arbitrary one is evicted.

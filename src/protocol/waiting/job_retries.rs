@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 use crate::protocol::waiting::backoff::{Backoff, RetryReason};
 use crate::protocol::waiting::strategy::Wait;
 

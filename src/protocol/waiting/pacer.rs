@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use crate::protocol::load::admission::shedding::poll_size;
 use crate::protocol::load::delay::{Delay, Load};
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Key, Owner};
-use crate::protocol::lock::time::Instant;
 
 const MIN_IN_FLIGHT: u32 = 16;
 const MAX_IN_FLIGHT: u32 = 1_024;

@@ -13,8 +13,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, Ttl};
 
 /// A caller keeps what it has won if the other does not take it in this time. That one's future may no longer be polled.
 pub fn cede_timeout(ttl: Ttl) -> Duration {

@@ -1,7 +1,6 @@
 //! Messages to a waiter from its client: wake-ups, and coordination within its cohort.
 
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
 
 /// A message to a waiter, other than a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,8 +9,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use crate::protocol::lock::message::{Holder, HolderValue, Key, Owner, Reply};
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::primitives::slots::Semaphore;
 

@@ -32,9 +32,7 @@ use crate::protocol::lock::lease::{QUEUE_TTL, Reservation};
 use crate::protocol::lock::message::{
     CallId, ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply, Unknown,
 };
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::lock::{Drift, Instant, NodeId, NodeSet, Ttl};
 use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::primitives::slots::Semaphore;
 

@@ -5,8 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::{NodeTable, lock};
-use crate::protocol::lock::quorum::{NodeId, Quorum};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, Quorum};
 use crate::protocol::nodes::restart::{ClientClock, Jump, Paused};
 
 /// The offset of a node whose clock has not been read.

@@ -7,8 +7,7 @@ use std::task::Waker;
 use futures::task::AtomicWaker;
 
 use super::NodeTable;
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Double, Eligibility, PROBE_VALIDITY};
 
 /// The value of `same_as` for a node that duplicates no other.

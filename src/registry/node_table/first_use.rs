@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use super::NodeTable;
 use crate::clock::Clock;
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Adoption, MarkerSeen};
 
 impl NodeTable {

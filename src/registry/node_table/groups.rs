@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::{NodeTable, lock};
 use crate::protocol::lock::message::ServerMessage;
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::group::Confirmation;
 use crate::registry::ConnectFault;
 

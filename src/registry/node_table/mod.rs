@@ -31,8 +31,7 @@ pub(crate) use self::groups::{GroupInfo, Replica};
 use self::refusals::Refusal;
 use self::server_info::NodeRecord;
 pub(crate) use self::server_info::{Remembered, ScriptUse, ServerInfo};
-use crate::protocol::lock::quorum::{NodeId, Quorum};
-use crate::protocol::lock::timeout::RoundTrip;
+use crate::protocol::lock::{NodeId, Quorum, RoundTrip};
 use crate::protocol::nodes::restart::FirstUse;
 
 /// The shared state of one set of nodes. `change_nodes` creates a new table.

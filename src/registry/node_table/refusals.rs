@@ -5,8 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{NodeTable, lock};
 use crate::protocol::lock::message::ServerMessage;
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 
 #[derive(Debug, Default)]
 pub(super) struct Refusal {

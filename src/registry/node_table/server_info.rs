@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{NodeTable, lock};
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Double, Evidence, Id, Identity, Memory, Role, double};
 
 /// What a server reported. A field is `None` if it was not reported.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use super::Driver;
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Auxiliary, Data, HOLDER_SUFFIX, Key, Reply, auxiliary_key};
-use crate::protocol::lock::time::Instant;
 use crate::protocol::primitives::holder::HolderRecord;
 use crate::runtime::broadcast::Broadcast;
 

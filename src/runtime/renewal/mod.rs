@@ -26,8 +26,7 @@ use crate::clock::Clock;
 use crate::node::redis::LINGER;
 use crate::protocol::lock::lease::Event;
 use crate::protocol::lock::renewal;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, Ttl};
 
 /// The sender of orders to a client's renewal task.
 pub(crate) struct Renewal {

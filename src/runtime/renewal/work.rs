@@ -12,9 +12,9 @@ use super::{LeaseId, Order, Orders, Slot};
 use crate::clock::Clock;
 use crate::node::redis::MAX_BATCH;
 use crate::node::{Cork, Node};
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::lease::{Event, NotExtended};
 use crate::protocol::lock::renewal::{Due, Renewal};
-use crate::protocol::lock::time::Instant;
 use crate::runtime::driver::Driver;
 use crate::runtime::loss::Lost;
 

@@ -10,8 +10,7 @@ use redquorum::protocol::lock::lease::{Event, Lease, Options, Resumed};
 use redquorum::protocol::lock::message::{
     ConnectionId, Holder, HolderValue, NotSent, Operation, Owner, Reply,
 };
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet};
 use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::request::Request;

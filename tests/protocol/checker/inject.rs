@@ -5,8 +5,7 @@ use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::in_doubt::Cleanup;
 use redquorum::protocol::lock::lease::Lease;
 use redquorum::protocol::lock::message::{CallId, ConnectionId, Operation, Reply};
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet};
 use redquorum::protocol::nodes::restart::Eligibility;
 
 use super::client::{Client, Effects};

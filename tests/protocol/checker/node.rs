@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use redquorum::node::store::Store;
+use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::message::{
     Auxiliary, ClientId, Holder, HolderValue, Key, Operation, Owner, Reply,
 };
-use redquorum::protocol::lock::time::Instant;
 
 use super::queue_invariants;
 use super::restarts::Present;

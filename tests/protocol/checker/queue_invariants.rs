@@ -1,8 +1,8 @@
 //! The invariants of a scope with a wait queue: a free key goes to the first live waiter, and every waiter eventually
 //! gets the lock, even if all wake-ups are lost.
 
+use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::message::{ClientId, HolderValue, Operation, Owner, Reply};
-use redquorum::protocol::lock::time::Instant;
 
 use super::client::Summary;
 use super::node::Node;

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use redquorum::protocol::lock::message::ConnectionId;
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::lock::{Drift, Instant, Ttl};
 use redquorum::protocol::nodes::restart::{
     Eligibility, Id, Marker, MarkerSeen, Memory, Reading, RestartDelay, Role, Run,
 };

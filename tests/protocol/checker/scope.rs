@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use redquorum::protocol::lock::lease::Params;
 use redquorum::protocol::lock::message::{Key, Owner};
-use redquorum::protocol::lock::quorum::{NodeId, Quorum};
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::lock::{Drift, Instant, NodeId, Quorum, Ttl};
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
 use redquorum::protocol::request::Target;
@@ -179,7 +177,7 @@ impl Scope {
             ttl: if self.clients[usize::from(client)].is_brief { self.short_ttl() } else { self.ttl() },
             drift: Drift::default(),
             min_validity: self.ttl().duration() / 10,
-            timeouts: redquorum::protocol::lock::timeout::Timeouts::fixed(Duration::ZERO),
+            timeouts: redquorum::protocol::lock::Timeouts::fixed(Duration::ZERO),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The invariants that hold in each state.
 
+use redquorum::protocol::lock::NodeId;
 use redquorum::protocol::lock::message::{Operation, Owner};
-use redquorum::protocol::lock::quorum::NodeId;
 
 use super::client::LeaseSummary;
 use super::coverage::{Seen, Sights};

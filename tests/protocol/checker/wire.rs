@@ -1,8 +1,8 @@
 //! The messages in flight between one client and one node.
 
+use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId};
 use redquorum::protocol::lock::message::{CallId, ConnectionId, Operation, Owner, Reply};
-use redquorum::protocol::lock::time::Instant;
 
 /// One operation in flight. Its reply goes to the client that sent it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -2,9 +2,8 @@
 
 use redquorum::protocol::lock::lease::{End, Event, Failure, Lease, NotExtended};
 use redquorum::protocol::lock::message::{CallId, Operation, Owner};
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
 use redquorum::protocol::lock::round::Verdict;
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet};
 use redquorum::protocol::request::Request;
 use redquorum::protocol::waiting::SILENT_AFTER;
 

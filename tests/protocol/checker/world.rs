@@ -1,7 +1,7 @@
 //! The state space of a scope: the events that are possible in a state, and the states that they lead to.
 
+use redquorum::protocol::lock::NodeId;
 use redquorum::protocol::lock::message::Operation;
-use redquorum::protocol::lock::quorum::NodeId;
 
 use super::client::{Stimulus, Summary};
 use super::coverage::{Seen, Sights};

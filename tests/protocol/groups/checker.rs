@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::message::Reply;
-use redquorum::protocol::lock::time::Instant;
 use redquorum::protocol::nodes::group::{Reading, Request, Step, Term};
 
 use super::monitor::{Bug, Setup};

@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lock::quorum::Quorum;
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::Drift;
+use redquorum::protocol::lock::{Drift, Instant, Quorum};
 use redquorum::protocol::nodes::group::{
     Confirmation, Confirmer, Outcome, Reading, Request, Step, Term, Verified, predecessor_wait,
 };

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::message::Owner;
-use redquorum::protocol::lock::time::Instant;
 use redquorum::protocol::nodes::group::{Counters, Link, Reading, Request, Term};
 use redquorum::protocol::nodes::restart::Id;
 

@@ -6,10 +6,7 @@ use std::time::Duration;
 use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::lease::{Asking, Lease, Options, Params, ToSend};
 use redquorum::protocol::lock::message::{ConnectionId, Holder, Key, Operation, Owner, Reply};
-use redquorum::protocol::lock::quorum::{NodeId, Quorum};
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::timeout::Timeouts;
-use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::lock::{Drift, Instant, NodeId, Quorum, Timeouts, Ttl};
 use redquorum::protocol::nodes::group::{MAX_STEPS, Reading, Request};
 use redquorum::protocol::nodes::restart::{Eligibility, RestartDelay};
 

@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::message::{Auxiliary, Data, Key, Operation, Reply};
-use redquorum::protocol::lock::quorum::{NodeSet, Quorum};
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::Ttl;
+use redquorum::protocol::lock::{Instant, NodeSet, Quorum, Ttl};
 use redquorum::protocol::primitives::once::{Acks, Call, Context, End, Followers, Job, Params, Step};
 
 use super::invariants::{Invariant, Witness};

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::message::{Auxiliary, Data, Key, Operation, Reply, Unknown};
-use redquorum::protocol::lock::quorum::{NodeSet, Quorum};
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::Ttl;
+use redquorum::protocol::lock::{Instant, NodeSet, Quorum, Ttl};
 use redquorum::protocol::primitives::once::{
     Batch, Call, Context, End, Job, Params, Step, Until, is_recorded,
 };

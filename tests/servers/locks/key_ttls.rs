@@ -10,9 +10,9 @@ use std::time::Duration;
 use clients::{SOON, builder, client, connected, ms};
 use harness::{Server, ServerSet, eventually};
 use redis::Value;
+use redquorum::protocol::lock::Ttl;
 use redquorum::protocol::lock::fencing::{Carry, Fence, FencingToken, Retention};
 use redquorum::protocol::lock::message::{ClientId, Key, Operation, Owner, Reply, Unknown};
-use redquorum::protocol::lock::validity::Ttl;
 use redquorum::testing::RawNode;
 
 const KEY: &str = "k";

@@ -11,8 +11,7 @@ use proptest::prelude::*;
 use redquorum::node::store::Store;
 use redquorum::protocol::lock::fencing::{Carry, Counter, END, Fence, FencingToken, Retention};
 use redquorum::protocol::lock::message::{ClientId, Holder, HolderValue, Key, Operation, Owner, Reply};
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::lock::{Drift, Instant, Ttl};
 use redquorum::testing::RawNode;
 
 /// One step: an operation through the node, or a change of the data by another client.

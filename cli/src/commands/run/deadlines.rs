@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn the_default_stop_signal_comes_after_a_planned_failover() {
         use redquorum::protocol::lock::renewal::group_interval;
-        use redquorum::protocol::lock::validity::{Drift, Ttl};
+        use redquorum::protocol::lock::{Drift, Ttl};
 
         let ttl = Ttl::unchecked(crate::config::TTL);
         let valid_until = ttl.duration() - Drift::default().allowance(ttl);

@@ -7,7 +7,7 @@ use super::*;
 use crate::node::redis::server_error::ServerError;
 use crate::protocol::lock::fencing::*;
 use crate::protocol::lock::message::*;
-use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::lock::{Drift, Ttl};
 
 const OWNER: Owner = Owner::from_bytes([7; 16]);
 

@@ -24,9 +24,7 @@ use crate::protocol::lock::fencing::{Carry, END, Fence, FencingToken, Retention}
 use crate::protocol::lock::message::{
     ClientId, ConnectionId, HolderValue, Key, Operation, Owner, Reply, Unknown,
 };
-use crate::protocol::lock::quorum::{NodeId, Quorum};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::lock::{Drift, Instant, NodeId, Quorum, Ttl};
 use crate::protocol::nodes::rank::{NodeName, rank};
 use crate::protocol::nodes::restart::RestartDelay;
 use crate::protocol::waiting::waiter::{Event, POLL_INTERVAL, Waiter, WaiterSettings};

@@ -15,8 +15,8 @@ use crate::node::redis::probe::reading::micros;
 use crate::node::redis::query::{Response, command, is_forbidden, query_some};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::ServerMessage;
-use crate::protocol::lock::time::Instant;
 use crate::protocol::nodes::group::{
     ACK_TIMEOUT, Confirmation, Confirmer, Counters, Outcome, Reading, Request, Term, Verified,
 };

@@ -13,8 +13,8 @@ use crate::node::redis::address::Address;
 use crate::node::redis::command::batch::{Batch, MAX_BATCH};
 use crate::node::redis::command::{self, Form};
 use crate::node::redis::connect::bounds::TRUNCATED_LEN;
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::Operation;
-use crate::protocol::lock::time::Instant;
 
 /// The smallest batch for which one command is cheaper than separate commands.
 const MIN_BATCH: usize = 3;

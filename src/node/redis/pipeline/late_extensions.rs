@@ -7,8 +7,8 @@
 
 use std::collections::HashMap;
 
+use crate::protocol::lock::Ttl;
 use crate::protocol::lock::message::{Operation, Owner, Reply, ServerMessage, Unknown};
-use crate::protocol::lock::validity::Ttl;
 
 /// The maximum number of owners tracked individually. Beyond that, one shortest TTL applies to all
 /// owners.
@@ -75,8 +75,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::protocol::lock::Drift;
     use crate::protocol::lock::message::Key;
-    use crate::protocol::lock::validity::Drift;
 
     fn extend(byte: u8, seconds: u64) -> Operation {
         let ttl = Ttl::new(Duration::from_secs(seconds), Drift::default(), Duration::from_secs(100)).unwrap();

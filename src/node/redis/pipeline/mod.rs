@@ -32,9 +32,9 @@ use super::redact;
 use super::server_error::{self, ServerError};
 use super::settings::Settings;
 use crate::node::Call;
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Auxiliary, Operation, Reply, ServerMessage, Unknown};
 use crate::protocol::lock::obstacle::stops_all_writes;
-use crate::protocol::lock::time::Instant;
 use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::nodes::set_batching::SetBatching;
 

@@ -8,7 +8,7 @@ use super::{OutOfSync, Pending, Pipeline};
 use crate::node::redis::address::Address;
 use crate::node::redis::command::batch::{decode_multi_set, multi_set_probe};
 use crate::node::redis::server_error;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 use crate::protocol::nodes::set_batching::Outcome;
 
 impl Pipeline<'_> {

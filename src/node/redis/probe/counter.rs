@@ -10,7 +10,7 @@ use super::writes::Writes;
 use crate::node::redis::names;
 use crate::node::redis::query::{Response, command, is_forbidden, query, query_some};
 use crate::node::redis::settings::Settings;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 /// The number of fields above which the counters of earlier runs are deleted.
 const MAX_RUNS: usize = 32;

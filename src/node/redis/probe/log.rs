@@ -9,8 +9,7 @@ use crate::metrics;
 use crate::node::redis::permissions::lost_feature;
 use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::lock::obstacle::Kind;
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Eligibility, Episode, Evidence};
 use crate::registry::ServerInfo;
 

@@ -12,7 +12,7 @@ use super::{counter, lists};
 use crate::clock::Clock;
 use crate::node::redis::names;
 use crate::node::redis::query::{Response, command, is_forbidden, is_withheld, query_some};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 use crate::protocol::nodes::lists_in_use::Record;
 
 /// Selects the commands of a probe.

@@ -23,7 +23,7 @@ use crate::node::redis::permissions::Permissions;
 use crate::node::redis::query::{query, query_all};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
 

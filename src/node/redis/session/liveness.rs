@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::protocol::lock::timeout::Timeouts;
+use crate::protocol::lock::Timeouts;
 
 /// How often a busy connection gets a numbered `PING`, which shows whether replies still match their requests.
 pub(super) const BUSY_PING_INTERVAL: Duration = Duration::from_secs(5);

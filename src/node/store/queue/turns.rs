@@ -7,8 +7,7 @@ use super::{Member, PollRequest, WaitQueue, WakeUp};
 use crate::node::store::{Store, millis};
 use crate::protocol::lock::lease::QUEUE_TTL;
 use crate::protocol::lock::message::{ClientId, Holder, HolderValue, Key, Owner, Position, Reply};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, Ttl};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
 

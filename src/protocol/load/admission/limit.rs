@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Use;
 use crate::protocol::load::delay::{Delay, Load};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 pub const MIN_ATTEMPTS: u32 = 64;
 pub const MAX_ATTEMPTS: u32 = 2_048;

@@ -21,7 +21,7 @@ pub use self::limit::{MAX_ATTEMPTS, MIN_ATTEMPTS};
 pub use self::tickets::Ticket;
 use self::tickets::{Entry, State, Tickets};
 use crate::protocol::load::delay::{Delay, SLOW_MARGIN};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 /// Time is divided into periods of this length, or of a longer round trip up to a second. A pass that is not returned
 /// lapses at the end of the next period, so that futures which are no longer polled cannot block the client.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Demand, Pass};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 /// Identifies a request that waits for a pass. Later ones compare greater.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use crate::protocol::lock::message::{ClientId, ConnectionId, Key, Operation, Owner, ReaderAction, Reply};
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::lock::{Drift, Instant, NodeId, Ttl};
 
 use super::Doubt;
 

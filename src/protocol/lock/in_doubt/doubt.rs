@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use crate::protocol::lock::message::{ConnectionId, Reply};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, Ttl};
 
 /// The state of one owner's writes to one node, which shows whether the node may have its key. It records which writes
 /// are unanswered, on which connection, and whether any succeeded. A *set* here is any command that can create the key,

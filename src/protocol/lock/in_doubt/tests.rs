@@ -3,8 +3,7 @@ use std::time::Duration;
 use crate::protocol::lock::message::{
     ClientId, ConnectionId, Holder, Key, NotSent, Operation, Owner, Reply, Unknown,
 };
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::lock::{Drift, NodeId, Ttl};
 
 use super::cleanup_queue::*;
 use super::*;

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use super::{End, Event, Lease, NotExtended, Phase, Purpose};
-use crate::protocol::lock::quorum::NodeSet;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::{Ttl, Validity};
+use crate::protocol::lock::{Instant, NodeSet, Ttl, Validity};
 
 impl Lease {
     /// The longest TTL ever requested for the key.

@@ -4,9 +4,8 @@ use super::{Lease, Purpose};
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::fencing::{Carry, Doubted, FencingToken};
 use crate::protocol::lock::message::{CallId, NotSent, Reply, Uncounted};
-use crate::protocol::lock::quorum::NodeId;
 use crate::protocol::lock::round::Verdict;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 
 impl Lease {
     /// The token of a fenced lease, once it is held.

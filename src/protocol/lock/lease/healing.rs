@@ -7,9 +7,8 @@
 use super::{HOLDER_SCORE, Lease, QueueNodes};
 use crate::protocol::lock::fencing::Fence;
 use crate::protocol::lock::message::{Holder, HolderValue, Operation, Reply};
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
 use crate::protocol::lock::round::Verdict;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
 
 /// The healing that follows one round.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]

@@ -37,11 +37,8 @@ use crate::protocol::lock::lease::healing::Healing;
 use crate::protocol::lock::lease::retry_budget::RetryBudget;
 use crate::protocol::lock::message::{CallId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
 use crate::protocol::lock::per_node::PerNode;
-use crate::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
 use crate::protocol::lock::round::{Round, Verdict};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::timeout::{RoundTrip, Timeouts};
-use crate::protocol::lock::validity::{Drift, Ttl, Validity};
+use crate::protocol::lock::{Drift, Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts, Ttl, Validity};
 
 /// The validated parameters of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

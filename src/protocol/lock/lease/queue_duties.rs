@@ -7,8 +7,7 @@ use super::{End, Lease, Options, Purpose};
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::in_doubt::Doubt;
 use crate::protocol::lock::message::{ClientId, ConnectionId, Key, Operation, Reply};
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{NodeId, NodeSet, Ttl};
 
 /// The TTL of the queue's keys, renewed by each poll.
 pub const QUEUE_TTL: Duration = Duration::from_secs(60);

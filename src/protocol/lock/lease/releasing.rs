@@ -3,9 +3,8 @@
 use super::{End, Event, Failure, Lease, Phase, Purpose, Released};
 use crate::protocol::lock::in_doubt::Cleanup;
 use crate::protocol::lock::message::{NotSent, Operation, Reply};
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
 use crate::protocol::lock::round::Verdict;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
 
 impl Lease {
     /// Releases the lease on every node that may have the key. The lease is invalid from this call on (rule 8), and

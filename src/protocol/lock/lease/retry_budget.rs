@@ -7,8 +7,7 @@
 use std::time::Duration;
 
 use crate::protocol::lock::message::Reply;
-use crate::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 
 /// How many retries per node are sent without a pause. Each already takes a round trip, and timers are coarse.
 const IMMEDIATE_RETRIES: u8 = 2;

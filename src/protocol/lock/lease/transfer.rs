@@ -3,9 +3,7 @@
 use super::{Asking, End, Event, Failure, Lease, Options, Params, Phase, Purpose, Resumed};
 use crate::protocol::lock::in_doubt::Doubt;
 use crate::protocol::lock::message::{Key, Owner};
-use crate::protocol::lock::quorum::NodeSet;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Validity;
+use crate::protocol::lock::{Instant, NodeSet, Validity};
 
 impl Lease {
     /// Whether every command that can create this owner's key has had its reply.

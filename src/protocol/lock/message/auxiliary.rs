@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{ClientId, Found, Key, Owner};
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::Ttl;
 
 /// The value of a key that readers share.
 pub const READERS: &[u8] = b"redquorum:readers";

@@ -1,7 +1,7 @@
 //! The operations that a node executes.
 
+use crate::protocol::lock::Ttl;
 use crate::protocol::lock::fencing::{Carry, Fence, Retention};
-use crate::protocol::lock::validity::Ttl;
 
 use super::{Auxiliary, ClientId, Key, Owner};
 

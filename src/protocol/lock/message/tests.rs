@@ -1,7 +1,7 @@
 use std::time::Duration;
 
+use crate::protocol::lock::Ttl;
 use crate::protocol::lock::fencing::{Carry, FencingToken};
-use crate::protocol::lock::validity::Ttl;
 
 use super::*;
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use super::term::{Counters, Reading, Term, Verified};
 use super::{CONFIRMATION_VALIDITY, Confirmation, predecessor_wait};
-use crate::protocol::lock::quorum::Quorum;
-use crate::protocol::lock::validity::Drift;
+use crate::protocol::lock::{Drift, Quorum};
 use crate::protocol::nodes::restart::{Id, RestartDelay};
 
 /// How often one confirmation repeats a round trip because too few replicas acknowledged. A replica that has just loaded

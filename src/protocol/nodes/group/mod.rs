@@ -17,8 +17,7 @@ use std::time::Duration;
 
 pub use self::confirmer::{Confirmer, MAX_STEPS, Outcome, Request, Step, Unconfirmed};
 pub use self::term::{Counters, Link, Reading, Term, Verified};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::lock::{Drift, Instant, Ttl};
 use crate::protocol::nodes::restart::Eligibility;
 
 /// How long a confirmation lasts, from when it was sent. Clients wait this long before they count a new primary's

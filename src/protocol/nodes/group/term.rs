@@ -7,8 +7,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Drift;
+use crate::protocol::lock::{Drift, Instant};
 use crate::protocol::nodes::restart::Id;
 
 /// A stored record that says: since this time, no other primary of the group has had a majority.

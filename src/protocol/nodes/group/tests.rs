@@ -1,7 +1,7 @@
 use super::*;
 use crate::protocol::fixtures::{at, ms, ttl};
+use crate::protocol::lock::Quorum;
 use crate::protocol::lock::message::{Reply, Uncounted};
-use crate::protocol::lock::quorum::Quorum;
 use crate::protocol::nodes::restart::{Id, RestartDelay};
 
 fn confirmer(nodes: usize) -> Confirmer {

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use super::MarkerSeen;
-use crate::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 
 /// Nodes without a marker can be treated as never used (*adopted*) only within this time after the first one was. A
 /// node that connects later may have been used and restarted in the meantime.

@@ -7,8 +7,7 @@
 use std::time::Duration;
 
 use crate::protocol::lock::per_node::PerNode;
-use crate::protocol::lock::quorum::{NodeId, Quorum};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, Quorum};
 
 /// Jumps whose sizes differ by more than this, plus an allowance for drift, are separate events.
 const JUMP_TOLERANCE: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::{Eligibility, Evidence};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 /// Symptoms that appear within this time belong to one event.
 const SAME_EVENT_WINDOW: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::Eligibility;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::Instant;
 
 /// The end of a replicated group's restart delay is estimated anew at each confirmation of its primary, and varies with
 /// latency. Only a change larger than this is taken for a new primary. A false alarm merely costs one extra check of

@@ -7,8 +7,7 @@ use super::{
     Eligibility, Evidence, Id, Jump, Marker, MarkerSeen, Paused, Reading, RestartDelay, Role, Run,
     UPTIME_ROUNDING,
 };
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Drift;
+use crate::protocol::lock::{Drift, Instant};
 
 /// A node's clock counts as stepped if it gains or loses more than this between two probes, in addition to drift.
 const CLOCK_STEP_THRESHOLD: Duration = Duration::from_secs(1);

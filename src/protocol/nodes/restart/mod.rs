@@ -38,8 +38,7 @@ pub use self::loss_watch::LossWatch;
 pub use self::marker_policy::{MarkerPolicy, marker_date};
 pub use self::memory::{CLOCK_SETTLES, Memory};
 pub use crate::protocol::lock::eligibility::{Eligibility, PROBE_INTERVAL, PROBE_VALIDITY};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::{Drift, Ttl};
+use crate::protocol::lock::{Drift, Instant, Ttl};
 
 /// How long a node must have lost no data before its grants count: delay × (1 + drift) + 2 ms.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

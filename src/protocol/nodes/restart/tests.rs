@@ -1,6 +1,6 @@
 use super::*;
 use crate::protocol::lock::message::{Holder, Reply, Uncounted};
-use crate::protocol::lock::quorum::{NodeId, Quorum};
+use crate::protocol::lock::{NodeId, Quorum};
 
 mod markers;
 

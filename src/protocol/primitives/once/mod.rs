@@ -23,9 +23,7 @@ pub use self::replication::{Acks, Followers};
 use self::replication::{Progress, Replication};
 use super::nodes_where;
 use crate::protocol::lock::message::{Auxiliary, Key, Reply};
-use crate::protocol::lock::quorum::{NodeSet, Quorum};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, NodeSet, Quorum, Ttl};
 
 /// The pause before a record is read or written again.
 const RECORD_RETRY_PAUSE: Duration = Duration::from_millis(50);

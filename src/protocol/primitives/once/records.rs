@@ -7,9 +7,7 @@ use crate::protocol::lock::fencing::Retention;
 use crate::protocol::lock::message::{
     ATTEMPTS_SUFFIX, Auxiliary, DONE_SUFFIX, Data, HISTORY_SUFFIX, Key, Reply, auxiliary_key,
 };
-use crate::protocol::lock::quorum::{NodeSet, Quorum};
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, NodeSet, Quorum, Ttl};
 use crate::protocol::primitives::nodes_where;
 
 /// The longest period id, in bytes.

@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use super::{Call, Context, is_recorded};
 use crate::protocol::lock::message::{Auxiliary, Data, Key, Reply};
-use crate::protocol::lock::quorum::{NodeId, NodeSet};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::primitives::nodes_where;
 
 /// How long a majority must keep following the primary if one replica is missing. Sentinel reconfigures the next

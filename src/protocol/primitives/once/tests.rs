@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::protocol::fixtures::{at, ms, ttl};
+use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::{Data, Unknown};
-use crate::protocol::lock::quorum::NodeId;
 
 const SERVERS: NodeSet = NodeSet::EMPTY;
 const GROUPS: NodeSet = NodeSet::first(3);

@@ -4,9 +4,8 @@
 use super::{Activity, KeyRequest, Start};
 use crate::protocol::lock::lease::Failure;
 use crate::protocol::lock::message::{Auxiliary, Operation, Reply};
-use crate::protocol::lock::quorum::NodeSet;
 use crate::protocol::lock::round::Round;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeSet};
 use crate::protocol::primitives::slots::Semaphore;
 use crate::protocol::request::spec::{Role, Spec, Target};
 use crate::protocol::request::split_vote::{self, Verdict};

@@ -144,7 +144,7 @@ impl Host for Client {
         None
     }
 
-    fn slow_nodes(&self) -> crate::protocol::lock::quorum::NodeSet {
+    fn slow_nodes(&self) -> crate::protocol::lock::NodeSet {
         Default::default()
     }
 

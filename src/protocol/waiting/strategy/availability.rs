@@ -1,7 +1,6 @@
 //! When a quorum of nodes will be past its restart delay.
 
-use crate::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 use crate::protocol::nodes::restart::Eligibility;
 
 /// When a quorum of nodes can vote.

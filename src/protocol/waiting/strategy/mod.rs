@@ -12,10 +12,8 @@ use std::time::Duration;
 
 use crate::protocol::lock::lease::{Asking, Failure};
 use crate::protocol::lock::message::{Holder, HolderValue, Position, Reply, Unknown};
-use crate::protocol::lock::quorum::{NodeId, Quorum};
 use crate::protocol::lock::round::Round;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, NodeId, Quorum, Ttl};
 use crate::protocol::waiting::backoff::{Backoff, RetryReason};
 use crate::protocol::waiting::waiter::POLL_INTERVAL;
 

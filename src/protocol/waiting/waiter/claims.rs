@@ -7,10 +7,8 @@ use super::{FOREIGN_HOLDER_POLL_INTERVAL, STRAY_CLAIM_INTERVAL, Waiter};
 use crate::protocol::lock::in_doubt::Doubt;
 use crate::protocol::lock::lease::HOLDER_SCORE;
 use crate::protocol::lock::message::{Holder, HolderValue, Operation, Reply};
-use crate::protocol::lock::quorum::NodeId;
 use crate::protocol::lock::round::Round;
-use crate::protocol::lock::time::Instant;
-use crate::protocol::lock::validity::Ttl;
+use crate::protocol::lock::{Instant, NodeId, Ttl};
 
 /// The TTL of the first waiter's reservation while the lock is blocked by a key without a TTL. The waiter then claims
 /// only every [`STRAY_CLAIM_INTERVAL`], and the reservation must outlast that.

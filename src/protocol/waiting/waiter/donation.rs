@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::Waiter;
 use super::state::{Poll, State};
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Auxiliary, Operation, Position};
-use crate::protocol::lock::time::Instant;
 
 /// A waiter with fewer turns ahead of it never donates, so short queues keep their order whoever gives up.
 const MIN_TURNS_AHEAD: u32 = 4;

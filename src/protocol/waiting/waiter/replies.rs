@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::state::{Pacing, Poll, State};
 use super::{Event, FOREIGN_HOLDER_POLL_INTERVAL, POLL_INTERVAL, STRAY_CLAIM_INTERVAL, Waiter};
+use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{CallId, ConnectionId, Holder, HolderValue, NotSent, Position, Reply};
-use crate::protocol::lock::time::Instant;
 
 /// The poll interval of the first waiter in a queue if its client cannot receive wake-ups. The n-th waiter uses n times
 /// this interval, up to 20 times.

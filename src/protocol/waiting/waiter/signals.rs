@@ -2,8 +2,7 @@
 
 use super::Waiter;
 use super::state::{Pacing, Poll, State};
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::waiting::signal::Signals;
 
 impl Waiter {

@@ -2,8 +2,7 @@
 
 use crate::protocol::lock::in_doubt::Doubt;
 use crate::protocol::lock::message::{CallId, Owner};
-use crate::protocol::lock::quorum::NodeId;
-use crate::protocol::lock::time::Instant;
+use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::rank::Ranks;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

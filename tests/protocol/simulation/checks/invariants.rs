@@ -6,8 +6,7 @@ use std::time::Duration;
 use redquorum::protocol::lock::in_doubt::{Cleanup, TRANSIT_MARGIN};
 use redquorum::protocol::lock::lease::QUEUE_TTL;
 use redquorum::protocol::lock::message::{HolderValue, Operation, Owner};
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 use redquorum::protocol::request::MAX_SPLIT_RETRIES;
 
 use super::queue_witness::Change;

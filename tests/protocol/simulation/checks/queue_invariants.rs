@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use redquorum::protocol::lock::lease::QUEUE_TTL;
 use redquorum::protocol::lock::message::Operation;
-use redquorum::protocol::lock::quorum::NodeId;
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId};
 
 use super::invariants::{Finding, require};
 use super::witness::OwnerWitness;

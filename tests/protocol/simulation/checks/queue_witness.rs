@@ -4,7 +4,7 @@
 
 use redquorum::node::store::WakeUp;
 use redquorum::protocol::lock::message::{ConnectionId, HolderValue, Operation, Owner, Reply};
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
+use redquorum::protocol::lock::{NodeId, NodeSet};
 
 use super::counters::Seen;
 use super::invariants::{self, Invariant};

@@ -5,8 +5,7 @@
 use redquorum::protocol::lock::in_doubt::{Cleanup, TRANSIT_MARGIN};
 use redquorum::protocol::lock::lease::End;
 use redquorum::protocol::lock::message::{CallId, ConnectionId, Operation, Owner, Reply, Unknown};
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 
 use super::counters::Seen;
 use super::invariants::{self, Invariant};

@@ -1,7 +1,7 @@
 //! Requests outside any lease, sent to several nodes over the simulated network.
 
+use redquorum::protocol::lock::NodeSet;
 use redquorum::protocol::lock::message::{Auxiliary, Key, Operation, Reply, Unknown};
-use redquorum::protocol::lock::quorum::NodeSet;
 use redquorum::protocol::primitives::once::{Until, is_recorded};
 
 use crate::simulation::engine::world::{Event, World};

@@ -3,8 +3,7 @@
 
 use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId};
 use redquorum::protocol::lock::message::{ConnectionId, Reply};
-use redquorum::protocol::lock::quorum::NodeId;
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId};
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};

@@ -1,9 +1,7 @@
 //! A client's connection to a replicated group: drives the shipped `Schedule`, `Confirmer` and `Followers`.
 
 use redquorum::protocol::lock::message::{Data, Reply, Uncounted};
-use redquorum::protocol::lock::quorum::NodeId;
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::Drift;
+use redquorum::protocol::lock::{Drift, Instant, NodeId};
 use redquorum::protocol::nodes::group::{ACK_TIMEOUT, CONFIRM_INTERVAL, Confirmation, Reading, Schedule};
 use redquorum::protocol::nodes::restart::{PROBE_INTERVAL, RestartDelay};
 use redquorum::protocol::primitives::once::Followers;

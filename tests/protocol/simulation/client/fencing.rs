@@ -14,8 +14,7 @@ use redquorum::protocol::lock::fencing::{
 };
 use redquorum::protocol::lock::lease::Options;
 use redquorum::protocol::lock::message::{HolderValue, Key, Operation, Owner, Reply};
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{Finding, Invariant, require};

@@ -2,9 +2,8 @@
 
 use redquorum::protocol::lock::lease::Released;
 use redquorum::protocol::lock::message::{Auxiliary, Reply};
-use redquorum::protocol::lock::quorum::NodeId;
 use redquorum::protocol::lock::release::{FollowUp, is_repetition_confirmed};
-use redquorum::protocol::lock::validity::Ttl;
+use redquorum::protocol::lock::{NodeId, Ttl};
 use redquorum::protocol::request::{Retries, Retry};
 
 use super::broadcast::Topic;

@@ -1,7 +1,7 @@
 //! What a client learns about its earlier connections: that the node has closed them, or that nothing listens at its
 //! address. Either one bounds the cleanups for unanswered sets.
 
-use redquorum::protocol::lock::quorum::NodeId;
+use redquorum::protocol::lock::NodeId;
 
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::engine::clock::MILLI;

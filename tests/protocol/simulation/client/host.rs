@@ -8,9 +8,7 @@ use redquorum::protocol::lock::lease::{Lease, Options, QueueNodes};
 use redquorum::protocol::lock::message::{
     ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Position,
 };
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::timeout::RoundTrip;
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet, RoundTrip};
 use redquorum::protocol::nodes::rank::{self, NodeName, Ranks};
 use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::primitives::owner::OwnerKind;

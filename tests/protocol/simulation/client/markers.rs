@@ -5,9 +5,7 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lock::quorum::{NodeId, Quorum};
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::lock::{Drift, Instant, NodeId, Quorum, Ttl};
 use redquorum::protocol::nodes::restart::{
     Adoption, FirstUse, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Run, marker_date,
 };

@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet};
 use redquorum::protocol::nodes::restart::{Eligibility, MarkerSeen, Reading};
 
 use crate::simulation::checks::counters::Seen;

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use redquorum::node::store::WakeUp;
 use redquorum::protocol::lock::message::{ClientId, Operation, Owner, Reply};
-use redquorum::protocol::lock::quorum::NodeId;
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId};
 use redquorum::protocol::waiting::contended_keys::as_hint;
 use redquorum::protocol::waiting::signal::Signal;
 

@@ -1,6 +1,6 @@
 //! True time, which no client or node can read, and the clocks that they read instead.
 
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::Instant;
 
 /// Nanoseconds of true time since the history began.
 pub type TrueTime = u64;

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use redquorum::protocol::lock::lease::Params;
 use redquorum::protocol::lock::message::Key;
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
-use redquorum::protocol::lock::timeout::Timeouts;
-use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::lock::{Drift, NodeId, NodeSet, Quorum, Timeouts, Ttl};
 use redquorum::protocol::nodes::restart::{Memory, RestartDelay};
 
 use super::clock::MILLI;

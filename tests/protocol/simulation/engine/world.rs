@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use redquorum::protocol::load::admission::Ticket;
 use redquorum::protocol::lock::message::Key;
-use redquorum::protocol::lock::quorum::NodeId;
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId};
 
 use super::clock::{Clock, MILLI, TrueTime, draw_clock};
 use super::draw::Draw;

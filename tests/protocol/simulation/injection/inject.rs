@@ -11,9 +11,7 @@ use redquorum::protocol::lock::lease::End;
 use redquorum::protocol::lock::message::{
     CallId, ConnectionId, NotSent, Operation, Owner, ReaderAction, Reply,
 };
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::lock::{Drift, Instant, NodeId, NodeSet, Ttl};
 use redquorum::protocol::nodes::restart::{Eligibility, Reading, Run};
 
 use super::bugs::Bug;

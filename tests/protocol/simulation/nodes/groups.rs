@@ -6,8 +6,7 @@
 
 use std::time::Duration;
 
-use redquorum::protocol::lock::quorum::NodeId;
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId};
 use redquorum::protocol::nodes::group::{CONFIRMATION_VALIDITY, Reading, Request};
 use redquorum::protocol::nodes::restart::{Id, UPTIME_ROUNDING};
 use redquorum::protocol::primitives::once::Acks;

@@ -5,8 +5,7 @@ use std::collections::VecDeque;
 
 use redquorum::protocol::lock::in_doubt::{Cleanup, CleanupId};
 use redquorum::protocol::lock::message::{CallId, ConnectionId, NotSent, Operation, Reply, Unknown};
-use redquorum::protocol::lock::quorum::NodeId;
-use redquorum::protocol::lock::time::Instant;
+use redquorum::protocol::lock::{Instant, NodeId};
 use redquorum::protocol::nodes::rank::NodeName;
 use redquorum::protocol::nodes::restart::{Eligibility, Memory};
 use redquorum::protocol::nodes::set_batching::SetBatching;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redquorum::node::store::Store;
+use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::fencing::{Fence, FencingToken};
 use redquorum::protocol::lock::message::{Holder, HolderValue, Key, Operation, Owner, Reply, Unknown};
-use redquorum::protocol::lock::time::Instant;
 use redquorum::protocol::nodes::rank::NodeName;
 use redquorum::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Run};
 

@@ -3,7 +3,7 @@
 //! Neighbouring steps exclude each other: clients with the old list and with both, or with both and the new one. It
 //! draws from a stream of its own, so that a history without a change is what it would be without this file.
 
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet, Quorum};
+use redquorum::protocol::lock::{NodeId, NodeSet, Quorum};
 
 use crate::simulation::engine::draw::Draw;
 

@@ -9,11 +9,8 @@ use redquorum::node::store::Store;
 use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::lease::{Asking, Event, Failure, Lease, NotExtended, Options, Params};
 use redquorum::protocol::lock::message::{ConnectionId, Key, NotSent, Operation, Owner};
-use redquorum::protocol::lock::quorum::Quorum;
 use redquorum::protocol::lock::renewal::{Due, Renewal};
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::timeout::{RoundTrip, Timeouts};
-use redquorum::protocol::lock::validity::{Drift, Ttl};
+use redquorum::protocol::lock::{Drift, Instant, Quorum, RoundTrip, Timeouts, Ttl};
 use redquorum::protocol::nodes::restart::Eligibility;
 
 use crate::simulation::engine::draw::Draw;

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use redquorum::protocol::lock::lease::Failure;
 use redquorum::protocol::lock::message::{Operation, Reply};
-use redquorum::protocol::lock::quorum::NodeSet;
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::Ttl;
+use redquorum::protocol::lock::{Instant, NodeSet, Ttl};
 use redquorum::protocol::primitives::once::{Batch, Context, End, Job, Params, Step};
 use redquorum::protocol::request::Target;
 use redquorum::protocol::waiting::backoff::Backoff;

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use redquorum::node::store::Store;
+use redquorum::protocol::lock::Instant;
 use redquorum::protocol::lock::message::{
     GATE_SUFFIX, Holder, HolderValue, Key, Operation, Owner, ReaderAction, auxiliary_key,
 };
-use redquorum::protocol::lock::time::Instant;
 use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::primitives::slots::Semaphore;
 use redquorum::protocol::request::Target;

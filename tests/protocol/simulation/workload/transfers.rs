@@ -3,9 +3,7 @@
 use redquorum::protocol::lock::fencing::FencingToken;
 use redquorum::protocol::lock::lease::{Event as LeaseEvent, Failure, Lease, Options, Resumed};
 use redquorum::protocol::lock::message::{Auxiliary, Operation, Reply};
-use redquorum::protocol::lock::quorum::{NodeId, NodeSet};
-use redquorum::protocol::lock::time::Instant;
-use redquorum::protocol::lock::validity::Ttl;
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Ttl};
 use redquorum::protocol::primitives::nodes_where;
 
 use super::task::State;

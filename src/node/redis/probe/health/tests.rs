@@ -3,7 +3,7 @@
 use super::*;
 use crate::node::redis::address::Address;
 use crate::protocol::fixtures::{at, ms};
-use crate::protocol::lock::quorum::Quorum;
+use crate::protocol::lock::Quorum;
 use crate::registry::warnings::Warnings;
 
 fn probe(run: &str, role: &str, marker: &str) -> Probe {
@@ -26,7 +26,7 @@ fn vote_eligibility_survives_a_reconfiguration() {
         probe.time = Some((1_000_000 + seconds + ahead) * 1_000_000);
         probe
     };
-    let ttl = crate::protocol::lock::validity::Ttl::unchecked(std::time::Duration::from_secs(10));
+    let ttl = crate::protocol::lock::Ttl::unchecked(std::time::Duration::from_secs(10));
     let delay = Some(RestartDelay::new(ttl, Default::default()));
     let clock = Clock::Tokio(tokio::time::Instant::now());
     let one = NodeId::new(0);
@@ -63,7 +63,7 @@ fn a_persistent_error_is_logged_once() {
         nodes.iter_mut().zip(&probes).for_each(|(node, probe)| node.handle_probe(probe));
     }
     // Two servers alternate behind one address.
-    let ttl = crate::protocol::lock::validity::Ttl::unchecked(std::time::Duration::from_secs(10));
+    let ttl = crate::protocol::lock::Ttl::unchecked(std::time::Duration::from_secs(10));
     let delay = Some(RestartDelay::new(ttl, Default::default()));
     let table = NodeTable::new(Quorum::of(1).unwrap());
     let mut several = Health::new(NodeId::new(0), "node".into(), table, delay, clock.clone());

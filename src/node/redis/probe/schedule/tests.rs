@@ -6,7 +6,7 @@ use super::*;
 use crate::node::redis::probe::reading::MarkerValue;
 use crate::node::redis::tests::{Received, bulk, connected, count, round_trip, settings};
 use crate::protocol::fixtures::{ms, ttl};
-use crate::protocol::lock::quorum::{NodeId, Quorum};
+use crate::protocol::lock::{NodeId, Quorum};
 use crate::protocol::nodes::restart::RestartDelay;
 use crate::registry::NodeTable;
 
