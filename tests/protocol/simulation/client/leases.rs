@@ -305,10 +305,16 @@ impl World {
                 );
             }
         } else if !holder.dropped && holder.min_hold.is_none() && holder.round.kind != RoundKind::Release {
-            self.demand(
-                Invariant::DecidedAtOnce,
-                invariants::decided_at_once(&holder.round, self.plan.quorums[holder.client]),
-            );
+            let quorum = self.plan.quorums[holder.client];
+            // A resume that has failed still awaits the replies that could prove a loss.
+            let is_resuming = holder.parts.is_some() && holder.lease.validity().is_none();
+            let undenied = quorum.all() - holder.lease.round().denied();
+            let may_prove_loss = is_resuming
+                && quorum.may_hold(undenied)
+                && !quorum.may_hold(undenied & holder.round.answered);
+            if !may_prove_loss {
+                self.demand(Invariant::DecidedAtOnce, invariants::decided_at_once(&holder.round, quorum));
+            }
         }
     }
 
