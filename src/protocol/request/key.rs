@@ -70,8 +70,11 @@ enum Activity {
         rivals: NodeSet,
         until: Instant,
     },
-    /// Those nodes are being asked whether they have.
-    CheckingRivals(Box<Failed>),
+    /// Those nodes are being asked whether they have, and may take until `until` to reply.
+    CheckingRivals {
+        failed: Box<Failed>,
+        until: Instant,
+    },
     /// The attempt found its semaphore slot taken, and the nodes are being asked which slots are free.
     Probing(Box<Failed>),
     Claiming,
@@ -143,7 +146,7 @@ impl KeyRequest {
 
     /// Whether it has lost a split vote, unless the winner is dead.
     pub(super) fn is_checking_rivals(&self) -> bool {
-        matches!(self.activity, Activity::AwaitingUndos { .. } | Activity::CheckingRivals(_))
+        matches!(self.activity, Activity::AwaitingUndos { .. } | Activity::CheckingRivals { .. })
     }
 
     pub(super) fn has_split_the_vote(&self) -> bool {
@@ -220,6 +223,7 @@ impl KeyRequest {
             (
                 Activity::AwaitingVotes { until, .. }
                 | Activity::AwaitingUndos { until, .. }
+                | Activity::CheckingRivals { until, .. }
                 | Activity::PausingAfterSplit { until },
                 _,
             ) => Some(*until),
@@ -242,7 +246,8 @@ impl KeyRequest {
         match std::mem::replace(&mut self.activity, Activity::Idle) {
             Activity::AwaitingNodes { failed, .. } => self.repeat_or_wait(*failed, spec, host),
             Activity::AwaitingVotes { failed, .. } => self.handle_failed_attempt(*failed, spec, host),
-            Activity::AwaitingUndos { failed, rivals, .. } => self.check_rivals(failed, rivals, host),
+            Activity::AwaitingUndos { failed, rivals, .. } => self.check_rivals(failed, rivals, spec, host),
+            Activity::CheckingRivals { .. } => self.pause_after_split(spec, host),
             Activity::PausingAfterSplit { .. } => {
                 let key = host.lease(self.index).map(|lease| lease.key().clone());
                 self.attempt(Asking::Claim, key, spec, host)

@@ -61,7 +61,7 @@ impl KeyRequest {
         }
     }
 
-    fn pause_after_split(&mut self, spec: &Spec, host: &mut impl Host) {
+    pub(super) fn pause_after_split(&mut self, spec: &Spec, host: &mut impl Host) {
         let round_trip = host.slowest().smoothed().unwrap_or_default();
         let mut until = host.now().after(split_vote::pause(self.split_retries, round_trip, host.random()));
         self.split_retries += 1;
@@ -74,10 +74,18 @@ impl KeyRequest {
         self.activity = Activity::PausingAfterSplit { until };
     }
 
-    pub(super) fn check_rivals(&mut self, failed: Box<Failed>, rivals: NodeSet, host: &mut impl Host) {
+    pub(super) fn check_rivals(
+        &mut self,
+        failed: Box<Failed>,
+        rivals: NodeSet,
+        spec: &Spec,
+        host: &mut impl Host,
+    ) {
         let Some(key) = host.lease(self.index).map(|lease| lease.key().clone()) else { return };
         host.query(rivals, Operation::Inspect { key });
-        self.activity = Activity::CheckingRivals(failed);
+        let took = failed.at.since(failed.round.started());
+        let until = host.now().after(spec.params.timeouts.adapted(host.slowest()).of_round(Some(took)));
+        self.activity = Activity::CheckingRivals { failed, until };
     }
 
     /// Call this when the lease has had replies, but no event.
@@ -140,10 +148,12 @@ impl KeyRequest {
         host: &mut impl Host,
     ) {
         match (std::mem::replace(&mut self.activity, Activity::Idle), spec.target.role(self.index)) {
-            (Activity::CheckingRivals(failed), _) if split_vote::has_living_rival(&failed.round, replies) => {
+            (Activity::CheckingRivals { failed, .. }, _)
+                if split_vote::has_living_rival(&failed.round, replies) =>
+            {
                 self.repeat_or_wait(*failed, spec, host)
             }
-            (Activity::CheckingRivals(_), _) => self.pause_after_split(spec, host),
+            (Activity::CheckingRivals { .. }, _) => self.pause_after_split(spec, host),
             (Activity::Probing(failed), Role::Permit(semaphore)) => {
                 let candidates = semaphore.candidates(spec.params.quorum, replies, host.random() as u32);
                 if candidates.is_empty() {
