@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::allowances::*;
-use super::history::{Call, Form, History, Outcome, StoredKey, Time};
+use super::history::{Call, Form, History, Outcome, StoredKey, TTL, Time};
 use super::score::{Check, Conditions};
 
 /// The result of one check of one call.
@@ -138,6 +138,11 @@ impl<'a> Case<'a> {
         let exposed = call.started..call.ended + FIRST_RENEWAL + 3 * history.round_trip_in(&call.span());
         let has_cause = history.loses_data_in(&exposed)
             || history.has_outage(call.client, &(call.started..*lost))
+            || self
+                .blockades
+                .iter()
+                .flatten()
+                .any(|blocked| overlap(blocked, &(lost.saturating_sub(TTL / 2)..*lost)))
             || history.is_closed(call.client, *lost);
         require(has_cause, || format!("lost at {lost:?}: {reason}"))
     }

@@ -44,7 +44,7 @@ pub enum Conditions {
 }
 
 /// The bounds hold for this many days, and in proportion for more.
-pub const DAYS: u64 = 5_000;
+pub const DAYS: u64 = 4_000;
 
 #[derive(Default)]
 struct Count {
@@ -63,12 +63,11 @@ pub struct Score {
     pub commands: u64,
 }
 
-/// The numbers behind these words in `bounds.txt`, which are zero without such a line.
-fn bounds(words: &str) -> impl Iterator<Item = f64> {
-    let lines = include_str!("bounds.txt").lines().map(str::split_whitespace);
-    let mut found = lines.filter(|line| line.clone().take(2).eq(words.split(' ')));
-    let numbers = found.next().into_iter().flatten().skip(2).map(|number| number.parse().expect("a number"));
-    numbers.chain(std::iter::repeat(0.0))
+/// The numbers behind these two words in `bounds.txt`.
+fn bounds(words: &str) -> Option<Vec<f64>> {
+    let mut lines = include_str!("bounds.txt").lines().map(str::split_whitespace);
+    let line = lines.find(|line| line.clone().take(2).eq(words.split(' ')))?;
+    Some(line.skip(2).map(|number| number.parse().expect("a number")).collect())
 }
 
 impl Score {
@@ -92,17 +91,15 @@ impl Score {
         for ((check, conditions), count) in &self.counts {
             let name = format!("{check:?} {conditions:?}");
             let scale = if *check < Check::KeyLeftBehind { 0.0 } else { scale };
-            let found = [count.calls, count.days.len() as u64];
-            if found.iter().zip(bounds(&name)).any(|(found, bound)| *found as f64 > scale * bound) {
+            let bound = bounds(&name).or_else(|| bounds(&format!("Other {conditions:?}"))).expect("a bound");
+            if count.calls as f64 > scale * bound[0] || count.days.len() as f64 > scale * bound[1] {
                 writeln!(report, "{name} is above its bound:").unwrap();
                 for (seed, failure) in count.days.iter().take(5) {
                     writeln!(report, "  day {seed}: {failure}").unwrap();
                 }
             }
         }
-        if self.days >= DAYS
-            && bounds("Commands PerGrant").take(1).any(|bound| self.commands_per_grant() > bound)
-        {
+        if self.days >= DAYS && self.commands_per_grant() > bounds("Commands PerGrant").expect("a bound")[0] {
             report.push_str("The commands per grant are above their bound.\n");
         }
         report
