@@ -55,6 +55,7 @@ macro_rules! document {
         /// [design/waiting.md#callers-that-give-up]: crate::docs::design::waiting#callers-that-give-up
         /// [design/waiting.md#order-within-a-client]: crate::docs::design::waiting#order-within-a-client
         /// [design/waiting.md#single-attempts]: crate::docs::design::waiting#single-attempts
+        /// [design/waiting.md#the-end-of-a-wait]: crate::docs::design::waiting#the-end-of-a-wait
         /// [design/wire.md]: crate::docs::design::wire
         /// [errors.md]: crate::docs::errors
         /// [failover.md]: crate::docs::failover

@@ -63,11 +63,6 @@ impl ContendedKeys {
         self.change(|keys| keys.note(key, node));
     }
 
-    /// See [`contended_keys::ContendedKeys::forget`].
-    pub(crate) fn forget(&self, key: &Key) {
-        self.change(|keys| keys.forget(key));
-    }
-
     /// See [`contended_keys::ContendedKeys::contains`].
     pub(crate) fn contains(&self, key: &Key) -> bool {
         self.count.load(Ordering::Relaxed) > 0 && self.lock().contains(key)

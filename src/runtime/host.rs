@@ -416,7 +416,6 @@ impl Host for RequestHost {
             Observation::QueueUnavailable(key, reply) => {
                 tracing::debug!(%key, %reply, "no node keeps a queue, asking again at random moments");
             }
-            Observation::NobodyWaits(waiter) => self.shared.contended_keys.forget(waiter.key()),
             Observation::QueueLeft => self.waiting = None,
             Observation::Availability(availability) => {
                 self.shared.log_restart_delay_wait(availability, self.now())

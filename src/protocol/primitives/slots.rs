@@ -6,7 +6,9 @@
 use super::nodes_where;
 use super::owner::OwnerKind;
 use crate::protocol::lock::Quorum;
-use crate::protocol::lock::message::{Data, Key, Owner, PERMITS_SUFFIX, Reply, SLOT_INFIX};
+use crate::protocol::lock::message::{
+    Auxiliary, Data, Key, Operation, Owner, PERMITS_SUFFIX, Reply, SLOT_INFIX,
+};
 
 pub const MAX_PERMITS: usize = 256;
 
@@ -58,6 +60,12 @@ impl Semaphore {
     /// The numbers of the semaphore's slots.
     pub fn slots(&self) -> std::ops::RangeInclusive<u8> {
         0..=self.last_slot
+    }
+
+    /// Asks a node which slots are taken.
+    pub fn probe(&self) -> Operation {
+        let request = Auxiliary::Probe(self.slots().map(|slot| self.slot(slot)).collect());
+        Operation::Auxiliary { key: self.slot(0), request }
     }
 
     /// The slot that a uniform random number selects.

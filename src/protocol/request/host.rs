@@ -132,8 +132,6 @@ pub enum Observation<'a> {
         /// Whether the node had dropped the waiter's entry.
         dropped: bool,
     },
-    /// A single attempt found no waiter in the queue, so the next one need not ask there.
-    NobodyWaits(&'a Waiter),
     /// The key's queue cannot be used, because of this reply.
     QueueUnavailable(&'a Key, &'a Reply),
     /// The waiter has left its queue or got the lock.

@@ -1,6 +1,7 @@
 //! Acquires one of a request's keys. The key's [`WaitStrategy`] decides whether to attempt, queue or back off, and this
 //! module carries that out.
 
+mod confirmation;
 mod failures;
 
 use super::queued::Queued;
@@ -229,12 +230,13 @@ impl KeyRequest {
             ) => Some(*until),
             (Activity::Idle, Step::Sleep(until)) => Some(until),
             (Activity::Idle, Step::Queue { .. }) if self.awaits_first_poll() => self.waiter()?.poll_timeout(),
-            (Activity::Idle, Step::Queue { until }) => Some(
-                self.queued
-                    .as_ref()
-                    .and_then(|queued| queued.poll_timeout())
-                    .map_or(until, |at| at.min(until)),
-            ),
+            (Activity::Idle, Step::Queue { until }) => {
+                let Some(queued) = &self.queued else { return Some(until) };
+                let confirming_until =
+                    queued.confirming_until.filter(|_| !self.strategy.is_behind_a_waiter());
+                let until = until.max(confirming_until.unwrap_or_default());
+                Some(queued.poll_timeout().map_or(until, |at| at.min(until)))
+            }
             _ => None,
         }
     }
@@ -428,6 +430,10 @@ impl KeyRequest {
         let role = spec.target.role(self.index);
         if self.queued.is_none() {
             self.queued = Queued::new(spec, role, None, host).map(Box::new);
+            // Beside the poll, so that a refusal takes one round trip.
+            if self.strategy.is_single() {
+                self.confirm_holder(spec, host);
+            }
         }
         let Some(queued) = &mut self.queued else {
             self.strategy.handle_unable(&Reply::QueueFull, host.random(), host.now());
@@ -452,8 +458,8 @@ impl KeyRequest {
             (Some(WaiterEvent::Queued { position, dropped }), _) => {
                 queued.join_cohort(&position, dropped, host);
                 self.strategy.handle_queued(queued.waiter.node(), position, queued.waiter.hand_over());
-                if self.strategy.is_single() && !self.strategy.is_behind_a_waiter() {
-                    host.observe(Observation::NobodyWaits(&queued.waiter));
+                if self.strategy.wants_confirmation(host.now()) {
+                    self.confirm_holder(spec, host);
                 }
             }
             (Some(WaiterEvent::Unable(Reply::SlotQueuesInUse)), Role::Permit(semaphore))

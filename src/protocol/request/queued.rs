@@ -28,6 +28,8 @@ pub(super) struct Queued {
     slot_queue_until: Option<Instant>,
     /// Whether the release of a reservation was sent and its reply is outstanding.
     is_releasing: bool,
+    /// While other nodes are asked to confirm the holder: how long their replies are awaited.
+    pub(super) confirming_until: Option<Instant>,
 }
 
 impl Queued {
@@ -38,7 +40,7 @@ impl Queued {
             waiter.wait_for_turns();
         }
         host.observe(Observation::QueueEntered(&waiter));
-        Some(Self { waiter, slot_queue_until: None, is_releasing: false })
+        Some(Self { waiter, slot_queue_until: None, is_releasing: false, confirming_until: None })
     }
 
     /// Prepares to enter the queue of a single slot instead of the semaphore's queue. Plain locks and older client
@@ -52,7 +54,12 @@ impl Queued {
     ) -> Option<Self> {
         let waiter = waiter(spec, role, slot, host.ranks(slot)?, score, host);
         host.observe(Observation::QueueEntered(&waiter));
-        Some(Self { waiter, slot_queue_until: Some(host.now().after(SLOT_QUEUE_STAY)), is_releasing: false })
+        Some(Self {
+            waiter,
+            slot_queue_until: Some(host.now().after(SLOT_QUEUE_STAY)),
+            is_releasing: false,
+            confirming_until: None,
+        })
     }
 
     /// Whether the waiter has spent its time in a single slot's queue, and should return to the semaphore's shared

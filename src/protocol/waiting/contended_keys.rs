@@ -20,13 +20,10 @@ pub const MAX_DIRECT_ATTEMPTS: u32 = 16;
 /// Interprets a queue node's reply to a release as a hint for [`ContendedKeys::released`].
 ///
 /// If the queue node lacked the holder's key, this client has probably overtaken a waiter with a reservation there, which
-/// that waiter may have yielded since. The client then queues next time. A failed attempt and a waiter
-/// that leaves were no holders.
+/// that waiter may have yielded since. The client then queues next time. The release of a failed attempt is exempt.
 pub fn as_hint(call: CallId, reply: &Reply) -> &Reply {
     match reply {
-        Reply::Held(_) | Reply::NotOurs | Reply::Absent if ![UNDO, CallId::default()].contains(&call) => {
-            &Reply::Awaited
-        }
+        Reply::Held(_) | Reply::NotOurs | Reply::Absent if call != UNDO => &Reply::Awaited,
         _ => reply,
     }
 }
@@ -48,11 +45,6 @@ impl ContendedKeys {
             self.0.remove(&any);
         }
         self.0.insert(key.clone(), node);
-    }
-
-    /// Notes that the key has no waiters.
-    pub fn forget(&mut self, key: &Key) {
-        self.0.remove(key);
     }
 
     /// Whether the next acquisition of this key should enter the queue at once.

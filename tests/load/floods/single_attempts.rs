@@ -170,7 +170,7 @@ async fn a_free_key_and_a_held_one_each_cost_one_round_trip() {
     );
 }
 
-/// An attempt costs each node a write, and an undo. Retries, polls and checks of rivals add at most an eighth.
+/// An attempt costs each node a write, and at most an undo.
 #[tokio::test(start_paused = true)]
 async fn retries_do_not_multiply_the_traffic_of_a_hot_key() {
     const ATTEMPTS: usize = 3_000;
@@ -189,7 +189,7 @@ async fn retries_do_not_multiply_the_traffic_of_a_hot_key() {
     let grants = calls.join_all().await.into_iter().filter(|is_granted| *is_granted).count();
     let commands = executed() - before;
     println!("{grants} grants, {commands} commands");
-    assert!(grants > 50 && commands <= 2 * 3 * ATTEMPTS * 9 / 8, "{grants} grants, {commands} commands");
+    assert!(grants > 50 && commands <= 2 * 3 * ATTEMPTS, "{grants} grants, {commands} commands");
 }
 
 /// It has no turn to donate, since it takes its entry out of the queue at once.

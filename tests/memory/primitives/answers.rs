@@ -301,15 +301,13 @@ async fn close_counts_a_release_after_its_deadline<G: Guard>(make: Make<G>) {
     assert_eq!(keys(&cluster), [""; 0]);
 }
 
-/// Only the first attempt after a wait asks the queue.
 #[tokio::test(start_paused = true)]
-async fn a_held_key_without_waiters_refuses_in_one_round_trip() {
+async fn a_held_key_without_waiters_refuses_on_time() {
     let (_cluster, [redlock, other]) = start().await;
     let _held = other.try_acquire("k").await.unwrap();
-    redlock.lock("k").wait(10 * RTT).await.unwrap_err();
-    redlock.try_acquire("k").await.unwrap_err();
-
-    let (refused, took) = timed(redlock.try_acquire("k")).await;
-
-    assert!(refused.unwrap_err().is_contention() && took == RTT, "{took:?}");
+    // The first tells the client of a queue.
+    for wait in [ms(300), ms(300), ms(2_500), Duration::ZERO] {
+        let (refused, took) = timed(redlock.lock("k").wait(wait)).await;
+        assert!(refused.unwrap_err().is_contention() && took == wait.max(RTT), "{wait:?}: {took:?}");
+    }
 }

@@ -3,7 +3,7 @@
 
 use super::{Activity, KeyRequest, Start};
 use crate::protocol::lock::lease::Failure;
-use crate::protocol::lock::message::{Auxiliary, Operation, Reply};
+use crate::protocol::lock::message::{Operation, Reply};
 use crate::protocol::lock::round::Round;
 use crate::protocol::lock::{Instant, NodeSet};
 use crate::protocol::primitives::slots::Semaphore;
@@ -124,12 +124,7 @@ impl KeyRequest {
         {
             match &self.candidates {
                 None if self.probes(semaphore, now) => {
-                    let request =
-                        Auxiliary::Probe(semaphore.slots().map(|slot| semaphore.slot(slot)).collect());
-                    host.query(
-                        spec.params.quorum.all(),
-                        Operation::Auxiliary { key: semaphore.slot(0), request },
-                    );
+                    host.query(spec.params.quorum.all(), semaphore.probe());
                     self.activity = Activity::Probing(Box::new(failed));
                     return;
                 }
@@ -162,7 +157,10 @@ impl KeyRequest {
                     self.candidates = Some(candidates);
                 }
             }
-            (other, _) => self.activity = other,
+            (other, _) => {
+                self.activity = other;
+                self.handle_confirmation(replies, spec, host);
+            }
         }
         self.advance(spec, host);
     }

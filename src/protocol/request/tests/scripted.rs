@@ -237,7 +237,6 @@ impl Host for Client {
             Observation::QueueEntered(_) => "entered",
             Observation::Queued { .. } => "queued",
             Observation::QueueUnavailable(..) => "unavailable",
-            Observation::NobodyWaits(_) => "nobody waits",
             Observation::QueueLeft => "left",
             Observation::Availability(_) => "availability",
         });

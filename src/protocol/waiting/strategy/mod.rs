@@ -165,6 +165,8 @@ pub struct WaitStrategy {
     holder: Option<(NodeId, Holder)>,
     /// Whether another waiter goes first. A wait assumes so until the queue node has replied.
     is_behind_a_waiter: bool,
+    /// When other nodes last confirmed that the key is taken.
+    confirmed_at: Option<Instant>,
 }
 
 impl Failed {
@@ -215,6 +217,7 @@ impl WaitStrategy {
             last: None,
             holder: None,
             is_behind_a_waiter: !is_single,
+            confirmed_at: None,
         }
     }
 
@@ -319,6 +322,17 @@ impl WaitStrategy {
 
     pub fn is_behind_a_waiter(&self) -> bool {
         self.is_behind_a_waiter
+    }
+
+    /// Whether the wait may end before the next poll, with nothing but the queue node's key for a reason.
+    pub fn wants_confirmation(&self, now: Instant) -> bool {
+        let ends_soon = !self.is_single && self.deadline <= now.after(POLL_INTERVAL);
+        ends_soon && self.holder.is_some() && !self.can_prove_contention(self.deadline)
+    }
+
+    /// Records that the key is taken on a majority, if it is on the queue node.
+    pub fn handle_confirmation(&mut self, now: Instant) {
+        self.confirmed_at = Some(now);
     }
 
     /// Handles a failed claim from the queue. The waiter stays queued unless the wait is over or the failure is final.
@@ -439,13 +453,15 @@ impl WaitStrategy {
         End { last, waited, holder }
     }
 
-    /// Whether a waiter is ahead, or a recent round has shown a holder. The queue node's key alone proves nothing, since a
+    /// Whether a waiter is ahead, or a majority has just shown a holder. The queue node's key alone proves nothing, since a
     /// release may have missed it. And an outage that the last round met may be long over.
     fn can_prove_contention(&self, now: Instant) -> bool {
         let shows_a_holder =
             |last: &Failed| now.since(last.at) <= POLL_INTERVAL && last.round.majority_holder().is_some();
+        let is_confirmed =
+            self.holder.is_some() && self.confirmed_at.is_some_and(|at| now.since(at) <= POLL_INTERVAL);
         !self.follows_outage()
-            && (self.is_behind_a_waiter || self.last.as_deref().is_some_and(shows_a_holder))
+            && (self.is_behind_a_waiter || is_confirmed || self.last.as_deref().is_some_and(shows_a_holder))
     }
 
     fn allow_for_delay(&mut self, failure: Failure) {

@@ -294,7 +294,7 @@ counters! {
     SlotOffered,
     /// A request without a queue probed a semaphore's slots.
     SlotsProbed,
-    /// The loser of a split vote checked whether the winner is alive.
+    /// The loser of a split vote checked whether the winner is alive, or a waiter whether there is a holder.
     RivalsChecked,
     /// A waiter for a permit waited in a slot's own queue.
     WaitedInSlotQueue,

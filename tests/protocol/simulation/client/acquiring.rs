@@ -45,8 +45,8 @@ pub struct Acquiring {
     inbox: VecDeque<(usize, Option<LeaseEvent>)>,
     /// The query in flight, and its nodes.
     pub query: Option<(NodeSet, Operation)>,
-    /// How often it has read the keys of its rivals after a split vote.
-    rival_checks: u32,
+    /// How often it has read the keys of its rivals: after a split vote, or from a queue.
+    pub rival_checks: u32,
     /// The highest plausible fencing counter for the next lease.
     pub expected: Option<u64>,
     timer: Option<TrueTime>,
@@ -315,7 +315,6 @@ impl World {
         let replies: Vec<_> =
             self.links[first..first + self.plan.nodes].iter().enumerate().map(reply).collect();
         let checks_rivals = matches!(query, Operation::Inspect { .. });
-        self.tasks[task].acquiring.rival_checks += u32::from(checks_rivals);
         self.counters.add(if checks_rivals { Seen::RivalsChecked } else { Seen::SlotsProbed });
         let attempts = self.drivers.len();
         self.drive(task, |request, host| request.handle_query(&replies, host));

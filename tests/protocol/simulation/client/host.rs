@@ -449,6 +449,8 @@ impl Host for Actor<'_> {
     }
 
     fn query(&mut self, nodes: NodeSet, operation: Operation) {
+        let checks_rivals = self.waiter().is_some() || matches!(operation, Operation::Inspect { .. });
+        self.world.tasks[self.task].acquiring.rival_checks += u32::from(checks_rivals);
         self.world.tasks[self.task].acquiring.query = Some((nodes, operation));
         let at = self.world.now + 2 * self.world.plan.latency;
         self.world.schedule(at, Event::QueryAnswered(self.task));
@@ -459,10 +461,6 @@ impl Host for Actor<'_> {
             (Observation::QueueEntered(waiter), _) => self.enter(waiter),
             (Observation::Queued { waiter, position: place, dropped }, Some(number)) => {
                 self.stand(number, waiter, place, dropped)
-            }
-            (Observation::NobodyWaits(waiter), _) => {
-                let client = self.world.tasks[self.task].client;
-                self.world.clients[client].contended_keys.forget(waiter.key());
             }
             (Observation::QueueUnavailable(..), _) => self.world.counters.add(Seen::NoQueue),
             (Observation::QueueLeft, Some(number)) => self.leave(number),

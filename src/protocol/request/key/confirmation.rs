@@ -1,0 +1,51 @@
+//! Confirms on a majority the holder that a queue node shows, before a request gives up on its word.
+//!
+//! An attempt could do that too. But it costs each node a write and an undo, and can take the key from a waiter.
+
+use super::KeyRequest;
+use crate::protocol::lock::NodeSet;
+use crate::protocol::lock::message::{Data, Operation, Reply};
+use crate::protocol::primitives::nodes_where;
+use crate::protocol::request::Host;
+use crate::protocol::request::spec::{Role, Spec};
+
+impl KeyRequest {
+    /// Reads the key on the nearest nodes that make a majority with the queue node.
+    pub(super) fn confirm_holder(&mut self, spec: &Spec, host: &mut impl Host) {
+        let Some(queued) = self.queued.as_mut().filter(|queued| queued.confirming_until.is_none()) else {
+            return;
+        };
+        let quorum = spec.params.quorum;
+        let queue_node: NodeSet = [queued.waiter.node()].into_iter().collect();
+        let mut nodes = queue_node;
+        while !quorum.is_reached_by(nodes) {
+            let usable = (quorum.all() - nodes).filter(|node| host.is_usable(*node));
+            let Some(nearest) = usable.min_by_key(|node| host.delay(*node).map(|delay| delay.latest)) else {
+                return;
+            };
+            nodes.insert(nearest);
+        }
+        if nodes == queue_node {
+            return self.strategy.handle_confirmation(host.now());
+        }
+        let operation = match spec.target.role(self.index) {
+            Role::Permit(semaphore) => semaphore.probe(),
+            role => Operation::Inspect { key: role.queue().clone() },
+        };
+        queued.confirming_until = Some(host.now().after(spec.params.timeouts.adapted(host.slowest()).reply));
+        host.query(nodes - queue_node, operation);
+    }
+
+    pub(super) fn handle_confirmation(&mut self, replies: &[Reply], spec: &Spec, host: &impl Host) {
+        let Some(queued) = &mut self.queued else { return };
+        let mut taken = nodes_where(replies, |reply| match reply {
+            Reply::Found(found) => found.holder.is_some(),
+            Reply::Data(Data::Taken(slots)) => slots.iter().all(|is_taken| *is_taken),
+            _ => false,
+        });
+        taken.insert(queued.waiter.node());
+        if queued.confirming_until.take().is_some() && spec.params.quorum.is_reached_by(taken) {
+            self.strategy.handle_confirmation(host.now());
+        }
+    }
+}
