@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::protocol::lock::lease::{Asking, Failure};
 use crate::protocol::lock::message::{Holder, HolderValue, Position, Reply, Unknown};
 use crate::protocol::lock::round::Round;
-use crate::protocol::lock::{Instant, NodeId, Quorum, Ttl};
+use crate::protocol::lock::{Instant, NodeId, Quorum};
 use crate::protocol::waiting::backoff::{Backoff, RetryReason};
 use crate::protocol::waiting::waiter::POLL_INTERVAL;
 
@@ -304,15 +304,15 @@ impl WaitStrategy {
         }
     }
 
-    /// Records what the queue node reported. A key there that does not outlast a `reservation` is taken for a waiter's.
-    pub fn handle_queued(&mut self, node: NodeId, position: Position, reservation: Ttl) {
+    /// Records what the queue node reported. `is_waiters` tells a waiter's key there by its remaining TTL.
+    pub fn handle_queued(&mut self, node: NodeId, position: Position, is_waiters: impl Fn(Duration) -> bool) {
         if self.state != State::Queueing {
             return;
         }
         self.is_behind_a_waiter = match &position.holder {
             None => !position.unfinished,
             Some(Holder { value: HolderValue::Owner(_), remaining }) => {
-                position.before > 0 || remaining.is_some_and(|left| left <= reservation.duration())
+                position.before > 0 || remaining.is_some_and(is_waiters)
             }
             // A stray value may never expire, and single attempts would keep the dead entries behind it for as long.
             Some(other) => position.before > 0 && (other.value.is_shared() || !self.is_single),

@@ -201,7 +201,7 @@ fn a_single_attempt_on_a_contended_key_believes_the_queue_only_about_a_waiter() 
     ] {
         let mut strategy = begun(Rules { wait: Wait::No, contended: true, is_single: true, ..rules() });
         assert_eq!(strategy.step(), Step::Queue { until: at(1_000) });
-        strategy.handle_queued(NodeId::new(0), position, Ttl::unchecked(ms(500)));
+        strategy.handle_queued(NodeId::new(0), position, |left| left <= ms(500));
         strategy.handle_timeout(at(1_002));
         assert_eq!(strategy.step(), expected);
     }
@@ -232,7 +232,7 @@ fn exhausted_fencing_tokens_are_not_retried() {
     strategy.handle_failure(spent(), 0, at(1_002));
     assert_eq!(strategy.step(), Step::Fail);
     let mut claiming = queueing();
-    claiming.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), Ttl::unchecked(ms(500)));
+    claiming.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), |left| left <= ms(500));
     claiming.handle_claim_failed(spent(), at(1_500));
     assert_eq!(claiming.step(), Step::Fail);
     for end in [strategy.into_end(), claiming.into_end()] {
@@ -326,7 +326,7 @@ fn a_queue_failure_before_the_first_attempt_backs_off_as_for_a_held_lock() {
 fn a_timeout_reports_the_holder_that_the_queue_node_named() {
     let told = |last: Option<Failed>, holder: Option<Holder>| {
         let mut strategy = begun(Rules { contended: true, ..rules() });
-        strategy.handle_queued(NodeId::new(1), behind(1, holder), Ttl::unchecked(ms(500)));
+        strategy.handle_queued(NodeId::new(1), behind(1, holder), |left| left <= ms(500));
         if let Some(last) = last {
             strategy.handle_claim_failed(last, at(2_000));
         }
@@ -348,9 +348,9 @@ fn a_timeout_reports_the_holder_that_the_queue_node_named() {
 #[test]
 fn the_holder_is_not_reported_after_leaving_the_queue() {
     let mut strategy = queueing();
-    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), Ttl::unchecked(ms(500)));
+    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), |left| left <= ms(500));
     strategy.handle_unable(&lost(), 0, at(2_000));
-    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), Ttl::unchecked(ms(500)));
+    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), |left| left <= ms(500));
     strategy.handle_timeout(at(3_000));
     strategy.handle_failure(contended(), 0, at(7_000));
     assert_eq!(strategy.into_end().holder, None);
