@@ -88,32 +88,34 @@ impl Epoch {
     /// Returns whether nothing was left.
     async fn end(&self, until: Instant) -> bool {
         let shared = &self.shared;
+        let mut idle = shared.is_idle(until);
         let mut pauses = Pauses::new();
         // Waiting is pointless once the client's tasks have ended with their runtime.
-        while !shared.is_idle(until)
+        while !idle
             && !shared.has_ended()
             && !shared.only_silent_nodes_remain(until)
             && shared.clock.now() < until
         {
             pauses.next(&shared.clock).await;
+            idle = shared.is_idle(until);
         }
-        // Work that stops when it is told drops its guard now, and that release needs the connections. The wait is bounded,
-        // since other work may go on until its validity ends.
+        // Work that stops when it is told drops its guard now, and that release needs the connections. So does one that a late
+        // wake-up causes. The wait is bounded, since other work may go on until its validity ends.
         let released = async {
             let mut pauses = Pauses::new();
-            let any = self.renewal.close().await;
-            while any && !shared.is_idle(until) {
+            let may_end_idle = self.renewal.close().await || idle;
+            while may_end_idle && !shared.is_idle(until) {
                 pauses.next(&shared.clock).await;
             }
+            may_end_idle
         };
-        tokio::select! {
+        let idle = tokio::select! {
             biased;
-            () = released => {}
-            () = shared.clock.pause(LINGER) => {}
-        }
-        let is_clean = shared.is_idle(Instant::FAR_FUTURE);
+            idle = released => idle,
+            () = shared.clock.pause(LINGER) => shared.is_idle(until),
+        };
         shared.shutdown.cancel();
-        is_clean
+        idle && shared.minimum_holds().is_empty()
     }
 }
 

@@ -291,7 +291,7 @@ impl Shared {
         tracing::info!(%remaining, "locks wait until enough nodes may vote: after a restart that takes one restart delay");
     }
 
-    pub(super) fn minimum_holds(&self) -> std::sync::MutexGuard<'_, HashMap<Owner, Instant>> {
+    pub(crate) fn minimum_holds(&self) -> std::sync::MutexGuard<'_, HashMap<Owner, Instant>> {
         self.minimum_holds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
