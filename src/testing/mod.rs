@@ -314,11 +314,11 @@ impl MemoryNode {
         self.server.switch(|_| {});
     }
 
-    /// Shows the route's first `observer` each operation that is executed, and who has its key afterwards. Not part of the
+    /// Shows `observer` each operation that comes over this route, and who has its key afterwards. Not part of the
     /// stable API.
     #[doc(hidden)]
     pub fn observe(&self, observer: impl Fn(&Operation, Option<Holder>) + Send + Sync + 'static) {
-        self.server.route.observer.get_or_init(|| Box::new(observer));
+        *self.server.route.observer() = Some(Box::new(observer));
     }
 
     /// Forbids `PUBLISH`, as an ACL can, so that the node cannot wake waiters. Affects clients that connect after this

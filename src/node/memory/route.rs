@@ -1,6 +1,6 @@
 //! One client's way to an in-memory server.
 
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::node::store::Store;
@@ -25,7 +25,8 @@ type Observer = Box<dyn Fn(&Operation, Option<Holder>) + Send + Sync>;
 #[derive(Default)]
 pub(crate) struct Route {
     conditions: Mutex<Conditions>,
-    pub(crate) observer: OnceLock<Observer>,
+    /// The mutex keeps the public types that contain a route `UnwindSafe`.
+    observer: Mutex<Option<Observer>>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -40,10 +41,14 @@ impl Route {
         self.conditions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn observer(&self) -> MutexGuard<'_, Option<Observer>> {
+        self.observer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Executes an operation that has come over this route.
     pub(super) fn execute(&self, store: &mut Store, operation: &Operation, now: Instant) -> Reply {
         let reply = store.execute(operation, now);
-        if let Some(observer) = self.observer.get() {
+        if let Some(observer) = &*self.observer() {
             observer(operation, store.holder(operation.key(), now));
         }
         reply
