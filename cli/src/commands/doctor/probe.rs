@@ -181,7 +181,8 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     };
     if let Err(error) = query::<String>(&mut connection, &["PING"]).await {
         let text = endpoint.redacted(&error);
-        if text.contains("NOAUTH") || error.is_timeout() || error.is_io_error() {
+        // Without an error code, the reply was missing or not that of a Redis server.
+        if text.contains("NOAUTH") || error.code().is_none() {
             let denied = text.contains("NOAUTH");
             server.error =
                 Some(if denied { ProbeError::Denied(text) } else { ProbeError::Unreachable(text) });
