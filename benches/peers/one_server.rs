@@ -10,9 +10,11 @@ use redquorum_bench::measure::{Entrant, interleave};
 use redquorum_bench::nodes::Nodes;
 use redquorum_bench::ours::{How, Ours, WholeRun};
 use redquorum_bench::page::publish;
-use redquorum_bench::results::RUNTIMES;
+use redquorum_bench::results::{RUNTIMES, Row, ratio};
 use redquorum_bench::settings::{Settings, step};
 use redquorum_bench::table::{Table, client, count, time};
+
+const RSLOCK: &str = "rslock";
 
 fn main() -> ExitCode {
     redquorum_bench::ended("one-server", compare().map_err(|error| error.to_string()))
@@ -30,7 +32,7 @@ async fn compare() -> Result<(), Box<dyn Error>> {
         let on_thread = Ours::connect(&urls, How::Plain).await?;
         let on_runtime = Ours::connect_on_current_runtime(&urls).await?;
         entrants.extend([
-            Entrant::new("rslock", link, 1, Rslock::connect(&urls, None)),
+            Entrant::new(RSLOCK, link, 1, Rslock::connect(&urls, None)),
             Entrant::new("`run`", link, 1, WholeRun(on_thread)),
             Entrant::new("`run` with `on_current_runtime`", link, 1, WholeRun(on_runtime)),
         ]);
@@ -42,9 +44,29 @@ async fn compare() -> Result<(), Box<dyn Error>> {
         return Err(client(row).into());
     }
 
-    let mut table = Table::new(["one server", "cycle p50, 1 task", "cycles/s, 1 task", "cycles/s, 64 tasks"]);
+    let mut table = Table::new([
+        "one server",
+        "cycle p50",
+        "cycles/s",
+        "ratio to rslock",
+        "cycles/s, 64 tasks",
+        "ratio, 64 tasks",
+    ]);
     for (one, many) in one_task.iter().zip(&many_tasks) {
-        table.push([client(one), time(one.cycle.p50), count(one.rate), count(many.rate)]);
+        table.push([
+            client(one),
+            time(one.cycle.p50),
+            count(one.rate),
+            relative_rate(one, &one_task)?,
+            count(many.rate),
+            relative_rate(many, &many_tasks)?,
+        ]);
     }
     Ok(publish("one-server", &table)?)
+}
+
+/// The row's rate as a multiple of rslock's, on the same link and in the same rounds.
+fn relative_rate(row: &Row, rows: &[Row]) -> Result<String, &'static str> {
+    let rslock = rows.iter().find(|other| other.who == RSLOCK && other.situation == row.situation);
+    Ok(format!("{:.2}", ratio(row, rslock.ok_or("rslock was not measured")?, |round| round.rate)))
 }

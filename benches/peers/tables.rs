@@ -13,14 +13,14 @@ pub fn all(run: &Run) -> [(&'static str, Table); 6] {
     [
         ("machine", machine(run)),
         ("latency", latency(run)),
-        ("peers", peers(run)),
+        ("failed-node", failed_node(run)),
         ("peers-contention", table::contention(&run.contention)),
         ("leftovers", leftovers(run)),
         ("etcd", durability(run)),
     ]
 }
 
-/// This library on five healthy nodes of each kind.
+/// Every client on five healthy nodes, and then this library in its other set-ups.
 fn latency(run: &Run) -> Table {
     let mut table = Table::new([
         "five nodes",
@@ -31,12 +31,16 @@ fn latency(run: &Run) -> Table {
         "cycles/s, 64 tasks",
         "CPU, 64 tasks",
     ]);
-    let rows = run.rows.iter().filter(|row| (&*row.who, row.nodes, row.tasks) == (OURS, N, 1));
-    for row in rows.filter(|row| ![HUNG, DEAD].contains(&&*row.situation)) {
-        let many_tasks = run.row(OURS, &row.situation, N, 64);
+    let is_shown = |row: &&Row| match &*row.situation {
+        HEALTHY => true,
+        HUNG | DEAD => false,
+        _ => row.who == OURS,
+    };
+    for row in run.rows.iter().filter(|row| row.nodes == N && row.tasks == 1).filter(is_shown) {
+        let many_tasks = run.row(&row.who, &row.situation, N, 64);
         table.push([
-            row.situation.replace(HEALTHY, "no persistence"),
-            cell(Some(row), |row| time(row.acquire.p50)),
+            table::client(row),
+            time(row.acquire.p50),
             time(row.acquire.p99),
             time(row.cycle.p50),
             time(row.cpu),
@@ -58,18 +62,11 @@ fn cell(row: Option<&Row>, figure: fn(&Row) -> String) -> String {
     }
 }
 
-fn peers(run: &Run) -> Table {
-    let mut table = Table::new([
-        "client",
-        "cycle p50, 1 task",
-        "cycles/s, 64 tasks",
-        "p50, one node hung",
-        "p50, one node dead",
-    ]);
+fn failed_node(run: &Run) -> Table {
+    let mut table = Table::new(["cycle p50", HUNG, DEAD]);
     for Row { who, .. } in run.rows.iter().filter(|row| row.situation == HEALTHY && row.tasks == 1) {
         let p50 = |situation| cell(run.row(who, situation, N, 1), |row| time(row.cycle.p50));
-        let rate = cell(run.row(who, HEALTHY, N, 64), |row| count(row.rate));
-        table.push([who.clone(), p50(HEALTHY), rate, p50(HUNG), p50(DEAD)]);
+        table.push([who.clone(), p50(HUNG), p50(DEAD)]);
     }
     table
 }
@@ -87,11 +84,11 @@ fn durability(run: &Run) -> Table {
 fn leftovers(run: &Run) -> Table {
     let clients: Vec<_> = run.leftovers.chunk_by(|a, b| a.who == b.who).collect();
     let cases = clients.iter().take(1).copied().flatten().map(|case| &*case.after);
-    let mut table = Table::new(["keys left after"].into_iter().chain(cases));
+    let mut table = Table::new(["keys left by 100 attempts, after"].into_iter().chain(cases));
     for cases in clients {
         let cells = cases.iter().map(|case| match case.attempts {
             0 => "not possible".to_owned(),
-            attempts => format!("{} in {attempts} attempts", case.keys),
+            attempts => (100 * case.keys).div_ceil(attempts).to_string(),
         });
         table.push([cases[0].who.clone()].into_iter().chain(cells));
     }
