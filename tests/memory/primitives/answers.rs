@@ -311,3 +311,24 @@ async fn a_held_key_without_waiters_refuses_on_time() {
         assert!(refused.unwrap_err().is_contention() && took == wait.max(RTT), "{wait:?}: {took:?}");
     }
 }
+
+/// A waiter's claim can reach the queue node before the others. A try that took it for a stray key would win those.
+#[tokio::test(start_paused = true)]
+async fn single_attempts_do_not_take_the_key_from_a_claiming_waiter() {
+    for (zone, after) in (0..3).flat_map(|zone| (0..40).map(move |step| (zone, step * RTT / 10))) {
+        let cluster = MemoryCluster::new(3);
+        let (waiter, _) = in_zone(&cluster, zone).await;
+        let other = cluster.builder().build().await.unwrap();
+        let held = other.try_acquire("k").await.unwrap();
+        // This tells the client of a queue.
+        other.lock("k").wait(10 * RTT).await.unwrap_err();
+        let claim = waiting(waiter.lock("k")).await;
+        held.release().await.unwrap();
+        sleep(after).await;
+
+        let tried = other.try_acquire("k").await;
+
+        assert!(tried.is_err_and(|error| error.is_contention()), "zone {zone}, after {after:?}");
+        assert!(claim.await.unwrap().is_valid());
+    }
+}
