@@ -318,7 +318,10 @@ async fn single_attempts_do_not_take_the_key_from_a_claiming_waiter() {
     for (zone, after) in (0..3).flat_map(|zone| (0..40).map(move |step| (zone, step * RTT / 10))) {
         let cluster = MemoryCluster::new(3);
         let (waiter, _) = in_zone(&cluster, zone).await;
-        let other = cluster.builder().build().await.unwrap();
+        // Near enough to outrun the claim, which still arrives within three of this client's round trips.
+        let routes: Vec<_> = cluster.nodes().iter().map(MemoryNode::route).collect();
+        routes.iter().for_each(|route| route.set_distance(RTT / 10));
+        let other = Redlock::builder().nodes(&routes).without_restart_delay().build().await.unwrap();
         let held = other.try_acquire("k").await.unwrap();
         // This tells the client of a queue.
         other.lock("k").wait(10 * RTT).await.unwrap_err();
