@@ -17,9 +17,6 @@ use crate::protocol::waiting::signal::Signals;
 use crate::protocol::waiting::strategy::{Availability, End, Failed, Rules, Step, Wait, WaitStrategy};
 use crate::protocol::waiting::waiter::{Event as WaiterEvent, Waiter};
 
-/// A waiter's claim takes one round trip, and asks refusing nodes again for two.
-const CLAIM_ROUND_TRIPS: u32 = 3;
-
 /// The state of acquiring one lease.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct KeyRequest {
@@ -460,13 +457,13 @@ impl KeyRequest {
             }
             (Some(WaiterEvent::Queued { position, dropped }), _) => {
                 queued.join_cohort(&position, dropped, host);
-                // A reservation is short. A claim sets the whole TTL, and may lack the other nodes for its first round trips.
-                let ttl = spec.params(role, host).ttl.duration();
-                let claiming = ttl
-                    .saturating_sub(CLAIM_ROUND_TRIPS * host.slowest().smoothed().unwrap_or_default())
-                    ..=ttl;
-                let is_waiters =
-                    |left| left <= queued.waiter.hand_over().duration() || claiming.contains(&left);
+                // A reservation is short. A claim sets the whole TTL, and gets as long to reach the other nodes: the
+                // waiter's routes may be much slower than this client's.
+                let is_waiters = |left| {
+                    let reservation = queued.waiter.hand_over().duration();
+                    let ttl = spec.params(role, host).ttl.duration();
+                    left <= reservation || (ttl.saturating_sub(reservation)..=ttl).contains(&left)
+                };
                 self.strategy.handle_queued(queued.waiter.node(), position, is_waiters);
                 if self.strategy.wants_confirmation(host.now()) {
                     self.confirm_holder(spec, host);

@@ -318,10 +318,7 @@ async fn single_attempts_do_not_take_the_key_from_a_claiming_waiter() {
     for (zone, after) in (0..3).flat_map(|zone| (0..40).map(move |step| (zone, step * RTT / 10))) {
         let cluster = MemoryCluster::new(3);
         let (waiter, _) = in_zone(&cluster, zone).await;
-        // Near enough to outrun the claim, which still arrives within three of this client's round trips.
-        let routes: Vec<_> = cluster.nodes().iter().map(MemoryNode::route).collect();
-        routes.iter().for_each(|route| route.set_distance(RTT / 10));
-        let other = Redlock::builder().nodes(&routes).without_restart_delay().build().await.unwrap();
+        let other = cluster.builder().build().await.unwrap();
         let held = other.try_acquire("k").await.unwrap();
         // This tells the client of a queue.
         other.lock("k").wait(10 * RTT).await.unwrap_err();
@@ -333,5 +330,29 @@ async fn single_attempts_do_not_take_the_key_from_a_claiming_waiter() {
 
         assert!(tried.is_err_and(|error| error.is_contention()), "zone {zone}, after {after:?}");
         assert!(claim.await.unwrap().is_valid());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_of_single_attempts_starves_no_waiter_with_slower_routes() {
+    for zone in 0..3 {
+        let cluster = MemoryCluster::new(3);
+        let (waiter, _) = in_zone(&cluster, zone).await;
+        let near = cluster.builder().build().await.unwrap();
+        let tries = tokio::spawn(async move {
+            loop {
+                if let Ok(guard) = near.try_acquire("k").await {
+                    sleep(2 * RTT).await;
+                    guard.release().await.unwrap();
+                }
+                sleep(ms(1)).await;
+            }
+        });
+        sleep(ms(233)).await;
+
+        let granted = waiter.lock("k").wait(20 * RTT).await;
+
+        assert!(granted.is_ok(), "zone {zone}: {granted:?}");
+        tries.abort();
     }
 }
