@@ -19,6 +19,7 @@
 //! | To | Use |
 //! | --- | --- |
 //! | Run work under a lock | [`Redlock::run`] |
+//! | Finish work whose caller may hang up, as in a request handler that writes | [`Redlock::lock`], then [`run_to_completion`](LockRequest::run_to_completion) |
 //! | Skip the work if the lock is held | [`Redlock::try_run`] |
 //! | Wait with a limit, or set other options | [`Redlock::lock`], then [`wait`](LockRequest::wait) and [`run`](LockRequest::run) |
 //! | Keep a renewed [`LockGuard`] | [`Redlock::lock`], then [`keep_alive`](LockRequest::keep_alive) and `.await` |
@@ -65,8 +66,10 @@
 //!
 //! # Cancellation and shutdown
 //!
-//! Any future may be dropped at any `await`, and a guard on any thread: the client cleans up in the background. Call
-//! [`Redlock::close`] before the program ends, to let running work finish and release its locks.
+//! Any future may be dropped at any `await`, and a guard on any thread: the client cleans up in the background. Dropping
+//! [`Redlock::run`] also drops its work; [`LockRequest::run_to_completion`] lets it finish under the lock.
+//!
+//! Call [`Redlock::close`] before the program ends, to let running work finish and release its locks.
 //!
 //! A `tracing` subscriber or metrics recorder that panics in a background task closes the client.
 //!

@@ -94,6 +94,8 @@ impl Redlock {
 
     /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It does not wait for the holder.
     ///
+    /// **A skip does not mean that the work gets done:** the holder may be dead, or may fail. So do not acknowledge a skipped message.
+    ///
     /// # Errors
     ///
     /// As with [`redquorum::Redlock::try_run`](crate::Redlock::try_run).

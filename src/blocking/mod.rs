@@ -8,6 +8,7 @@
 //! | `Semaphore::acquire` | Takes a permit immediately. For options or `run`, use [`Semaphore::request`]: `request().wait(limit).acquire()` |
 //! | `Semaphore::try_acquire` | Likewise: `request().without_waiting()` |
 //! | `Redlock::list` | Takes the limit as an argument. For options, use [`Redlock::list_request`], and end with `.list()` |
+//! | `LockRequest::run_to_completion` | [`LockRequest::run`], since nothing can cancel a function |
 //! | `LockRequest::with_boxed` | [`LockRequest::with`], since there is no future to box |
 //!
 //! ```no_run

@@ -10,9 +10,14 @@ impl Redlock {
     /// Acquires the lock `key`, renews it while `work` runs, and releases it. This is the usual way to use a lock; for
     /// options, start with [`lock`](Self::lock).
     ///
-    /// If the lock is lost, the work is dropped at its next `await`. The lock's errors are returned in the work's error type.
-    /// That type can be `anyhow::Error`, `Box<dyn Error>`, `io::Error`, or your own with `#[from] redquorum::Error`. If the
-    /// closure uses `?` and ends in `Ok(…)`, state its return type: Rust cannot infer a type between two `?`.
+    /// **The work may stop at any `await`:** it is dropped if the lock is lost, or if this future is, as when a web server's
+    /// caller hangs up. For a request handler that writes, use [`run_to_completion`](LockRequest::run_to_completion). With either,
+    /// commit inside the work, or the next holder may read the old data.
+    ///
+    /// The lock's errors are returned in the work's error type. That type can be `anyhow::Error`, `Box<dyn Error>`, `io::Error`,
+    /// or your own with `#[from] redquorum::Error`. For another crate's type, such as axum's `StatusCode`, use
+    /// [`with_lock`](Self::with_lock). If the closure uses `?` and ends in `Ok(…)`, state its return type: Rust cannot infer a type
+    /// between two `?`.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -31,8 +36,8 @@ impl Redlock {
     /// Renewal goes on while the work blocks its thread. It also goes on while the work is stuck, unless
     /// [`max_hold`](LockRequest::max_hold) sets a limit.
     ///
-    /// Do not use `spawn_blocking` inside `run`, or `tokio::fs`, which is built on it. If the future is dropped, as a web server
-    /// does when its client disconnects, the lock is released while the thread goes on. Give the thread the guard instead:
+    /// Do not use `spawn_blocking` inside `run`, or `tokio::fs`, which is built on it. If the future is dropped, the lock is
+    /// released while the thread goes on. Use [`run_to_completion`](LockRequest::run_to_completion), or give the thread the guard:
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -59,6 +64,9 @@ impl Redlock {
     /// [`Error::Acquire`] if the work did not start. [`Error::Lost`] if the lock ended before the work did, whatever
     /// the work returned. Otherwise the work's own error, after the lock was released.
     ///
+    /// If the work takes another lock, that lock's error passes through as the work's own. An [`Error::Acquire`] then does not
+    /// mean that nothing was done. To have all locks before the work starts, use [`lock_all`](Self::lock_all).
+    ///
     /// # Cancellation safety
     ///
     /// Dropping the future drops the work and releases the lock in the background.
@@ -75,12 +83,17 @@ impl Redlock {
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// # async fn rebuild() -> std::io::Result<()> { Ok(()) }
-    /// if redlock.try_run("cache", async |_guard| rebuild().await).await?.is_none() {
-    ///     println!("another process is doing it");
+    /// if redlock.try_run("lock:cache", async |_guard| rebuild().await).await?.is_none() {
+    ///     println!("skipped: the next call tries again");
     /// }
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// **A skip does not mean that the work gets done.** The holder may fail, or may be dead, since a killed process keeps its
+    /// lock for up to one TTL. So do not acknowledge a skipped message: leave it in its queue, or wait with [`run`](Self::run).
+    ///
+    /// A lock needs a key of its own. If `rebuild` stored its data under the lock's key, every later call would be skipped.
     ///
     /// The lock also counts as held if somebody is about to get it, or waits for it: see [`try_acquire`](Self::try_acquire).
     ///

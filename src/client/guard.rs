@@ -123,7 +123,7 @@ impl LockGuard {
     /// - 4 ms before the validity ends, because timers may fire late. On Windows they can be 15 ms late, so only
     ///   [`is_valid`](Self::is_valid) is exact there;
     /// - when an extension finds that the lock is lost, or the check that follows data loss on a node;
-    /// - before the first byte of a release is sent.
+    /// - before the first byte of a release is sent. It then yields [`Lost::Released`], which is no failure.
     ///
     /// After a loss, the remaining keys stay until the guard is released or dropped.
     ///
@@ -132,9 +132,12 @@ impl LockGuard {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn render() {}
     /// let guard = redlock.lock("report").keep_alive().await?;
-    /// let lost = guard.lost();
-    /// tokio::spawn(async move { eprintln!("stop the work: {}", lost.await) });
+    /// tokio::select! {
+    ///     lost = guard.lost() => return Err(lost.into()),
+    ///     () = render() => guard.release().await?,
+    /// }
     /// # Ok(())
     /// # }
     /// ```
@@ -146,10 +149,13 @@ impl LockGuard {
     ///
     /// The validity is TTL − time since the request was sent − (TTL × drift + 2 ms).
     ///
+    /// It can serve as the timeout of a read. A write that times out may still take effect, so it needs a
+    /// [fencing token](Self::fencing_token).
+    ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// let guard = redlock.lock("report").keep_alive().await?;
-    /// let request = tokio::time::timeout(guard.remaining(), async { "a request to another service" });
+    /// let request = tokio::time::timeout(guard.remaining(), async { "a read from another service" });
     /// let answer = request.await?;
     /// # Ok(())
     /// # }

@@ -4,6 +4,8 @@
 pub(crate) mod builder;
 mod connection_options;
 mod fallible;
+
+mod completion;
 pub(crate) mod guard;
 pub(crate) mod request;
 
@@ -88,6 +90,7 @@ pub use status::{
 /// | To | Use |
 /// | --- | --- |
 /// | Run work under a lock | [`run`](Self::run) |
+/// | Finish work whose caller may hang up, as in a request handler that writes | [`lock`](Self::lock), then [`run_to_completion`](LockRequest::run_to_completion) |
 /// | Skip the work if the lock is held | [`try_run`](Self::try_run) |
 /// | Wait with a limit, or set other options | [`lock`](Self::lock), then [`wait`](LockRequest::wait) and [`run`](LockRequest::run) |
 /// | Keep a renewed guard | [`lock`](Self::lock), then [`keep_alive`](LockRequest::keep_alive) and `.await` |
@@ -252,7 +255,8 @@ impl Redlock {
 /// program waits for them [as a best effort](crate::docs::limits#threads-and-exit). Call [`Redlock::close`] to let work finish
 /// first, to learn whether all locks were released, and before [`std::process::exit`].
 impl Redlock {
-    /// Closes the client and all its clones. Drain your service's requests first.
+    /// Closes the client and all its clones. Drain your service's requests first. The work of
+    /// [`run_to_completion`](LockRequest::run_to_completion) can outlive its request, and this call waits for it.
     ///
     /// 1. Waiting and future acquires fail with [`AcquireError::Closed`].
     /// 2. The client waits up to `deadline` for all guards to be released and their keys deleted. It stops waiting for

@@ -15,8 +15,9 @@ use crate::protocol::waiting::strategy::Wait;
 
 /// # Options and guards
 impl Redlock {
-    /// Starts a request for the lock `key`. Set its options, then end it with [`run`](LockRequest::run) or
-    /// [`try_run`](LockRequest::try_run). For a guard, add [`keep_alive`](LockRequest::keep_alive) and `.await` it.
+    /// Starts a request for the lock `key`. Set its options, then end it with [`run`](LockRequest::run),
+    /// [`run_to_completion`](LockRequest::run_to_completion) or [`try_run`](LockRequest::try_run). For a guard, add
+    /// [`keep_alive`](LockRequest::keep_alive) and `.await` it.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -83,11 +84,17 @@ impl Redlock {
     /// That usually takes one round trip. If clients try at the same moment, one of them wins, usually after two or three,
     /// and at most about twelve. A client that last saw waiters for the key asks their queue first, which takes one more.
     ///
+    /// A try, or a very short wait, can take about half a second if a release has left its key on the node that keeps the queue.
+    /// Such a key looks like that of a waiter who is just taking the lock, so the client asks again until it can tell.
+    ///
+    /// If clients try at the same moment, and the work is shorter than a few round trips, the losers can find the lock free
+    /// again and run in turn. Set [`hold_at_least`](LockRequest::hold_at_least) if only one of them should run.
+    ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// match redlock.try_acquire("nightly-report").await {
     ///     Ok(guard) => println!("my turn, for {:?}", guard.remaining()),
-    ///     Err(error) if error.is_contention() => println!("another client is working on it"),
+    ///     Err(error) if error.is_contention() => println!("held by another client, which may yet fail"),
     ///     Err(error) => return Err(error.into()),
     /// }
     /// # Ok(())
@@ -113,8 +120,8 @@ impl Redlock {
     }
 }
 
-/// A request for a lock. Set its options, then end it with [`run`](Self::run) or [`try_run`](Self::try_run). For a guard,
-/// add [`keep_alive`](Self::keep_alive) and `.await` it.
+/// A request for a lock. Set its options, then end it with [`run`](Self::run), [`run_to_completion`](Self::run_to_completion) or
+/// [`try_run`](Self::try_run). For a guard, add [`keep_alive`](Self::keep_alive) and `.await` it.
 ///
 /// Multi-key locks, semaphores, read-write locks and elections use the same request. `G` is the guard that it yields.
 ///
@@ -213,6 +220,8 @@ impl<G> LockRequest<G> {
     /// the successful attempt. Then the lock is released, and the guard reports
     /// [`Lost::MaxHoldReached`](crate::Lost::MaxHoldReached). The limit must exceed the client's
     /// [`min_validity`](crate::RedlockBuilder::min_validity).
+    ///
+    /// At the limit, [`run`](Self::run) drops its work, but that of [`run_to_completion`](Self::run_to_completion) goes on.
     pub fn max_hold(mut self, max_hold: Duration) -> Self {
         self.target.options.keep_at_most(max_hold);
         self

@@ -74,9 +74,10 @@ fn example_programs_use_run() {
     programs.push("tests/memory/users_service.rs".into());
 
     let other_form = regex(r"WithLockError|with_lock|\.with\((async|\|)");
+    let run = regex(r"\.run(_to_completion)?\(");
     let deviates = |path: &&PathBuf| {
         let source = fs::read_to_string(top().join(path)).expect("a source");
-        !source.contains(".run(") || other_form.is_match(&source)
+        !run.is_match(&source) || other_form.is_match(&source)
     };
     none(programs.iter().filter(deviates).map(|path| path.display().to_string()).collect());
 }

@@ -2,6 +2,7 @@
 //! `runtime::executors` need a server.
 
 mod addresses;
+mod completion;
 mod ergonomics;
 mod interface;
 mod metrics;

@@ -71,6 +71,16 @@ pub enum Error {
     /// A job's history or a semaphore's permits are not known.
     #[error(transparent)]
     Query(#[from] QueryError),
+    /// [`run_to_completion`](crate::LockRequest::run_to_completion) was polled outside a Tokio runtime. Nothing was sent.
+    #[error("`run_to_completion` needs a Tokio runtime for its work: call it inside one, or use `run`")]
+    NoRuntime,
+    /// The runtime shut down during [`run_to_completion`](crate::LockRequest::run_to_completion). The work may be half done.
+    #[error("the work under lock \"{key}\" may be unfinished, because its Tokio runtime has shut down")]
+    #[non_exhaustive]
+    Interrupted {
+        /// The key on the servers; of several, the first.
+        key: Key,
+    },
 }
 
 fn lost(key: &Option<Key>, reason: &Lost, cause: &Option<String>, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -19,7 +19,7 @@ impl Redlock {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// let guard = redlock.lock_all(["account:2", "account:1"]).fenced().await?;
+    /// let guard = redlock.lock_all(["account:2", "account:1"]).fenced().keep_alive().await?;
     /// println!("{:?}", guard.fencing_token("account:1"));
     /// guard.release().await?;
     /// # Ok(())

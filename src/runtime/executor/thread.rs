@@ -1,5 +1,6 @@
 //! A client's own thread, with a Tokio runtime that runs nothing of the application.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
 use std::time::{Duration, Instant};
@@ -20,6 +21,16 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Task polls between two checks of the sockets. Tokio's default of 61 suits small tasks, but one poll here serves all nodes.
 const EVENT_INTERVAL: u32 = 8;
+
+thread_local! {
+    static IS_CLIENT_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The current Tokio runtime, unless it is a client's own. An executor that runs a task inside `wake` can bring the
+/// application's code onto a client's thread.
+pub(crate) fn applications_runtime() -> Option<Handle> {
+    if IS_CLIENT_THREAD.get() { None } else { Handle::try_current().ok() }
+}
 
 /// The thread. Dropping this waits until its tasks have ended, for up to [`SHUTDOWN_TIMEOUT`].
 #[derive(Debug)]
@@ -94,6 +105,7 @@ impl Drop for Detached {
 /// Runs the tasks of a client until it is gone, and they have ended.
 fn serve(runtime: Detached, over: oneshot::Receiver<Infallible>) {
     let Some(runtime) = &runtime.0 else { return };
+    IS_CLIENT_THREAD.set(true);
     runtime.block_on(async {
         // Nothing is ever sent: it ends when the sender is dropped.
         let _ = over.await;
@@ -108,6 +120,13 @@ fn serve(runtime: Detached, over: oneshot::Receiver<Infallible>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_clients_runtime_is_not_the_applications() {
+        let thread = ClientThread::start().expect("a thread");
+        let found = futures::executor::block_on(thread.handle.spawn(async { applications_runtime() }));
+        assert!(found.expect("the task ends").is_none());
+    }
 
     #[test]
     fn dropping_the_thread_waits_for_its_tasks_only_until_a_timeout() {

@@ -8,6 +8,7 @@ use crate::runtime::support::cancelled_after;
 for_each_primitive!(
     expires_unless_extended closure_is_renewed_until_a_loss wait_times_out cancellation_leaves_nothing
     restart_delay_applies waiter_follows_a_node_change close_ends_the_wait minimum_hold_outlasts_the_guard
+    started_work_outlives_its_caller
 );
 
 /// Plain locks that block every primitive here.
@@ -168,4 +169,20 @@ async fn invalid_requests_send_nothing() {
     assert!(matches!(redlock.list("*".repeat(1_025)).await, Err(redquorum::ListError::Invalid(_))));
     sleep(TTL).await;
     assert_eq!(cluster.node(0).executed(), 0);
+}
+
+async fn started_work_outlives_its_caller<G: Guard>(make: Make<G>) {
+    let (cluster, [redlock]) = start().await;
+    let (sender, was_valid_at_the_end) = tokio::sync::oneshot::channel();
+    let call = make(&redlock).run_to_completion(async move |guard| {
+        sleep(3 * TTL).await;
+        sender.send(guard.is_valid()).unwrap();
+        anyhow::Ok(())
+    });
+
+    tokio::time::timeout(SECOND, call).await.unwrap_err();
+
+    assert_eq!(was_valid_at_the_end.await, Ok(true));
+    sleep(SECOND).await;
+    assert_eq!(keys(&cluster), [""; 0]);
 }

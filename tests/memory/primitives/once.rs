@@ -26,6 +26,18 @@ async fn only_a_success_marks_a_period_done_until_its_retention_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_job_that_is_cancelled_during_its_work_stays_due() {
+    let (_cluster, [redlock]) = start().await;
+    let job = redlock.lock("job").once_per("1", DAY);
+    let endless = job.clone().run(async |_| std::future::pending::<anyhow::Result<()>>().await);
+    tokio::time::timeout(SECOND, endless).await.unwrap_err();
+
+    let next = job.run(async |guard| anyhow::Ok(guard.attempt())).await.unwrap();
+
+    assert_eq!(next.into_output(), Some(2));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_run_in_progress_is_reported_or_waited_for() {
     let (_cluster, [a, b]) = start().await;
     let Ok(OnceStart::Due(guard)) = a.lock("job").begin_once("1", DAY).await else { panic!("not due") };
