@@ -18,6 +18,9 @@ const WORKER: &str =
 /// Like [`WORKER`], but no stop signal ends it.
 const STUBBORN: &str = "trap '' TERM HUP; . ./worker";
 
+/// Like [`STUBBORN`], and lists the signals that it gets.
+const RECORDER: &str = "trap 'echo TERM >> signals' TERM; trap 'echo HUP >> signals' HUP; . ./worker";
+
 struct Host {
     cluster: ServerSet,
     scratch: Scratch,
@@ -28,6 +31,7 @@ impl Host {
         let scratch = Scratch::new();
         std::fs::write(scratch.path("worker"), WORKER).expect("write a file");
         std::fs::write(scratch.path("stubborn"), STUBBORN).expect("write a file");
+        std::fs::write(scratch.path("recorder"), RECORDER).expect("write a file");
         Self { cluster: ServerSet::start(1), scratch }
     }
 
@@ -82,16 +86,65 @@ fn the_lock_outlasts_a_worker_whose_shell_dies_of_a_stop_signal() {
 }
 
 #[test]
-fn a_second_stop_signal_ends_a_daemon_that_missed_the_first() {
+fn one_stop_signal_ends_processes_outside_the_group() {
+    for (flags, signal, line) in [
+        (&[][..], Signal::SIGTERM, "sleep 100 & (setsid sh worker &); wait"),
+        (&[], Signal::SIGINT, "setsid sh worker & wait"),
+        (&[], Signal::SIGHUP, "timeout 100 sh worker & wait"),
+        // This worker is orphaned only by the signal to its own shell.
+        (&[], Signal::SIGTERM, "setsid sh -c 'sh worker; true' & wait"),
+        (&["--wait-for-all"], Signal::SIGTERM, "setsid sh worker & wait"),
+    ] {
+        let host = Host::new();
+        let mut running = host.start(flags, &format!("trap 'exit 3' TERM INT HUP; {line}"));
+
+        running.signal(signal);
+
+        assert!(running.ends_within(TIMEOUT) && !host.is_working(), "{line}");
+        assert_eq!(code(&running.end()), 3, "{line}");
+        assert!(!host.cluster[0].exists("job"), "{line}");
+    }
+}
+
+/// A worker may need its agent to finish, and many programs take a second SIGTERM as an order to abort.
+#[test]
+fn a_daemon_gets_one_signal_after_the_group_has_ended_and_keeps_the_lock() {
     let host = Host::new();
-    let mut running = host.start(&[], "trap 'exit 3' TERM; setsid sh worker & wait");
+    let line = "mkdir agent; cp worker agent; (cd agent; setsid sh ../recorder &); sh stubborn";
+    let mut running = host.start(&[], line);
+    eventually("the daemon is up", || host.scratch.read("agent/pid").ends_with('\n'));
+    let signals = || host.scratch.read("agent/signals");
     running.signal(Signal::SIGTERM);
     host.assert_works_under_the_lock(&mut running);
+    assert_eq!(signals(), "");
 
-    running.signal(Signal::SIGTERM);
+    std::fs::remove_file(host.scratch.path("pid")).expect("remove a file");
+    eventually("the daemon is signalled", || !signals().is_empty());
+    running.signal(Signal::SIGCHLD);
+    assert!(!running.ends_within(Duration::from_millis(500)) && host.cluster[0].exists("job"));
+    assert_eq!(signals(), "TERM\n");
 
-    assert!(running.ends_within(TIMEOUT) && !host.is_working());
-    assert_eq!(code(&running.end()), 3);
+    running.signal(Signal::SIGINT);
+    eventually("a second stop signal reaches it", || signals() == "TERM\nTERM\n");
+}
+
+#[test]
+fn a_worker_whose_shell_died_of_a_reload_can_be_reloaded_again() {
+    for (flags, line) in [(&[][..], "sh recorder"), (&["--wait-for-all"], "(setsid sh recorder &)")] {
+        let host = Host::new();
+        let mut running = host.start(flags, &format!("echo $$ > leader; {line}"));
+        let has_leader_ended = || !is_alive(host.scratch.pid("leader"));
+        eventually("a daemon is orphaned", || flags.is_empty() || has_leader_ended());
+
+        for reloads in 1..=2 {
+            running.signal(Signal::SIGHUP);
+
+            eventually("it is signalled", || host.scratch.read("signals").lines().count() >= reloads);
+            eventually("the shell has ended", has_leader_ended);
+            assert!(!running.ends_within(Duration::from_millis(300)) && host.cluster[0].exists("job"));
+            assert_eq!(host.scratch.read("signals"), "HUP\n".repeat(reloads), "{line}");
+        }
+    }
 }
 
 #[test]

@@ -283,3 +283,17 @@ fn thread_exhaustion_is_an_error() {
     }
     assert!(refused > 0, "no limit was too low");
 }
+
+#[test]
+fn process_1_does_not_advise_a_signal_that_it_would_ignore() {
+    let cluster = ServerSet::start(1);
+    let script = "(trap '' TERM; kill $$; sleep 100) & wait";
+    let Some(command) = contained(&cli(&cluster, &["run", "job", "--", "sh", "-c", script])) else { return };
+    let mut running = spawn(command);
+
+    running.wait_for_stderr("keeping the lock");
+    kill(inner(running.pid()), Signal::SIGKILL).expect("send a signal");
+
+    let text = err(&running.end());
+    assert!(text.contains("killing the container") && !text.contains("kill -KILL"), "{text}");
+}

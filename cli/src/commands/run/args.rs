@@ -21,7 +21,7 @@ use crate::exit::Failure;
 ///
 /// The lock is renewed for as long as the command runs, and released afterwards. Signals are forwarded to its
 /// process group. After a stop signal, such as TERM, the lock is held until everything that the command started
-/// has ended.
+/// has ended. Once the group is empty, processes outside it, such as ssh-agent, get TERM.
 ///
 /// If the lock cannot be renewed, the command gets --signal, and is killed before the next holder can begin. On
 /// Linux this includes processes that left the group. Remote work, as of psql or ssh, can go on.

@@ -8,6 +8,7 @@
 //! their environment or, if they have overwritten their environment, by their start time.
 
 use std::cell::Cell;
+use std::collections::HashSet;
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,11 @@ use crate::exit::Failure;
 
 /// How long to wait for killed processes to exit. A process in uninterruptible sleep can outlast SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether the signal can only mean "stop". Many programs reload on SIGHUP instead.
+pub fn demands_exit(signal: Signal) -> bool {
+    matches!(signal, Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM)
+}
 
 /// The command's exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +78,8 @@ pub struct ProcessGroup {
     mark: Option<String>,
     /// The watchdog is a child of `run` too, and must not be mistaken for part of the command.
     watchdog: Option<Pid>,
+    /// The daemons that were asked to stop, until they are reaped.
+    stopping_daemons: HashSet<Pid>,
     /// Whether `run` adopts the command's orphans, and so gets SIGCHLD when they exit.
     pub is_subreaper: bool,
     /// The leader's exit status, once it has been reaped.
@@ -110,6 +118,7 @@ impl ProcessGroup {
                 is_empty,
                 mark,
                 watchdog,
+                stopping_daemons: HashSet::new(),
                 is_subreaper,
                 ended: None,
             },
@@ -150,19 +159,38 @@ impl ProcessGroup {
         self.is_empty.get()
     }
 
-    /// Sends a signal to the adopted processes that have left the group.
-    pub fn signal_daemons(&self, signal: Signal) {
-        for pid in self.adopted().into_iter().filter(|pid| getpgid(Some(*pid)) != Ok(self.leader)) {
+    /// The adopted processes that have left the group.
+    fn daemons(&self) -> Vec<Pid> {
+        self.adopted().into_iter().filter(|pid| getpgid(Some(*pid)) != Ok(self.leader)).collect()
+    }
+
+    /// Sends a signal to every daemon.
+    pub fn signal_daemons(&mut self, signal: Signal) {
+        for pid in self.daemons() {
             let _ = kill(pid, signal);
+            if demands_exit(signal) {
+                self.stopping_daemons.insert(pid);
+            }
         }
     }
 
     /// Sends the stop signal to all of the command's processes, followed by SIGCONT so that suspended ones
     /// can handle it.
-    pub fn request_stop(&self, signal: Signal) {
-        for signal in [signal, Signal::SIGCONT] {
-            self.signal(signal);
-            self.signal_daemons(signal);
+    pub fn request_stop(&mut self, signal: Signal) {
+        self.signal(signal);
+        self.signal(Signal::SIGCONT);
+        self.stopping_daemons.clear();
+        self.stop_new_daemons(signal);
+    }
+
+    /// Like [`Self::request_stop`], for the daemons that were not asked yet. The exit of one can orphan more, and many
+    /// programs abort their cleanup on a second signal.
+    pub fn stop_new_daemons(&mut self, signal: Signal) {
+        for pid in self.daemons() {
+            if self.stopping_daemons.insert(pid) {
+                let _ = kill(pid, signal);
+                let _ = kill(pid, Signal::SIGCONT);
+            }
         }
     }
 
@@ -178,6 +206,9 @@ impl ProcessGroup {
             };
             if Some(pid) == self.watchdog && !status.stopped() {
                 self.watchdog = None;
+            }
+            if !status.stopped() {
+                self.stopping_daemons.remove(&pid);
             }
             if pid != self.leader {
                 continue;
@@ -409,13 +440,14 @@ mod tests {
         let command_start = leader_start;
         let is_empty = Cell::new(false);
         let ended = Some(Ended::Code(0));
-        let group = ProcessGroup {
+        let mut group = ProcessGroup {
             leader,
             leader_start,
             command_start,
             is_empty,
             mark,
             watchdog,
+            stopping_daemons: HashSet::new(),
             is_subreaper: true,
             ended,
         };

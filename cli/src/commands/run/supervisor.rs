@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use redquorum::Lost;
 
 use super::deadlines::{Moment, now};
-use super::group::{Change, Ended, ProcessGroup};
+use super::group::{Change, Ended, ProcessGroup, demands_exit};
 use super::job::Job;
 use super::launch::Launch;
 use super::lock::Lock;
@@ -89,6 +89,9 @@ pub struct Supervisor<'a> {
     /// signal at once, while the program that it started may still be finishing its work.
     is_draining: bool,
     announce_draining_at: Option<Moment>,
+    /// Whether the command got a signal that cannot mean a reload. With `--wait-for-all` a daemon may be the job itself,
+    /// and only such a signal stops it.
+    is_exit_demanded: bool,
 }
 
 /// The state between the stop signal and SIGKILL.
@@ -143,6 +146,7 @@ impl<'a> Supervisor<'a> {
             stopping: None,
             is_draining: false,
             announce_draining_at: None,
+            is_exit_demanded: false,
         };
         supervisor.refresh_validity();
         supervisor
@@ -168,6 +172,7 @@ impl<'a> Supervisor<'a> {
             if !self.awaits_descendants() && self.was_interrupted(signals) {
                 self.start_draining();
             }
+            self.stop_daemons_if_due();
             if self.has_exited() {
                 return self.handle_exit();
             }
@@ -236,6 +241,19 @@ impl<'a> Supervisor<'a> {
             || ended.signal().is_some_and(|signal| TERMINATION_SIGNALS.contains(&signal))
     }
 
+    /// Passes a stop on to the processes that missed it outside the group. They come last, because the group may need
+    /// them to finish its work, as ssh needs its agent.
+    fn stop_daemons_if_due(&mut self) {
+        if self.group.ended.is_none() || !self.group.is_empty() {
+            return;
+        }
+        if self.stopping.is_some() {
+            self.group.stop_new_daemons(self.job.signal);
+        } else if self.is_draining || self.is_exit_demanded {
+            self.group.stop_new_daemons(Signal::SIGTERM);
+        }
+    }
+
     fn start_draining(&mut self) {
         self.is_draining = true;
         self.announce_draining_at = Some(now() + ANNOUNCE_DRAINING_AFTER);
@@ -246,10 +264,14 @@ impl<'a> Supervisor<'a> {
     }
 
     fn announce_draining(&self) {
+        let last_resort = match std::process::id() {
+            // Process 1 ignores a SIGKILL from inside its container.
+            1 => "killing the container kills them".to_owned(),
+            pid => format!("`kill -KILL {pid}` makes the watchdog kill them"),
+        };
         let text = format!(
-            "keeping the lock until the command's remaining processes have ended; another stop signal sends them SIGTERM, \
-             and `kill -KILL {}` makes the watchdog kill them",
-            std::process::id()
+            "keeping the lock until the command's remaining processes have ended; Ctrl-C or SIGTERM sends them SIGTERM, \
+             and {last_resort}"
         );
         self.job.event(Event::Draining, &text);
     }
@@ -515,13 +537,14 @@ impl<'a> Supervisor<'a> {
                 }
             }
             // Forwarding would not do: daemons have left the group, and a shell's background processes ignore SIGINT.
-            signal if self.is_draining && TERMINATION_SIGNALS.contains(&signal) => {
+            signal if self.is_draining && demands_exit(signal) => {
                 self.group.request_stop(Signal::SIGTERM);
             }
             signal => {
                 if signal == Signal::SIGTSTP {
                     self.sigtstp_at = Some(now());
                 }
+                self.is_exit_demanded |= demands_exit(signal);
                 self.group.signal(signal);
                 // With `--wait-for-all`, a termination signal must also reach the daemons that are being
                 // waited for.
@@ -535,6 +558,7 @@ impl<'a> Supervisor<'a> {
     /// Handles the exit of the group leader. The watchdog is told, because the leader's PID may be reused once the
     /// group is empty.
     fn handle_leader_exit(&mut self, ended: Ended) {
+        self.is_exit_demanded |= ended.signal().is_some_and(demands_exit);
         self.target.leader_start = None;
         if let Some(watchdog) = self.watchdog {
             watchdog.set_target(&self.target);
