@@ -36,10 +36,9 @@ macro_rules! document {
         /// [concepts.md#which-ttl]: crate::docs::concepts#which-ttl
         /// [defaults.md]: crate::docs::defaults
         /// [defaults.md#timeouts]: crate::docs::defaults#timeouts
+        /// [design.md]: crate::docs::design
         /// [design.md#2-rules]: crate::docs::design#2-rules
         /// [design/admission.md]: crate::docs::design::admission
-        /// [design/admission.md#the-backlogs-order]: crate::docs::design::admission#the-backlogs-order
-        /// [design/admission.md#one-saturated-node]: crate::docs::design::admission#one-saturated-node
         /// [design/connections.md]: crate::docs::design::connections
         /// [design/data-loss.md]: crate::docs::design::data_loss
         /// [design/fencing.md]: crate::docs::design::fencing
@@ -51,10 +50,7 @@ macro_rules! document {
         /// [design/primitives.md]: crate::docs::design::primitives
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
         /// [design/waiting.md]: crate::docs::design::waiting
-        /// [design/waiting.md#a-slow-queue-node]: crate::docs::design::waiting#a-slow-queue-node
         /// [design/waiting.md#callers-that-give-up]: crate::docs::design::waiting#callers-that-give-up
-        /// [design/waiting.md#order-within-a-client]: crate::docs::design::waiting#order-within-a-client
-        /// [design/waiting.md#single-attempts]: crate::docs::design::waiting#single-attempts
         /// [design/waiting.md#the-end-of-a-wait]: crate::docs::design::waiting#the-end-of-a-wait
         /// [design/wire.md]: crate::docs::design::wire
         /// [errors.md]: crate::docs::errors
@@ -78,12 +74,11 @@ macro_rules! document {
         /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
         /// [jobs.md#minimum-hold]: crate::docs::jobs#minimum-hold
         /// [jobs.md#monitoring]: crate::docs::jobs#monitoring
+        /// [jobs.md#remote-work]: crate::docs::jobs#remote-work
         /// [keys.md]: crate::docs::keys
         /// [limits.md#a-shared-server]: crate::docs::limits#a-shared-server
         /// [limits.md#changing-nodes]: crate::docs::limits#changing-nodes
         /// [limits.md#fencing]: crate::docs::limits#fencing
-        /// [limits.md#locks]: crate::docs::limits#locks
-        /// [limits.md#overload]: crate::docs::limits#overload
         /// [limits.md#primitives]: crate::docs::limits#primitives
         /// [limits.md#replicated-groups]: crate::docs::limits#replicated-groups
         /// [limits.md#scheduled-jobs]: crate::docs::limits#scheduled-jobs
@@ -108,7 +103,6 @@ macro_rules! document {
         /// [safety.md#replicated-groups]: crate::docs::safety#replicated-groups
         /// [safety.md#transferring-a-lock]: crate::docs::safety#transferring-a-lock
         /// [safety.md#undetected-cases]: crate::docs::safety#undetected-cases
-        /// [safety.md#when-a-held-lock-survives]: crate::docs::safety#when-a-held-lock-survives
         /// [security.md]: crate::docs::security
         /// [security.md#hardening]: crate::docs::security#hardening
         /// [security.md#tls]: crate::docs::security#tls

@@ -43,7 +43,7 @@ pub fn run(settings: &Settings) -> crate::Outcome {
     }
     compare(
         &mut table,
-        "links, beside spinning threads",
+        "the network, with busy cores",
         Workload { warm_up: Duration::ZERO, ..THIN_LINKS },
         length,
     )?;

@@ -97,8 +97,13 @@ fn measure(cli: &Path, runs: usize) -> crate::Outcome {
         read_until(Some(&mut stream), "")?;
         Ok(Cost { time: began.elapsed(), bytes: set.len() as u64, bytes_until_exit: set.len() as u64 })
     };
-    let mut table =
-        Table::new(["client", "round trips to the lock", "KB to a node by then", "by the exit", "goals"]);
+    let mut table = Table::new([
+        "client",
+        "round trips to the lock",
+        "KB sent to a node by then",
+        "KB sent by the exit",
+        "goals",
+    ]);
     let mut row = |name: &str, goals: &[Goal], client: &dyn Fn() -> io::Result<Cost>| -> io::Result<()> {
         let mut costs = (0..runs).map(|_| client()).collect::<io::Result<Vec<_>>>()?;
         costs.sort_by_key(|cost| cost.time);

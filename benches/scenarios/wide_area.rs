@@ -35,8 +35,11 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
     let sentence = format!("Of {attempts} free locks and 20 renewed ones at each distance, {result}.");
     publish_sentence("wide-area-timeouts", &sentence)?;
 
-    let mut table =
-        Table::new(["nodes at 2, 30, 70, 110, 150 ms", "acquire p50 / 70 ms", "p99 / p99 with none hung"]);
+    let mut table = Table::new([
+        "nodes at 2, 30, 70, 110, 150 ms",
+        "acquire p50, as a multiple of 70 ms",
+        "p99, as a multiple of the first row's",
+    ]);
     let mut healthy = None;
     for (name, hung) in [("none hung", None), ("farthest hung", Some(4)), ("nearest hung", Some(0))] {
         let (redlock, proxies) =

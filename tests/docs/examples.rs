@@ -3,7 +3,7 @@
 #[expect(dead_code, reason = "only compiled")]
 #[path = "migrated.rs"]
 mod migrated;
-#[expect(dead_code, reason = "only compiled")]
+#[expect(dead_code, reason = "most calls are only compiled")]
 #[path = "readme_calls.rs"]
 mod readme_calls;
 
@@ -55,9 +55,10 @@ fn programs_return_from_main() {
 #[test]
 fn the_calls_in_the_readmes_tables_compile() {
     let readme = fs::read_to_string(top().join("README.md")).expect("the README");
-    let call = regex(r"(?m)^\|[^|]*\| `([^`]*\([^`]*)`");
+    let rows = readme.lines().filter(|line| line.starts_with('|'));
+    let code = rows.flat_map(|row| row.split('`').skip(1).step_by(2));
     let calls: Vec<_> =
-        call.captures_iter(&readme).map(|row| ("README.md".into(), row[1].to_owned())).collect();
+        code.filter(|code| code.contains('(')).map(|call| ("README.md".into(), call.to_owned())).collect();
 
     assert!(calls.len() > 10, "{calls:?}");
     all(calls, |call| include_str!("readme_calls.rs").contains(call));

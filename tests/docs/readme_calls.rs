@@ -1,45 +1,56 @@
-//! The calls in the README's tables, with the types that it promises.
+//! The calls in the README's tables, with each of the error types that it promises.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use redquorum::{LockGuard, Redlock};
+use redquorum::testing::MemoryNode;
+use redquorum::{BuildError, Error, HolderInfo, LockGuard, Redlock};
 
-async fn work<G>(_guard: &G) -> anyhow::Result<u32> {
-    Ok(7)
+macro_rules! lock_calls {
+    ($name:ident, $error:ty) => {
+        async fn $name(redlock: Redlock, key: &str, duration: Duration) -> Result<(), $error> {
+            let work = async |guard: &LockGuard| -> Result<u64, $error> {
+                Ok(guard.fencing_token().expect("fenced").as_u64())
+            };
+            let _output: u64 = redlock.run(key, work).await?;
+            let _output: Option<u64> = redlock.try_run(key, work).await?;
+            let _output: Option<u64> = redlock.lock(key).wait(duration).try_run(work).await?;
+            let _output: u64 = redlock.lock(key).fenced().run(work).await?;
+
+            let owned = key.to_owned();
+            let work = async move |_guard: Arc<LockGuard>| -> Result<String, $error> { Ok(owned) };
+            let _output: String = redlock.lock(key).run_to_completion(work).await?;
+
+            let _guard: LockGuard = redlock.lock(key).keep_alive().await.map_err(Error::from)?;
+            let _request = redlock.lock(key).metadata("worker-3");
+            let inspection = redlock.inspect(key).await.map_err(Error::from)?;
+            let _holder: Option<&HolderInfo> = inspection.holder_info();
+            let _is_ready: bool = redlock.has_quorum();
+            let _is_clean: bool = redlock.close(duration).await;
+            Ok(())
+        }
+    };
 }
 
-async fn locks(redlock: Redlock, key: &str, duration: Duration) -> anyhow::Result<()> {
-    let _output: u32 = redlock.run(key, work).await?;
-    let _output: Option<u32> = redlock.try_run(key, work).await?;
-    let _output: u32 = redlock.lock(key).wait(duration).run(work).await?;
-    let _guard: LockGuard = redlock.lock(key).keep_alive().await?;
-    let _is_clean: bool = redlock.close(duration).await;
+lock_calls!(with_anyhow_error, anyhow::Error);
+lock_calls!(with_io_error, std::io::Error);
+
+/// These rows have no `?`, so they do not depend on the caller's error type.
+async fn clients(nodes: &str, duration: Duration, client: redis::Client) -> Result<(), BuildError> {
+    Redlock::builder().node_list(nodes).prefix("locks:").ttl(duration).build().await?;
+    Redlock::builder().node(&client).build().await?;
+    redquorum::blocking::Redlock::connect(nodes)?;
     Ok(())
 }
 
-async fn clients(client: redis::Client) -> anyhow::Result<[Redlock; 3]> {
-    Ok([
-        redquorum::testing::MemoryCluster::new(3).builder().build().await?,
-        Redlock::connect(std::env::var("REDIS_URL")?).await?,
-        Redlock::builder().node(&client).build().await?,
-    ])
-}
+#[tokio::test(start_paused = true)]
+async fn the_readmes_test_recipe_loses_a_lock() {
+    let cluster = redquorum::testing::MemoryCluster::new(3);
+    let redlock = cluster.builder().build().await.expect("a client");
+    let guard = redlock.lock("key").keep_alive().await.expect("a free lock");
 
-fn blocking(nodes: &str) -> anyhow::Result<u32> {
-    redquorum::blocking::Redlock::connect(nodes)?.run("key", |_guard| Ok(7))
-}
+    cluster.majority().iter().for_each(MemoryNode::hang);
+    tokio::time::sleep(Duration::from_secs(10)).await;
 
-async fn primitives(
-    redlock: Redlock,
-    name: &str,
-    address: &str,
-    period: &str,
-    retention: Duration,
-) -> anyhow::Result<()> {
-    redlock.lock_all(["a", "b"]).run(work).await?;
-    redlock.semaphore(name, 5).acquire().run(work).await?;
-    redlock.rw_lock(name).read().run(work).await?;
-    redlock.election(name).campaign(address).run(work).await?;
-    let _outcome = redlock.lock(name).once_per(period, retention).run(work).await?;
-    Ok(())
+    assert!(!guard.is_valid());
 }
