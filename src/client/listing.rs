@@ -45,7 +45,7 @@ impl Redlock {
     ///
     /// It runs `SCAN` in a script on every node, so it needs that permission, and its cost grows with the database. It
     /// changes nothing, and the result is not an atomic snapshot. Locks of other libraries cannot be told from ordinary
-    /// strings and are omitted.
+    /// strings and are omitted. Any string of 32 upper-case hex digits counts as a lock.
     ///
     /// It reads the start of every string that matches. See [`Listing::marked_keys_as_used`] for the effect on a cache.
     ///

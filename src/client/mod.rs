@@ -127,7 +127,7 @@ impl Redlock {
     }
 
     /// Whether a majority of the nodes is connected and eligible to vote. Always `false` after [`close`](Self::close).
-    /// Sends nothing, so it suits a readiness probe.
+    /// Sends nothing, so it suits a readiness probe. An idle client notices hung nodes only at its next probe.
     ///
     /// After an outage it becomes `true` again once enough nodes have reconnected and their restart delay has passed.
     ///

@@ -21,7 +21,7 @@ use crate::client::builder::RedlockBuilder;
 ///     locks: redquorum::Settings,
 /// }
 ///
-/// let config: Config = serde_json::from_str(r#"{ "locks": { "nodes": "a:6379,b:6379,c:6379", "ttl": "5s" } }"#)?;
+/// let config: Config = serde_json::from_str(r#"{ "locks": { "nodes": "a:6379,b:6379,c:6379" } }"#)?;
 /// let redlock = config.locks.builder().build().await?;
 /// # Ok(())
 /// # }

@@ -163,7 +163,8 @@ pub enum NodeVote {
     /// [`GroupStatus::unconfirmed`] says why.
     Unconfirmed,
     /// The node would vote, but refuses all writes, as when its memory or disk is full. [`NodeStatus::refusal`] says
-    /// why. Extensions that it confirms still count.
+    /// why. Extensions that it confirms still count. A node whose disk is full (`MISCONF`) also refuses `PING`, so a new
+    /// connection finds it down instead.
     Refusing,
 }
 

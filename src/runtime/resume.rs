@@ -1,4 +1,7 @@
 //! Resuming a lock that another process held.
+//!
+//! A resume that fails may still have extended some keys. Whoever resumes the lock next does not know their TTL, and may
+//! stop retrying a failed release before they expire.
 
 use std::sync::Arc;
 

@@ -76,6 +76,8 @@ impl Election {
 
     /// The current leader; `None` if there is none, or it was revoked. Dropping the future changes nothing.
     ///
+    /// If the nodes have lost the leader's key, this returns `None` while that leader may act until its next renewal.
+    ///
     /// # Errors
     ///
     /// [`LeaderError`] if the leader cannot be determined.

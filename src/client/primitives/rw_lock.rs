@@ -1,4 +1,8 @@
 //! A lock for many readers or one writer.
+//!
+//! The order is loose during a hand-over. For about three round trips, a new reader can join the readers whose turn has come.
+//! On a busy lock most readers overtake a writer while the turn passes to it, but each writer gets its turn. A writer whose
+//! wait ends returns one round trip late, because it first lets in the readers that it held back.
 
 use crate::client::guards::impl_guard;
 use crate::client::target::Kind;

@@ -1,5 +1,7 @@
 //! The keys that a client has recently seen contended.
 //!
+//! A client learns of a queue only by meeting it. So while many clients are new to a busy key, they can take a third of its turns.
+//!
 //! A request for such a key enters the queue directly instead of barging ahead of the waiters. A wrong hint costs one
 //! command.
 

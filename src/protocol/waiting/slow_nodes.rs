@@ -4,6 +4,8 @@
 //! therefore ranks last. But slowness is each client's own view, and if clients wait in two queues, those of one queue can
 //! starve the others. So a client that avoids nodes puts a tag for them into its owners. For a key on which it sees an
 //! owner with another tag or none, it falls back to the plain ranking, on which all clients and releases agree.
+//!
+//! A queue moves 3 to 10 s after its node has turned slow. Until then, each hand-over waits for that node.
 
 use std::collections::HashMap;
 use std::time::Duration;

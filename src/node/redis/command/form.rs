@@ -19,7 +19,7 @@ pub(crate) enum Form {
         /// Whether the `SET` has the `GET` option.
         get: bool,
         /// Whether a `PEXPIRE … NX` follows the `ZADD`. Otherwise a new counter gets its TTL in a
-        /// later write.
+        /// later write, since a plain `PEXPIRE` could shorten the TTL of an existing one.
         expire: bool,
     },
     /// A native compare-and-delete.

@@ -157,7 +157,8 @@ impl<'a> Pipeline<'a> {
             .count()
     }
 
-    /// Asks the server to close the connection after all earlier commands. Any user may.
+    /// Asks the server to close the connection after all earlier commands. Any user may. If the client closed
+    /// it instead, the server would stop reading at the first reply that it cannot deliver, and miss the later releases.
     pub(super) fn quit(&mut self) {
         self.wire.next.add_command(command!("QUIT"));
         self.wire.flush();

@@ -1,7 +1,8 @@
 //! Which calls a single overloaded node is spared. A quorum's delay does not show such a node, so the limit does not protect it.
 //!
 //! - A node that *lags* gets no new work. Nothing else would bound its backlog, and renewals would wait behind that as soon as
-//!   another node fails.
+//!   another node fails. The price is that the attempts in flight at that failure can lack a quorum. A lock reaches the
+//!   lagging node with its next renewal.
 //! - Waiters need no admission, and when their polls time out they move to the next node with more of them. So the *poll
 //!   window* limits the polls in flight on a saturated node.
 

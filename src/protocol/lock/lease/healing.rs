@@ -3,6 +3,9 @@
 //! A lock that won a race is often on a bare quorum, and a node that was away has lost its key. If one more node fails,
 //! no extension is confirmed until the key is back on the others. So healing does not wait for a confirmation. That is
 //! safe because a heal writes only a free key and counts for nothing: only a later extension moves the deadline.
+//!
+//! A node that resumes after a pause executes its old requests. Their keys delay healing until their clients delete them, or
+//! for a TTL. An extension waits up to the quorum timeout for hung nodes before it asks such a node.
 
 use super::{HOLDER_SCORE, Lease, QueueNodes};
 use crate::protocol::lock::fencing::Fence;
