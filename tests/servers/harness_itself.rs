@@ -69,6 +69,11 @@ fn expect_reset(stream: &mut TcpStream) {
     assert_eq!(error.kind(), ErrorKind::ConnectionReset, "{error}");
 }
 
+fn expect_closed(stream: &mut TcpStream) {
+    let read = stream.read(&mut [0]).map_err(|error| error.kind());
+    assert!(matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)), "{read:?}");
+}
+
 fn is_refused(port: u16) -> bool {
     TcpStream::connect(("127.0.0.1", port)).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
@@ -614,9 +619,8 @@ fn a_dead_server_closes_the_proxys_connections() {
     let mut client = established(&proxy);
 
     server.kill9();
-    assert!(matches!(client.read(&mut [0]), Ok(0) | Err(_)));
-    let ended = dial(proxy.port()).read(&mut [0]);
-    assert!(matches!(ended, Ok(0) | Err(_)), "{ended:?}");
+    expect_closed(&mut client);
+    expect_closed(&mut dial(proxy.port()));
 
     server.restart();
     ask(&mut dial(proxy.port()), "PING\r\n", "+PONG\r\n");

@@ -1,6 +1,6 @@
 //! A refusal is as true as a grant: every answer rests on current replies from enough nodes.
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use redquorum::testing::{Link, MemoryNode};
 use redquorum::{LockState, OnceStart, ResumeError};
 
@@ -194,10 +194,10 @@ async fn hung_node_delays_a_refusal_by_one_timeout<G: Guard>(make: Make<G>) {
 
 async fn timeout_names_the_holder_and_not_an_earlier_outage<G: Guard>(make: Make<G>) {
     let cluster = MemoryCluster::new(1);
-    let clients = join_all((0..8).map(|_| cluster.builder().restart_delay(TTL).build())).await;
+    let clients = try_join_all((0..8).map(|_| cluster.builder().restart_delay(TTL).build())).await.unwrap();
     cluster.node(0).delay(RTT);
     let holder = cluster.builder().build().await.unwrap();
-    let requests = clients.iter().flatten().map(|client| make(client).wait(3 * TTL).into_future());
+    let requests = clients.iter().map(|client| make(client).wait(3 * TTL).into_future());
     let hold = async {
         sleep(TTL / 2).await;
         holder.lock_all(BLOCKING).keep_alive().await.unwrap()
