@@ -145,6 +145,12 @@ pub(crate) fn joined(set: Value, counter: &[Value]) -> Value {
     Value::Array(vec![set, Value::Int(raised), Value::Int(left)])
 }
 
+/// Like [`joined`], for a set whose counter went into a batch script. `raised` is `None` if that failed.
+pub(crate) fn counted_set(set: Value, raised: Option<Value>) -> Value {
+    const TTL_CHECKED_BY_SCRIPT: Value = Value::Int(i64::MAX);
+    Value::Array(vec![set, raised.unwrap_or(Value::Int(0)), TTL_CHECKED_BY_SCRIPT])
+}
+
 /// The follow-up form, if this reply leaves the operation incomplete. A scriptless claim that finds
 /// its own value must still extend the TTL. A fenced set that got the key but no token continues
 /// with the claim script.

@@ -16,7 +16,7 @@ mod tests;
 mod values;
 
 pub(super) use self::capabilities::{Capabilities, NativeDelete, RUN_SCRIPTS};
-pub(super) use self::decode::{decode, decode_error, joined, next_form, with_earlier_form};
+pub(super) use self::decode::{counted_set, decode, decode_error, joined, next_form, with_earlier_form};
 pub(super) use self::encode::{
     add_rest, delete_if, digest, encode, expire_new_counter, holder_probe, script_probes, with_room_for,
 };

@@ -96,11 +96,13 @@ impl Pipeline<'_> {
         let prefix = &self.settings.prefix;
         let mut form = if batch == Batch::Sets { Form::Set } else { Form::Digest };
         let operations: SmallVec<[_; MAX_BATCH]> = calls.iter().filter_map(Call::operation).collect();
-        for operation in operations.iter().filter(|_| batch == Batch::Counters) {
-            form = command::form(operation, self.capabilities);
-            let mut set = command::with_room_for(operation, form);
-            command::encode(&mut set, operation, form, prefix);
-            self.wire.next.add_command(set);
+        if batch == Batch::Counters {
+            for operation in &operations {
+                form = command::form(operation, self.capabilities);
+                let mut set = command::with_room_for(operation, form);
+                command::encode(&mut set, operation, form, prefix);
+                self.wire.next.add_command(set);
+            }
         }
         let is_loaded = std::mem::replace(&mut self.batches.is_loaded[batch as usize], true);
         self.wire.next.add_command(batch.encode(&operations, is_loaded, prefix));
@@ -133,12 +135,7 @@ impl Pipeline<'_> {
         let mut each = each.into_iter();
         for _ in 0..count {
             match (sets.next(), each.next()) {
-                // The script has already checked the counter's TTL. If it failed, the claim script
-                // follows.
-                (Some(set), raised) => {
-                    let parts = vec![set, raised.unwrap_or(Value::Int(0)), Value::Int(i64::MAX)];
-                    self.handle_reply(Value::Array(parts), address, at)?;
-                }
+                (Some(set), raised) => self.handle_reply(command::counted_set(set, raised), address, at)?,
                 // The script failed as a whole, or returned this key's error as text. Releases and extensions are
                 // idempotent, so the call is repeated alone and gets its own error.
                 (None, None | Some(Value::BulkString(_))) => match self.pending.pop_front() {

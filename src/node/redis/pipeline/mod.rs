@@ -264,12 +264,8 @@ impl<'a> Pipeline<'a> {
                     }
                     Some(Pending::MultiSetProbe) => self.handle_multi_set_probe(reply, address),
                     Some(Pending::Batch(batch, count)) => {
-                        self.handle_batch(
-                            (batch, count),
-                            std::iter::once(reply).chain(&mut replies),
-                            address,
-                            at,
-                        )?;
+                        let replies = std::iter::once(reply).chain(&mut replies);
+                        self.handle_batch((batch, count), replies, address, at)?;
                     }
                     Some(Pending::Ping(token)) if is_echo(&reply, token) => {}
                     Some(Pending::Check(check)) => self.handle_check(&check, reply),
