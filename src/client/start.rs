@@ -77,7 +77,14 @@ impl Validated {
             None if executor.has_own_thread() => Clock::system_on_own_thread(executor.handle().clone()),
             None => Clock::system(executor.handle().clone()),
         };
-        let settings = ClientSettings { config, delay, clock, executor, client_name };
+        let settings = ClientSettings {
+            config,
+            delay,
+            clock,
+            executor,
+            client_name,
+            has_warned_of_data: Arc::default(),
+        };
         Redlock { epochs: Arc::new(Epochs::new(settings, lists)) }
     }
 }

@@ -227,6 +227,9 @@ impl RequestHost {
         let now = self.now();
         shared.update_slow_nodes();
         shared.check_holder_ttl(key, position.holder.as_ref());
+        if let Some(holder) = &position.holder {
+            shared.check_holder_value(key, &holder.value);
+        }
         if position.entered {
             metrics::queue_position(position.before.saturating_add(1));
         }

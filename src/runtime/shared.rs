@@ -22,6 +22,7 @@ use crate::protocol::lock::message::{ConnectionId, Holder, HolderValue, Key, Not
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
 use crate::protocol::nodes::rank::{self, Ranks};
 use crate::protocol::nodes::restart::RestartDelay;
+use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::request::NodeStates;
 use crate::protocol::waiting::strategy::Availability;
 use crate::registry::{Backlog, CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
@@ -29,6 +30,9 @@ use crate::runtime::executor::Executor;
 use crate::runtime::leftovers::Leftovers;
 use crate::runtime::loss::{Lost, Watched};
 use crate::runtime::random::Random;
+
+/// Only a guess, since some libraries lock with a value such as `1`. So such a key still counts as held.
+pub(crate) const DATA_HINT: &str = "its value does not look like a lock's: if the key holds data, give locks a prefix, or names of their own";
 
 /// The locks that guards hold, by owner.
 pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
@@ -54,6 +58,8 @@ pub(crate) struct Shared {
     pub(crate) delay: Option<RestartDelay>,
     /// Whether the warning about a lock that outlasts the restart delay has been logged.
     pub(crate) restart_delay_is_short: AtomicBool,
+    /// Whether the warning about a key that seems to hold data has been logged, in any epoch.
+    pub(crate) has_warned_of_data: Arc<AtomicBool>,
     /// Whether the current wait for the restart delay has been logged.
     pub(crate) waits_for_young_nodes: AtomicBool,
     /// The guards that were dropped after their expiry since the last summary of them.
@@ -260,9 +266,18 @@ impl Shared {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Warns once if a value that keeps a request from its lock seems to be an application's data. A caller that skips its work,
+    /// or waits for ever, never sees the error's hint.
+    pub(crate) fn check_holder_value(&self, key: &Key, value: &HolderValue) {
+        if !may_be_owner(value) && !self.has_warned_of_data.swap(true, Ordering::Relaxed) {
+            tracing::warn!(%key, "a lock's key is taken, but {DATA_HINT}");
+        }
+    }
+
     /// Warns once if another holder's remaining TTL exceeds the restart delay. A remaining TTL is the only evidence
     /// that a client gets of the TTLs that other clients use.
     pub(crate) fn check_holder_ttl(&self, key: &Key, holder: Option<&Holder>) {
+        let holder = holder.filter(|holder| may_be_owner(&holder.value));
         let (Some(delay), Some(remaining)) = (self.delay, holder.and_then(|holder| holder.remaining)) else {
             return;
         };

@@ -68,6 +68,8 @@ pub(crate) struct ClientSettings {
     pub(crate) clock: Clock,
     pub(crate) executor: Executor,
     pub(crate) client_name: String,
+    /// See [`Shared::has_warned_of_data`].
+    pub(crate) has_warned_of_data: Arc<AtomicBool>,
 }
 
 /// Starts one task per node, the janitor, the renewal task, the watch for data loss and the timers of waiters and backlogs.
@@ -169,6 +171,7 @@ pub(crate) fn start(
         config,
         delay,
         restart_delay_is_short: AtomicBool::new(false),
+        has_warned_of_data: settings.has_warned_of_data.clone(),
         waits_for_young_nodes: AtomicBool::new(false),
         expired_guards: Arc::default(),
         clock,

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod completion;
+mod data_keys;
 mod ergonomics;
 mod interface;
 mod metrics;

@@ -465,7 +465,7 @@ fn max_hold_is_not_shortened_by_the_grace_period() {
 #[test]
 fn verbosity_controls_how_a_held_lock_is_reported() {
     let cluster = ServerSet::start(3);
-    cluster.command(&["SET", "job", "somebody"]);
+    cluster.command(&["SET", "job", "k3q9w1b7y2n8c4v6"]);
     let message = |flags: &[&str], expected: i32| {
         let output =
             run_to_end(cli(&cluster, &[&["run", "--wait", "0"], flags, &["job", "--", "true"]].concat()));
@@ -473,10 +473,14 @@ fn verbosity_controls_how_a_held_lock_is_reported() {
         err(&output)
     };
     let usual = message(&[], 75);
-    assert_eq!(usual, "redquorum: lock \"job\" is held by another: \"somebody\"\n");
+    assert_eq!(usual, "redquorum: lock \"job\" is held by another: \"k3q9w1b7y2n8c4v6\"\n");
     assert_eq!(message(&["-q", "-E", "0"], 0), "");
     let port = cluster[0].port().to_string();
     assert!(message(&["-v"], 75).contains(&port) && !usual.contains(&port));
+
+    cluster.command(&["SET", "job", "private data"]);
+    let hinted = message(&[], 75);
+    assert!(hinted.contains("if the key holds data") && !hinted.contains("private"), "{hinted}");
 }
 
 /// A key may look like a flag. A missing key is a usage error.

@@ -343,6 +343,7 @@ impl AcquireError {
         let last = match (Self::of_failure(&last, key, params, shared), holder) {
             (Self::Held { key, report }, Some((node, holder))) => {
                 let is_own = shared.holds(&holder.value);
+                let report = report.with_hint(super::hint::of_holder(&holder.value));
                 let report = report.with_holder(node, holder, waited.unwrap_or_default());
                 Self::Held { key, report: report.of_own_lock(is_own) }
             }
@@ -374,7 +375,11 @@ impl AcquireError {
         let report = report.with_hint(super::hint::of(failed, params, shared));
         match failed.failure {
             Failure::Contended => {
-                let is_own = failed.round.majority_holder().is_some_and(|holder| shared.holds(holder));
+                let holder = failed.round.majority_holder();
+                if let Some(value) = holder {
+                    shared.check_holder_value(&key, value);
+                }
+                let is_own = holder.is_some_and(|holder| shared.holds(holder));
                 Self::Held { key, report: report.of_own_lock(is_own) }
             }
             Failure::Unavailable if failed.tokens_exhausted() => Self::TokensExhausted { key, report },

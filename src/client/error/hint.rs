@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use crate::protocol::lock::lease::{Failure, Params};
+use crate::protocol::lock::message::HolderValue;
 use crate::protocol::lock::obstacle::{Kind, Obstacle};
 use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
 use crate::protocol::nodes::restart::{Eligibility, Evidence};
+use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::waiting::strategy::Failed;
 use crate::runtime::cause;
-use crate::runtime::shared::Shared;
+use crate::runtime::shared::{DATA_HINT, Shared};
 
 /// A clause for the error's message, without addresses.
 pub(super) fn of(failed: &Failed, params: &Params, shared: &Shared) -> Option<String> {
@@ -17,8 +19,13 @@ pub(super) fn of(failed: &Failed, params: &Params, shared: &Shared) -> Option<St
         Failure::Unavailable if failed.round.timed_out().is_empty() => refusal(failed, shared),
         Failure::Unavailable => refusal(failed, shared).or_else(|| distance(failed, params, shared)),
         Failure::Exhausted { .. } => distance(failed, params, shared),
-        Failure::Contended => None,
+        Failure::Contended => of_holder(failed.round.majority_holder()?),
     }
+}
+
+/// The same for a refusal by a key with this value.
+pub(super) fn of_holder(value: &HolderValue) -> Option<String> {
+    (!may_be_owner(value)).then(|| DATA_HINT.to_owned())
 }
 
 /// Why a node did not vote, unless the error already says as much.

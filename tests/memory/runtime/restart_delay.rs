@@ -143,7 +143,7 @@ async fn closing_ends_the_wait_for_the_restart_delay() {
 async fn a_restart_delay_shorter_than_a_ttl_causes_one_warning() {
     let cluster = MemoryCluster::new(3);
     cluster.nodes().iter().for_each(|node| node.set_age(4 * GUARD));
-    cluster.nodes().iter().for_each(|node| node.put("k", b"somebody's", Some(2 * TTL)));
+    cluster.nodes().iter().for_each(|node| node.put("k", b"9f86d081884c7d659a2feaa0c55ad015", Some(2 * TTL)));
     for (guard, waits, times) in [(TTL, true, 1), (TTL, false, 1), (2 * TTL, true, 0)] {
         let (logs, _listening) = LogCapture::start();
         let redlock = cluster.builder().restart_delay(guard).build().await.unwrap();

@@ -89,3 +89,17 @@ async fn a_holder_leaves_its_key_alone_once_the_application_has_overwritten_it()
     })
     .await;
 }
+
+/// The request waits, because Redis 6.2 does not name the value when it refuses an attempt.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refusal_by_an_applications_key_has_a_hint() {
+    let servers = ServerSet::start(3);
+    servers.command(&["SET", "text", "<html>"]);
+    servers.command(&["HSET", "hash", "field", "value"]);
+    let redlock = connected(builder(servers.urls())).await;
+
+    for name in ["text", "hash"] {
+        let error = redlock.lock(name).wait(ms(1_000)).await.expect_err("taken");
+        assert!(error.is_contention() && error.to_string().contains("if the key holds data"), "{error:#}");
+    }
+}

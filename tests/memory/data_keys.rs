@@ -1,0 +1,85 @@
+//! A lock's key that holds an application's data counts as held, and the client says what it suspects.
+
+use std::time::Duration;
+
+use harness::LogCapture;
+use redquorum::Redlock;
+use redquorum::testing::MemoryCluster;
+use tokio::time::timeout;
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3_600);
+const HINT: &str = "if the key holds data, give locks a prefix, or names of their own";
+const DELAY_ADVICE: &str = "set restart_delay";
+const DATA: &[u8] = br#"{"card":4711}"#;
+
+fn nodes_with(value: &[u8]) -> MemoryCluster {
+    let cluster = MemoryCluster::new(3);
+    for node in cluster.nodes() {
+        node.set_age(HOUR);
+        node.put("cache", value, Some(HOUR));
+    }
+    cluster
+}
+
+async fn client(cluster: &MemoryCluster) -> Redlock {
+    cluster.builder().restart_delay(10 * SECOND).build().await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_is_contention_with_a_hint() {
+    let redlock = client(&nodes_with(DATA)).await;
+
+    for request in [redlock.lock("cache").without_waiting(), redlock.lock("cache").wait(5 * SECOND)] {
+        let error = request.await.unwrap_err();
+        assert!(error.is_contention() && error.to_string().matches(HINT).count() == 1, "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_client_warns_once_and_without_the_data() {
+    let (logs, _capturing) = LogCapture::start();
+    let cluster = nodes_with(DATA);
+
+    for clients in 1..=2 {
+        let redlock = client(&cluster).await;
+        assert_eq!(redlock.try_run("cache", async |_| anyhow::Ok(())).await.unwrap(), None);
+        redlock.change_nodes(cluster.nodes(), cluster.majority()).await.unwrap();
+        assert_eq!(redlock.try_run("cache", async |_| anyhow::Ok(())).await.unwrap(), None);
+
+        assert_eq!(logs.text().matches(HINT).count(), clients);
+    }
+    for warning in logs.text().lines().filter(|line| line.contains(HINT)) {
+        assert!(warning.starts_with("WARN") && warning.ends_with("key=cache") && !warning.contains("card"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_endless_wait_warns_of_data_or_of_a_long_ttl_but_not_of_both() {
+    let token = b"9f86d081884c7d659a2feaa0c55ad015";
+    for (value, expected, unexpected) in [(DATA, HINT, DELAY_ADVICE), (token, DELAY_ADVICE, HINT)] {
+        let (logs, _capturing) = LogCapture::start();
+        let redlock = client(&nodes_with(value)).await;
+
+        timeout(5 * SECOND, redlock.lock("cache").wait_forever()).await.unwrap_err();
+        redlock.inspect("cache").await.unwrap();
+
+        assert!(logs.text().contains(expected) && !logs.text().contains(unexpected), "{expected}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn holders_readers_and_revoked_locks_are_not_taken_for_data() {
+    let (logs, _capturing) = LogCapture::start();
+    let redlock = client(&nodes_with(b"n4bQgYhMfWWaL+qgxVrQFQ==")).await;
+    let _held = redlock.acquire("held").await.unwrap();
+    let _read = redlock.rw_lock("read").read().await.unwrap();
+    let revoked = redlock.acquire("revoked").await.unwrap();
+    redlock.revoke("revoked", &revoked.value().unwrap()).await.unwrap();
+
+    for key in ["cache", "held", "read", "revoked"] {
+        let error = redlock.lock(key).wait(SECOND).await.unwrap_err();
+        assert!(error.is_contention() && !error.to_string().contains(HINT), "{error}");
+    }
+    assert!(!logs.text().contains(HINT));
+}
