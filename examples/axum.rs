@@ -18,11 +18,11 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header::RETRY_AFTER};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use redquorum::{Error, Redlock};
+use redquorum::{AcquireError, Error, Redlock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// How long a request may wait for its lock. Short, because the caller waits, too, and can ask again.
 const WAIT: Duration = Duration::from_millis(600);
@@ -55,6 +55,7 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
     };
 
     // Drain first, and then close. In the other order, accepted requests that have no lock yet would fail.
+    // The server does not wait for work whose caller has hung up, but `close` does.
     let _ = end.send(());
     server.await??;
     let clean = redlock.close(Duration::from_secs(5)).await;
@@ -67,12 +68,15 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
 
 /// Works on one invoice, one request at a time.
 ///
-/// If the caller goes away, axum drops this future, and with it the work and the lock.
+/// If the caller hangs up, axum drops this future. `run` would then stop the work half-way, and release the lock while a
+/// write may still be under way. With `run_to_completion`, work that has started finishes under the lock.
 async fn book(State(redlock): State<Redlock>, Path(number): Path<u64>) -> Result<String, Refusal> {
     let request = redlock.lock(format!("invoice:{number}")).wait(WAIT);
     request
-        .run(async |_guard| {
+        .run_to_completion(async move |_guard| {
+            // Read, write and commit here. Check first whether the invoice is booked, since a caller that hung up may retry.
             sleep(WORK).await;
+            println!("committed invoice {number}");
             Ok(format!("invoice {number} is booked"))
         })
         .await
@@ -90,7 +94,8 @@ impl From<Error> for Refusal {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let status = match &self.0 {
-            // The work did not start:
+            // The work did not start. That holds only while it takes no other lock, whose error would also arrive here.
+            Error::Acquire(AcquireError::Invalid(_)) => StatusCode::BAD_REQUEST,
             error if error.is_contention() => StatusCode::LOCKED,
             Error::Acquire(error) if error.is_overload() => StatusCode::TOO_MANY_REQUESTS,
             Error::Acquire(_) => StatusCode::SERVICE_UNAVAILABLE,
@@ -99,7 +104,8 @@ impl IntoResponse for Refusal {
         };
         // The log gets the nodes' replies, and the caller one sentence without addresses.
         eprintln!("{status}: {:#}", self.0);
-        let retry_after = matches!(self.0, Error::Acquire(_)).then_some([(RETRY_AFTER, "1")]);
+        let may_retry = !matches!(status, StatusCode::BAD_REQUEST | StatusCode::INTERNAL_SERVER_ERROR);
+        let retry_after = may_retry.then_some([(RETRY_AFTER, "1")]);
         (status, retry_after, self.0.to_string()).into_response()
     }
 }
@@ -109,6 +115,9 @@ async fn ask(address: SocketAddr) -> Result<Vec<JoinHandle<()>>, Box<dyn std::er
     println!("one: {}", request(address, 1).await?);
     let (first, second) = tokio::join!(request(address, 2), request(address, 2));
     println!("two at once for the same invoice: {} and {}", first?, second?);
+    if timeout(WORK / 2, request(address, 4)).await.is_err() {
+        println!("the caller for invoice 4 hangs up");
+    }
 
     let mut asking = Vec::new();
     // The second request arrives when the first has half a wait of work left.

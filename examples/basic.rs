@@ -25,7 +25,8 @@ async fn example() -> Result<(), Error> {
         .run("invoice:4711", async |guard| -> Result<(), Error> {
             println!("held for another {:?}", guard.remaining());
 
-            // Meanwhile every other request is refused. This one skips its work instead of waiting.
+            // Meanwhile every other request is refused. This one skips its work instead of waiting. A skip does not
+            // mean that the work gets done: the holder may fail, or be dead.
             if redlock.try_run("invoice:4711", async |_guard| Ok::<_, Error>(())).await?.is_none() {
                 println!("skipped: the lock is held");
             }

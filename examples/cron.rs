@@ -57,6 +57,7 @@ async fn instance(redlock: &Redlock, name: &str, ticks: &[DateTime<Utc>]) {
     }
 }
 
+/// An attempt can fail or be dropped half-way, so a real job skips the invoices that an earlier one has sent.
 async fn bill(guard: &OnceGuard) -> Result<u32, Error> {
     if guard.attempt() == 1 { Err("the mail server is down".into()) } else { Ok(12) }
 }

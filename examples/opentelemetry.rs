@@ -56,11 +56,11 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-/// Works for longer than another request waits for the lock.
+/// Works for longer than another request waits for the lock. The work's task stays in the request's span.
 async fn request(redlock: &Redlock) -> Result<(), Error> {
     let request = redlock.lock("invoice:4711").wait(Duration::from_millis(50));
     request
-        .run(async |_guard| {
+        .run_to_completion(async move |_guard| {
             sleep(Duration::from_millis(100)).instrument(info_span!("work under the lock")).await;
             Ok(())
         })

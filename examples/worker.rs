@@ -1,5 +1,5 @@
-//! Work under a lock that lasts as long as the work. It is kept alive in the background. If it is lost, the work is
-//! dropped.
+//! Work under a lock that lasts as long as the work. It is kept alive in the background. If it is lost, `run` drops
+//! the work, and `run_to_completion` lets it choose where to stop.
 //!
 //! ```text
 //! cargo run --features testing --example worker
@@ -43,15 +43,19 @@ async fn example() -> Result<(), Error> {
         other => other?,
     }
 
-    // Work that must not be dropped half-way holds the guard itself, and checks it between its steps.
-    let guard = redlock.lock("nightly-report").keep_alive().await?;
-    for _step in 1..=4 {
-        if !guard.is_valid() {
-            return Err(guard.lost().await.into());
-        }
-        sleep(TTL / 2).await;
-    }
-    guard.release().await?;
+    // Work that must not be dropped half-way runs in a task of its own, and checks its guard between its steps.
+    redlock
+        .lock("nightly-report")
+        .run_to_completion(async move |guard| -> Result<(), Error> {
+            for _step in 1..=4 {
+                if !guard.is_valid() {
+                    return Err(guard.lost().await.into());
+                }
+                sleep(TTL / 2).await;
+            }
+            Ok(())
+        })
+        .await?;
     println!("done in time");
 
     redlock.close(Duration::from_secs(1)).await;

@@ -95,6 +95,8 @@ fn axum_example_maps_lock_errors_to_http_statuses() {
     let lines = [
         "one: HTTP/1.1 200 OK",
         "HTTP/1.1 423 Locked, retry-after: 1",
+        "the caller for invoice 4 hangs up",
+        "committed invoice 4",
         "waiting then: HTTP/1.1 200 OK",
         "working when the service ends: HTTP/1.1 200 OK",
         "ended, with nothing left open",
@@ -110,6 +112,7 @@ fn opentelemetry_example_nests_acquire_spans_in_requests() {
         "\n  acquire (key invoice:4711), ",
         "\n    · vote (node n",
         "\n    · acquired",
+        "\n  work under the lock, ",
         "\n  release (key invoice:4711), ",
         "\nsecond request, ",
         "\n    · not acquired",
