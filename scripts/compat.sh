@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the working tree against earlier releases, which are built from Git history and cached. Arguments go to the tests.
+# Tests the working tree against tests/compat/releases.txt. Those are built from Git history and cached. Arguments go to the tests.
 
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -33,19 +33,18 @@ build_release() (
 )
 
 releases=$cache/releases-$({ rustc --version && declare -f build_release && cat tests/compat/{client,peer}.rs; } | cksum | cut -d' ' -f1)
-build_release 620f463e cli ''
-build_release ab80412f cli ''
-build_release e40bd472 cli ''
-build_release 717130a cli ''
-build_release 09c2398 cli ''
-build_release b25cb16 cli ''
-build_release f7bf8af . s/without_restart_delay/no_restart_guard/
+revisions=()
+while read -r -u 3 _ revision _ cli_folder adaptation; do
+    build_release "$revision" "$cli_folder" "$adaptation"
+    revisions+=("$revision")
+done 3< <(grep -v '^#' tests/compat/releases.txt)
 scripts/languages.sh
 
 status=0
 rm -rf "$target/doc/redquorum"
 cargo doc --locked --no-deps --all-features --package redquorum
-for release in b25cb16 09c2398 717130a e40bd472 ab80412f 620f463e; do
+# The first release predates the stable API.
+for release in "${revisions[@]:1}"; do
     python3 tests/compat/api.py "$releases/$release/doc/redquorum" "$target/doc/redquorum" || status=1
 done
 

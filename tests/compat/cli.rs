@@ -7,7 +7,8 @@ use harness::{Group, Port, ServerSet};
 use regex::Regex;
 use serde_json::Value;
 
-use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, redquorum, stdout};
+use crate::releases::{CURRENT, FIRST, SECOND, THIRD, since};
+use crate::{redquorum, stdout};
 
 /// A flag may be hidden from the help, so each is given to the parser.
 #[test]
@@ -15,7 +16,7 @@ use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, redquo
 fn released_flags_are_accepted() {
     let command_line = Regex::new(r"(?m)^  ([a-z]+)  ").expect("a pattern");
     let flag_line = Regex::new(r"(?m)^  (?:(-\w), |    )(--[a-z-]+)( <)?").expect("a pattern");
-    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
+    for release in since(FIRST) {
         let (help, mut tried) = (stdout(redquorum(release).arg("--help")), 0);
         for command in command_line.captures_iter(&help).filter(|command| &command[1] != "help") {
             let command = &command[1];
@@ -48,7 +49,7 @@ fn released_flags_are_accepted() {
 fn released_configuration_files_are_accepted() {
     let (cluster, file) = (ServerSet::start(3), tempfile::NamedTempFile::new().expect("a file"));
     let next_nodes = format!("next-nodes = {:?}", &cluster.urls()[..2]);
-    for (release, keys) in [
+    let earliest = [
         (FIRST, &["no-restart-guard = true"][..]),
         (FIRST, &["restart-guard = '3s'"]),
         (SECOND, &["restart-delay = '3s'", "wait = '20s'", "retry-delay = ['5ms', '9ms']"]),
@@ -57,11 +58,11 @@ fn released_configuration_files_are_accepted() {
             &["no-restart-delay = true", "connect-timeout = '9s'", "reply-timeout = '300ms'", &next_nodes],
         ),
         (THIRD, &["probe-interval = '1m'", "wait = 20", "restart-delay = 3"]),
-        (FOURTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = 3"]),
-        (FIFTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes]),
-        (SIXTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes]),
-        (SEVENTH, &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes]),
-    ] {
+        ("0.1.1", &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = 3"]),
+    ];
+    let latest_keys = ["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes];
+    let later = since("0.1.2").into_iter().map(|release| (release, &latest_keys[..]));
+    for (release, keys) in earliest.into_iter().chain(later) {
         let text = format!("nodes = {:?}\nprefix = 'app:'\nttl = '3s'\n{}", cluster.urls(), keys.join("\n"));
         std::fs::write(&file, &text).expect("written");
         for version in [release, CURRENT] {
@@ -96,7 +97,6 @@ fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
 #[test]
 #[ignore = "make compat"]
 fn released_exit_codes_and_json_fields_are_unchanged() {
-    compare_with(SECOND, &[]);
     let primitives = [
         ("run -v --also g --reason why f -- true", 0),
         ("run -v --permits 2 h -- true", 0),
@@ -114,7 +114,6 @@ fn released_exit_codes_and_json_fields_are_unchanged() {
         ("revoke --holder none k", 75),
         ("revoke k", 0),
     ];
-    compare_with(THIRD, &primitives);
     let jobs = [
         ("run -v --every day l -- true", 0),
         ("run -v --every day l -- false", 0),
@@ -126,7 +125,6 @@ fn released_exit_codes_and_json_fields_are_unchanged() {
         ("status --free n", 75),
         ("revoke n", 64),
     ];
-    compare_with(FOURTH, &[&primitives[..], &jobs].concat());
     let schedules = [
         ("run -v --schedule @yearly --zone UTC o -- false", 1),
         ("status --succeeded-within 1h o", 80),
@@ -134,7 +132,6 @@ fn released_exit_codes_and_json_fields_are_unchanged() {
         ("run -v --schedule @yearly --zone UTC o -- false", 0),
         ("status --succeeded-within 400d o", 0),
     ];
-    compare_with(FIFTH, &[&primitives[..], &jobs, &schedules].concat());
     let safeguards = [
         ("run -v --once today --allow-volatile-records p -- true", 0),
         ("revoke taken", 64),
@@ -143,15 +140,24 @@ fn released_exit_codes_and_json_fields_are_unchanged() {
         ("--config three doctor --only step-open,step-skipped,other-lists", 0),
         ("--config three bench --rate 20 --duration 500ms", 0),
     ];
-    compare_with(SIXTH, &[&primitives[..], &jobs, &schedules, &safeguards].concat());
-    compare_with(SEVENTH, &[&primitives[..], &jobs, &schedules, &safeguards].concat());
+    let mut calls = Vec::new();
+    for release in since(SECOND) {
+        match release {
+            THIRD => calls.extend(primitives),
+            "0.1.1" => calls.extend(jobs),
+            "0.1.2" => calls.extend(schedules),
+            "0.1.3" => calls.extend(safeguards),
+            _ => {}
+        }
+        compare_with(release, &calls);
+    }
 }
 
 #[test]
 #[ignore = "make compat"]
 fn released_json_fields_of_a_group_are_unchanged() {
     let group = Group::start(3, 1);
-    let [released @ .., new] = [FOURTH, FIFTH, SIXTH, SEVENTH, CURRENT].map(|version| {
+    let fields_of = |version| {
         let mut found = BTreeSet::new();
         for arguments in ["run --ttl 1s job -- true", "config", "nodes", "doctor", "status job"] {
             let mut command = redquorum(version);
@@ -161,7 +167,9 @@ fn released_json_fields_of_a_group_are_unchanged() {
             found.extend(printed_fields(arguments, &output).filter(|field| field.contains("stdout")));
         }
         found
-    });
+    };
+    let released: Vec<_> = since("0.1.1").into_iter().map(fields_of).collect();
+    let new = fields_of(CURRENT);
     for old in released {
         let missing: Vec<_> = old.difference(&new).collect();
         assert!(

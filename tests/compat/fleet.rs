@@ -6,7 +6,8 @@ use std::process::Command;
 use harness::ServerSet;
 use tempfile::NamedTempFile;
 
-use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, program, redquorum, stdout};
+use crate::releases::{CURRENT, FIRST, SECOND, both_ways_since, since};
+use crate::{program, redquorum, stdout};
 
 const COUNTER: &str = "{job}:redquorum:fence";
 
@@ -19,9 +20,7 @@ fn client(version: &str, cluster: &ServerSet, command: &str, kind: &str, file: &
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
 async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
-    let later = [SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH]
-        .into_iter()
-        .flat_map(|release| [(release, "plain"), (release, "fenced")]);
+    let later = since(SECOND).into_iter().flat_map(|release| [(release, "plain"), (release, "fenced")]);
     for (release, kind) in later.chain([(FIRST, "plain")]) {
         let (cluster, log) = (ServerSet::start(5), NamedTempFile::new().expect("a file"));
         let redlock = clients::client(cluster.urls()).await;
@@ -50,10 +49,7 @@ async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
 #[test]
 #[ignore = "make compat"]
 fn lock_parts_can_be_resumed_by_another_version() {
-    for (from, to) in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH]
-        .into_iter()
-        .flat_map(|release| [(release, CURRENT), (CURRENT, release)])
-    {
+    for [from, to] in both_ways_since(FIRST) {
         // The first release cannot read the counters of later ones.
         for kind in ["plain", "fenced"].into_iter().filter(|kind| (to, *kind) != (FIRST, "fenced")) {
             let (cluster, parts) = (ServerSet::start(5), NamedTempFile::new().expect("a file"));
@@ -69,7 +65,7 @@ fn lock_parts_can_be_resumed_by_another_version() {
 #[test]
 #[ignore = "make compat"]
 fn fencing_tokens_increase_across_versions() {
-    for release in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
+    for release in since(FIRST) {
         let cluster = ServerSet::start(5);
         let run = |version| -> u64 {
             let flag =
@@ -89,18 +85,8 @@ fn fencing_tokens_increase_across_versions() {
             }
         }
 
-        let tokens = [
-            ahead,
-            run(release),
-            run(CURRENT),
-            run(CURRENT),
-            run(SECOND),
-            run(THIRD),
-            run(FOURTH),
-            run(FIFTH),
-            run(SIXTH),
-            run(SEVENTH),
-        ];
+        let mut tokens = vec![ahead, run(release), run(CURRENT), run(CURRENT)];
+        tokens.extend(since(SECOND).into_iter().map(run));
 
         assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: {tokens:?}");
     }

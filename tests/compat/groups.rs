@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use harness::{Group, Server, eventually};
 
-use crate::{CURRENT, FIFTH, FOURTH, Running, SEVENTH, SIXTH, both_ways, redquorum, stdout};
+use crate::releases::{CURRENT, both_ways_since, since};
+use crate::{Running, redquorum, stdout};
 
-const VERSIONS: [&str; 5] = [FOURTH, FIFTH, SIXTH, SEVENTH, CURRENT];
+const FIRST_WITH_GROUPS: &str = "0.1.1";
 const TERM: &str = "redquorum:term";
 
 /// Enough for a failover on a loaded machine.
@@ -30,7 +31,7 @@ fn term_date(primary: &Server) -> String {
 #[test]
 #[ignore = "make compat"]
 fn clients_of_different_versions_share_a_primarys_term_record() {
-    for [first, second] in both_ways(&[FOURTH, FIFTH, SIXTH, SEVENTH]) {
+    for [first, second] in both_ways_since(FIRST_WITH_GROUPS) {
         let group = Group::start(3, 1);
         stdout(&mut run(first, &group, &["job", "--", "true"]));
         let date = term_date(&group[0]);
@@ -54,7 +55,8 @@ async fn clients_of_different_versions_exclude_each_other_across_a_failover() {
         let mut command = run(version, &group, &["--wait", "60s", "--fenced", "job", "--", "sh", "-c", turn]);
         Running(command.arg(version).arg(log.path()).stderr(Stdio::null()).spawn().expect("started"))
     };
-    let mut contenders = VERSIONS.map(|version| (version, start(version)));
+    let versions = [since(FIRST_WITH_GROUPS), vec![CURRENT]].concat();
+    let mut contenders: Vec<_> = versions.iter().map(|version| (*version, start(version))).collect();
     let mut all_take_turns = async |from: usize| {
         eventually(TIMEOUT, "all versions take turns", || {
             for (version, running) in &mut contenders {
@@ -62,7 +64,7 @@ async fn clients_of_different_versions_exclude_each_other_across_a_failover() {
                     *running = start(version);
                 }
             }
-            VERSIONS.iter().all(|version| read()[from..].matches(version).count() >= 10)
+            versions.iter().all(|version| read()[from..].matches(&format!("{version} ")).count() >= 10)
         })
         .await;
     };

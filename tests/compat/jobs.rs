@@ -3,12 +3,13 @@
 use harness::ServerSet;
 use serde_json::Value;
 
-use crate::{CURRENT, FIFTH, FOURTH, SEVENTH, SIXTH, both_ways, redquorum, stdout};
+use crate::releases::{CURRENT, both_ways_since};
+use crate::{redquorum, stdout};
 
 #[test]
 #[ignore = "make compat"]
 fn job_attempts_and_history_are_shared_across_versions() {
-    for [one, other] in both_ways(&[FOURTH, FIFTH, SIXTH, SEVENTH]) {
+    for [one, other] in both_ways_since("0.1.1") {
         let release = if one == CURRENT { other } else { one };
         let cluster = ServerSet::start(3);
         let cli = |version| {
@@ -57,7 +58,7 @@ fn a_scheduled_period_runs_once_across_versions() {
         command.env("REDQUORUM_NODES", cluster.urls().join(","));
         command
     };
-    for [one, other] in both_ways(&[FIFTH, SIXTH, SEVENTH]) {
+    for [one, other] in both_ways_since("0.1.2") {
         let job = format!("{one}-{other}");
         let run = ["run", "--schedule", "30 2 1 7 *", "--zone", "UTC", &job, "--", "echo", "ran"];
         assert_eq!(stdout(cli(one).args(run)), "ran\n");

@@ -8,24 +8,13 @@ mod peers;
 mod primitives;
 mod queues;
 mod recipes;
+mod releases;
 mod source;
 
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
-const FIRST: &str = "f7bf8af";
-const SECOND: &str = "b25cb16";
-const THIRD: &str = "09c2398";
-const FOURTH: &str = "717130a";
-const FIFTH: &str = "e40bd472";
-const SIXTH: &str = "ab80412f";
-const SEVENTH: &str = "620f463e";
-const CURRENT: &str = "current";
-
-/// Each of these releases with the current version, in both orders.
-fn both_ways(releases: &[&'static str]) -> Vec<[&'static str; 2]> {
-    releases.iter().flat_map(|release| [[*release, CURRENT], [CURRENT, *release]]).collect()
-}
+use releases::CURRENT;
 
 /// The folder with the programs of a version, and with the sources of a release.
 fn folder(version: &str) -> PathBuf {
@@ -33,7 +22,11 @@ fn folder(version: &str) -> PathBuf {
         CURRENT => {
             std::env::current_exe().expect("this program").ancestors().nth(2).expect("target/debug").into()
         }
-        _ => PathBuf::from(std::env::var_os("REDQUORUM_RELEASES").expect("run `make compat`")).join(version),
+        _ => {
+            let release = releases::all().find(|release| release.name == version).expect("a release");
+            PathBuf::from(std::env::var_os("REDQUORUM_RELEASES").expect("run `make compat`"))
+                .join(release.revision)
+        }
     }
 }
 

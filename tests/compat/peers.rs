@@ -6,7 +6,8 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use clients::{SOON, until_waiting};
 use harness::{ServerSet, eventually};
 
-use crate::{CURRENT, FIFTH, FOURTH, SEVENTH, SIXTH, THIRD, program};
+use crate::program;
+use crate::releases::{THIRD, both_ways_since};
 
 pub const KEY: &str = "pool:slot:0";
 const KINDS: [&str; 6] = ["plain", "multi", "permit", "read", "write", "lead"];
@@ -51,14 +52,11 @@ impl Drop for Peer {
 /// Servers of each of these numbers with a peer of each version, in both orders.
 fn fleets(sizes: &[usize]) -> impl Iterator<Item = (ServerSet, Peer, Peer)> {
     sizes.iter().flat_map(|nodes| {
-        [THIRD, FOURTH, FIFTH, SIXTH, SEVENTH]
-            .into_iter()
-            .flat_map(|release| [(release, CURRENT), (CURRENT, release)])
-            .map(|(one, other)| {
-                let cluster = ServerSet::start(*nodes);
-                let peers = (Peer::start(one, &cluster.urls()), Peer::start(other, &cluster.urls()));
-                (cluster, peers.0, peers.1)
-            })
+        both_ways_since(THIRD).map(|[one, other]| {
+            let cluster = ServerSet::start(*nodes);
+            let peers = (Peer::start(one, &cluster.urls()), Peer::start(other, &cluster.urls()));
+            (cluster, peers.0, peers.1)
+        })
     })
 }
 

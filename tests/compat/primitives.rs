@@ -11,7 +11,8 @@ use redquorum::{Guard, LockRequest};
 use tempfile::TempDir;
 
 use self::python::Python;
-use crate::{SECOND, redquorum};
+use crate::redquorum;
+use crate::releases::SECOND;
 
 const KEY: &str = "pool:slot:0";
 

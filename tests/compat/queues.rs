@@ -1,4 +1,4 @@
-//! What the sixth version added to the stored data: tagged owners, and holders in queues.
+//! What 0.1.3 added to the stored data: tagged owners, and holders in queues.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -6,7 +6,8 @@ use std::time::Duration;
 use harness::{Mode, Proxy, Server, ServerSet, eventually_blocking};
 
 use crate::peers::{KEY, Peer};
-use crate::{CURRENT, Running, SEVENTH, SIXTH, both_ways, redquorum, stdout};
+use crate::releases::{CURRENT, both_ways_since, since};
+use crate::{Running, redquorum, stdout};
 
 /// Enough to measure a slow node, or for several renewals, on a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -23,7 +24,7 @@ fn owners_have_the_same_tag_for_a_slow_node_across_versions() {
     proxies[2].replies(Mode::Delay(Duration::from_millis(200)));
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
 
-    let [old, new] = [SIXTH, CURRENT].map(|version| {
+    let tag_of = |version| {
         let mut peer = Peer::start(version, &urls);
         let mut tags = Vec::new();
         eventually_blocking(TIMEOUT, "three owners in a row have the same tag", || {
@@ -35,9 +36,12 @@ fn owners_have_the_same_tag_for_a_slow_node_across_versions() {
             matches!(&tags[..], [.., first, second, third] if first == second && second == third)
         });
         tags.pop()
-    });
+    };
 
-    assert_eq!(old, new);
+    let current = tag_of(CURRENT);
+    for release in since("0.1.3") {
+        assert_eq!(tag_of(release), current, "{release}");
+    }
 }
 
 /// Whether the queue of `job` has an entry with score 0.
@@ -49,7 +53,7 @@ fn has_holder_in_queue(server: &Server) -> bool {
 #[test]
 #[ignore = "make compat"]
 fn a_holder_in_a_queue_gets_its_key_from_a_rival_of_another_version() {
-    for [holder, rival] in both_ways(&[SIXTH, SEVENTH]) {
+    for [holder, rival] in both_ways_since("0.1.3") {
         let (cluster, folder) = (ServerSet::start(3), tempfile::tempdir().expect("a folder"));
         let cli = |version, urls: &[String], arguments: &str| {
             let mut command = redquorum(version);

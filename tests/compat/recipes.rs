@@ -32,7 +32,10 @@ fn argument(kind: &str) -> String {
 fn spawning_modules(block: &str) -> Vec<String> {
     let function = Regex::new(r"(?s)async fn (\w+)(?:<[^(]*>)?\(([^{]*)\{").expect("a pattern");
     let name = Regex::new(r"\b\w+: ").expect("a pattern");
-    let with_work = function.captures_iter(block).filter(|found| found[2].contains("Fn"));
+    // Work that is `'static`, as for `run_to_completion`, cannot borrow.
+    let with_work = function
+        .captures_iter(block)
+        .filter(|found| found[2].contains("Fn") && !found[2].contains("'static"));
     let module = |found: regex::Captures| {
         let parameters = found[2].split("where").next().unwrap_or_default();
         let arguments: Vec<_> = name.split(parameters).skip(1).map(argument).collect();

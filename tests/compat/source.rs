@@ -6,7 +6,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::{CURRENT, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, folder, stdout};
+use crate::releases::{self, CURRENT, FIRST};
+use crate::{folder, stdout};
 
 const CRATES: [&str; 14] = [
     "axum",
@@ -56,33 +57,12 @@ fn run_examples(release: &str, except: &[&str]) -> usize {
 
 #[test]
 #[ignore = "make compat"]
-fn examples_of_the_second_version_run_unchanged() {
-    assert_eq!(run_examples(SECOND, &[]), 11);
-}
-
-#[test]
-#[ignore = "make compat"]
-fn examples_of_the_third_version_run_unchanged() {
-    assert_eq!(run_examples(THIRD, &[]), 14);
-}
-
-#[test]
-#[ignore = "make compat"]
-fn examples_of_the_fourth_version_run_unchanged() {
-    assert_eq!(run_examples(FOURTH, &[]), 14);
-}
-
-#[test]
-#[ignore = "make compat"]
-fn examples_of_the_fifth_version_run_unchanged() {
-    assert_eq!(run_examples(FIFTH, &[]), 14);
-}
-
-#[test]
-#[ignore = "make compat"]
-fn examples_of_the_sixth_and_seventh_versions_run_unchanged() {
-    assert_eq!(run_examples(SIXTH, &[]), 14);
-    assert_eq!(run_examples(SEVENTH, &[]), 14);
+fn released_examples_run_unchanged() {
+    for release in releases::all() {
+        // The exception matches on renamed struct variants, which cannot have an alias.
+        let except: &[&str] = if release.name == FIRST { &["axum.rs"] } else { &[] };
+        assert_eq!(run_examples(release.name, except), release.examples, "{}", release.name);
+    }
 }
 
 /// Runs the README's program with only its addresses replaced, and calls `meanwhile` until it has ended.
@@ -121,13 +101,6 @@ fn the_readme_program_runs_on_a_sentinel_group() {
     run_readme_program(&group.url(), || {});
 }
 
-/// The exception matches on renamed struct variants, which cannot have an alias.
-#[test]
-#[ignore = "make compat"]
-fn examples_of_the_first_version_run_unchanged() {
-    assert_eq!(run_examples(FIRST, &["axum.rs"]), 10);
-}
-
 #[test]
 #[ignore = "make compat"]
 fn released_cargo_features_still_exist() {
@@ -136,23 +109,15 @@ fn released_cargo_features_still_exist() {
         let table = text.split("\n[").find(|table| table.starts_with("features]")).expect("features");
         table.lines().filter_map(|line| Some(line.split_once(" = [")?.0.to_owned())).collect()
     };
-    for (release, manifest) in [
-        (FIRST, "Cargo.toml"),
-        (SECOND, "Cargo.toml"),
-        (SECOND, "cli/Cargo.toml"),
-        (THIRD, "Cargo.toml"),
-        (THIRD, "cli/Cargo.toml"),
-        (FOURTH, "Cargo.toml"),
-        (FOURTH, "cli/Cargo.toml"),
-        (FIFTH, "Cargo.toml"),
-        (FIFTH, "cli/Cargo.toml"),
-        (SIXTH, "Cargo.toml"),
-        (SIXTH, "cli/Cargo.toml"),
-        (SEVENTH, "Cargo.toml"),
-        (SEVENTH, "cli/Cargo.toml"),
-    ] {
-        let (old, new) =
-            (features(&folder(release).join(manifest)), features(&harness::top().join(manifest)));
-        assert!(!old.is_empty() && old.iter().all(|feature| new.contains(feature)), "{old:?} became {new:?}");
+    for release in releases::all() {
+        for package in [".", release.cli_folder] {
+            let manifest = &Path::new(package).join("Cargo.toml");
+            let (old, new) =
+                (features(&folder(release.name).join(manifest)), features(&harness::top().join(manifest)));
+            assert!(
+                !old.is_empty() && old.iter().all(|feature| new.contains(feature)),
+                "{old:?} became {new:?}"
+            );
+        }
     }
 }
