@@ -49,8 +49,7 @@ pub fn run(settings: &Settings) -> crate::Outcome {
         );
         return Ok(());
     }
-    let cli =
-        std::env::var_os("REDQUORUM_CLI").map_or_else(crate::scheduled::build_cli, |cli| Ok(cli.into()))?;
+    let cli = crate::cli::program()?;
     let mut inside = unshare();
     inside.arg(std::env::current_exe()?).arg("cold-start").args(settings.quick.then_some("--quick"));
     if inside.env(INSIDE, cli).status()?.success() { Ok(()) } else { Err("the measurement failed".into()) }

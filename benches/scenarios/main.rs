@@ -4,6 +4,7 @@
 
 mod burst;
 mod capacity;
+mod cli;
 mod cold_start;
 mod confirm;
 mod held_keys;
@@ -14,7 +15,6 @@ mod metrics;
 mod open_loop;
 mod primitives;
 mod renewal;
-mod scheduled;
 mod server_cost;
 mod wide_area;
 
@@ -41,27 +41,12 @@ const SCENARIOS: &[(&str, Scenario)] = &[
     ("confirm", confirm::run),
     ("wide-area", wide_area::run),
     ("cold-start", cold_start::run),
-    ("multi-key", primitives::multi_key),
-    ("semaphore", primitives::semaphore),
-    ("rw-lock", primitives::rw_lock),
     ("turns", primitives::turns),
     ("queue-faults", primitives::queue_faults),
-    ("election", primitives::election),
-    ("once", primitives::once),
-    ("scheduled", scheduled::run),
-    ("list", primitives::list),
-    ("revoke", primitives::revoke),
 ];
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let result = match &arguments[..] {
-        [first, rest @ ..] if first == primitives::worker::NAME => {
-            primitives::worker::run(rest).map_err(|error| error.to_string())
-        }
-        _ => run(arguments),
-    };
-    redquorum_bench::ended("bench", result)
+    redquorum_bench::ended("bench", run(std::env::args().skip(1).collect()))
 }
 
 fn run(arguments: Vec<String>) -> Result<(), String> {

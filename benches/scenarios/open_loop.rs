@@ -12,8 +12,7 @@ use serde_json::Value;
 /// Builds the CLI, unless `REDQUORUM_CLI` names it.
 pub fn run(settings: &Settings) -> crate::Outcome {
     let cluster = ServerSet::start(N);
-    let cli =
-        std::env::var_os("REDQUORUM_CLI").map_or_else(crate::scheduled::build_cli, |cli| Ok(cli.into()))?;
+    let cli = crate::cli::program()?;
     let rates = if settings.quick { "100,1000" } else { "1000,2000,4000,8000,16000,32000" };
     let duration = format!("{}ms", settings.contention.as_millis().max(100));
     let output = Command::new(cli)
