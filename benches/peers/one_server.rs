@@ -1,4 +1,4 @@
-//! Free locks on a single server: `run` beside rslock's `lock` and `unlock`.
+//! Free locks on a single server: `run` beside rslock's `lock` and `unlock`. Both set `TCP_NODELAY`.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -32,7 +32,7 @@ async fn compare() -> Result<(), Box<dyn Error>> {
         let on_thread = Ours::connect(&urls, How::Plain).await?;
         let on_runtime = Ours::connect_on_current_runtime(&urls).await?;
         entrants.extend([
-            Entrant::new(RSLOCK, link, 1, Rslock::connect(&urls, None)),
+            Entrant::new(RSLOCK, link, 1, Rslock::connect_with_nodelay(&urls)?),
             Entrant::new("`run`", link, 1, WholeRun(on_thread)),
             Entrant::new("`run` with `on_current_runtime`", link, 1, WholeRun(on_runtime)),
         ]);

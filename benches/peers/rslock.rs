@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use redis::{Client, IntoConnectionInfo, RedisResult};
 use redquorum_bench::locker::Locker;
 
 use crate::TTL;
@@ -19,6 +20,18 @@ impl Rslock {
             manager.set_retry(u32::MAX, Duration::from_millis(pause));
         }
         Self(manager)
+    }
+
+    /// With its default retries, and with `TCP_NODELAY` as redquorum sets it. Without that option, a request may wait for the
+    /// acknowledgement of an earlier one.
+    pub fn connect_with_nodelay(urls: &[String]) -> RedisResult<Self> {
+        let mut clients = Vec::new();
+        for url in urls {
+            let info = url.as_str().into_connection_info()?;
+            let tcp = info.tcp_settings().clone().set_nodelay(true);
+            clients.push(Client::open(info.set_tcp_settings(tcp))?);
+        }
+        Ok(Self(rslock::LockManager::from_clients(clients)))
     }
 
     /// One attempt for each acquire.
