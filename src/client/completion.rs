@@ -51,7 +51,7 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// Call [`close`](crate::Redlock::close) before the runtime ends. It waits for work whose caller has left, which a web
     /// server's graceful shutdown does not. Work that outlasts the deadline of `close` loses its lock, and goes on for as long as
-    /// the runtime does.
+    /// the runtime does. A closing client grants no more locks, so take all that the work needs before it starts.
     ///
     /// # Errors
     ///
