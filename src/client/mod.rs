@@ -210,6 +210,9 @@ impl Redlock {
     /// # }
     /// ```
     ///
+    /// Each call opens new connections. Keep the default `connect_timeout`: if a shorter one expires, the client cannot
+    /// use that node for up to 2 s.
+    ///
     /// # Errors
     ///
     /// After [`ChangeError::StepSkipped`] (the old and new configuration share no list), [`ChangeError::Unusable`] and

@@ -68,7 +68,7 @@ pub struct Settings {
     /// See [`RedlockBuilder::reply_timeout`].
     #[serde(deserialize_with = "duration", alias = "reply-timeout")]
     pub reply_timeout: Option<Duration>,
-    /// See [`RedlockBuilder::fencing_retention`].
+    /// See [`RedlockBuilder::fencing_retention`]. `1M` means one minute; for a month, write `1month`.
     #[serde(deserialize_with = "retention", alias = "fencing-retention")]
     pub fencing_retention: Option<Duration>,
     /// See [`RedlockBuilder::probe_interval`].

@@ -1,4 +1,7 @@
 //! Finds a job's latest period in its history, and how long ago it succeeded.
+//!
+//! The history has only ten periods. While a job repeats more than ten missed periods, the latest one can drop out of
+//! the history, so `--succeeded-within` can pass although the job is still behind.
 
 use std::time::{Duration, SystemTime};
 

@@ -77,6 +77,7 @@ impl Election {
     /// The current leader; `None` if there is none, or it was revoked. Dropping the future changes nothing.
     ///
     /// If the nodes have lost the leader's key, this returns `None` while that leader may act until its next renewal.
+    /// It can also return `None` while the leadership passes to the next candidate, so ask again before you raise an alarm.
     ///
     /// # Errors
     ///
