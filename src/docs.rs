@@ -79,6 +79,7 @@ macro_rules! document {
         /// [limits.md#a-shared-server]: crate::docs::limits#a-shared-server
         /// [limits.md#changing-nodes]: crate::docs::limits#changing-nodes
         /// [limits.md#fencing]: crate::docs::limits#fencing
+        /// [limits.md#locks]: crate::docs::limits#locks
         /// [limits.md#primitives]: crate::docs::limits#primitives
         /// [limits.md#replicated-groups]: crate::docs::limits#replicated-groups
         /// [limits.md#scheduled-jobs]: crate::docs::limits#scheduled-jobs

@@ -524,9 +524,9 @@ mod tests {
                 crate::protocol::load::admission::MIN_ATTEMPTS,
                 crate::protocol::load::admission::MAX_ATTEMPTS
             ),
-            format!("{BACKLOG} sets at most, {} with releases", 2 * BACKLOG),
+            format!("{BACKLOG} attempts at most, {} with releases", 2 * BACKLOG),
             format!(
-                "{} at most, then the one that ends first",
+                "{} at most, then the client gives up on",
                 crate::protocol::lock::in_doubt::MAX_CLEANUPS_PER_NODE
             ),
             format!("from 1 to {} are possible", crate::protocol::lock::MAX_NODES),
