@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::history::{Call, Failure, Fault, Form, History, MINIMUM_HOLD, SECOND, TTL, Time, ms};
+use super::history::{Call, Failure, Fault, Form, History, MINIMUM_HOLD, SECOND, TTL, Target, Time, ms};
 use super::score::Conditions;
 
 /// The round trips for which a lock may stay free while a call waits for it.
@@ -47,6 +47,10 @@ const SHORTEST_ROUND_TRIP: Duration = ms(4);
 /// A longer step in the round trip makes polls time out, so that their queue moves as after a fault.
 pub const REPLY_TIMEOUT: Duration = ms(200);
 
+/// The attempts that a client may always have in flight, and how many of them a job counts as.
+const MIN_ATTEMPTS: usize = 64;
+const ATTEMPTS_PER_JOB: usize = 6;
+
 pub fn overlap(one: &Range<Time>, other: &Range<Time>) -> bool {
     one.start <= other.end && other.start <= one.end
 }
@@ -86,6 +90,23 @@ impl History {
         self.round_trip_in(span) > REPLY_TIMEOUT || self.conditions_in(span) > Conditions::Slow
     }
 
+    /// The exception to the supported conditions: the call's client was quiet before a slow spell, and needs more than
+    /// [`MIN_ATTEMPTS`] in flight during it.
+    pub fn is_in_sudden_burst(&self, call: &Call) -> bool {
+        let Some((spell, _)) = &self.slow_spell else { return false };
+        let own = || self.calls.iter().filter(|other| other.client == call.client);
+        // A client takes a second to learn its usual load.
+        let before_spell = spell.start.saturating_sub(2 * SECOND)..spell.start.saturating_sub(SECOND);
+        let usual: usize = own().filter(|it| before_spell.contains(&it.started)).map(Call::attempts).sum();
+        // A call that waits may be in a queue after its first round trip.
+        let round_trip = self.round_trip_in(&call.span());
+        let in_flight = |it: &Call| it.started..if it.waits() { it.started + round_trip } else { it.ended };
+        let needed_at =
+            |at: Time| -> usize { own().filter(|it| in_flight(it).contains(&at)).map(Call::attempts).sum() };
+        let mut starts = own().map(|it| it.started).filter(|at| (call.started..=call.ended).contains(at));
+        overlap(spell, &call.span()) && usual <= MIN_ATTEMPTS && starts.any(|at| needed_at(at) > MIN_ATTEMPTS)
+    }
+
     pub fn is_majority(&self, nodes: usize) -> bool {
         2 * nodes > self.nodes
     }
@@ -118,6 +139,15 @@ impl History {
 }
 
 impl Call {
+    fn attempts(&self) -> usize {
+        match self.target {
+            _ if self.form == Form::Job => ATTEMPTS_PER_JOB,
+            // The gate and the key.
+            Target::Write(_) => 2,
+            _ => self.target.names().len(),
+        }
+    }
+
     /// When a granted call kept others out.
     pub fn occupation(&self) -> Option<Range<Time>> {
         let minimum = if self.form == Form::MinimumHold { MINIMUM_HOLD } else { Duration::ZERO };

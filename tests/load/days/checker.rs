@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::allowances::*;
-use super::history::{Call, Form, History, Outcome, StoredKey, TTL, Time};
+use super::history::{Call, Form, History, Outcome, Poll, StoredKey, TTL, Time};
 use super::score::{Check, Conditions};
 
 /// The result of one check of one call.
@@ -110,6 +110,7 @@ impl<'a> Case<'a> {
         if call.waits() {
             add(Check::IdleLock, self.no_idle_lock(|from| self.allowed_idle_time(from)));
             add(Check::Overtake, self.order());
+            add(Check::OvertakeByTry, self.tries_yield());
         }
         if let Some(hold) = call.hold() {
             add(Check::TwoHolders, self.exclusion());
@@ -219,6 +220,39 @@ impl<'a> Case<'a> {
         let passed_on = self.ahead().filter(|rival| rival.hold().is_none()).count();
         require(excess < passed_on + call.target.capacity(), || {
             format!("overtaken by these clients so often: {overtakes:?}, with {passed_on} turns passed on")
+        })
+    }
+
+    /// Single attempts yield to a waiter from the moment in which a node has queued it. [`Case::order`] begins several of the
+    /// farthest client's round trips later, in which a near client can take the lock many times.
+    fn tries_yield(&self) -> Finding {
+        let Self { history, call, rivals, .. } = self;
+        // Only then is a poll of its client surely its own.
+        let is_alone = !rivals
+            .iter()
+            .any(|it| it.client == call.client && it.started < call.ended && call.started < it.ended);
+        if !is_alone || call.target.is_taken_in_steps() || call.target.is_read() {
+            return Ok(());
+        }
+        let later_polls = &history.polls[history.polls.partition_point(|poll| poll.at < call.started)..];
+        let is_own =
+            |poll: &&Poll| poll.client == call.client && poll.key.starts_with(&call.target.names()[0]);
+        let Some(entry) = later_polls.iter().take_while(|poll| poll.at <= call.ended).find(is_own) else {
+            return Ok(());
+        };
+        // A try may take a permit as long as it leaves another for the waiter.
+        let leaves_none = |rival: &Call| {
+            let holders = rivals.iter().filter_map(|other| other.occupation());
+            holders.filter(|held| held.contains(&rival.ended)).count() >= call.target.capacity()
+        };
+        let mut overtakes = BTreeMap::<usize, usize>::new();
+        for rival in rivals.iter().filter(|rival| !rival.waits() && rival.hold().is_some()) {
+            if entry.at < rival.started && rival.ended < call.ended && leaves_none(rival) {
+                *overtakes.entry(rival.client).or_default() += 1;
+            }
+        }
+        require(overtakes.values().all(|count| *count <= OVERTAKES_PER_CLIENT), || {
+            format!("queued at {:?}, and overtaken by these clients so often: {overtakes:?}", entry.at)
         })
     }
 

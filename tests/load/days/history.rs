@@ -10,7 +10,7 @@ pub type Time = Duration;
 pub const NEVER: Time = Duration::from_secs(1 << 30);
 pub const SECOND: Duration = ms(1_000);
 
-/// The default TTL, which all locks here have.
+/// The default TTL, which all locks have on a day with faults.
 pub const TTL: Duration = ms(10_000);
 
 pub const MINIMUM_HOLD: Duration = ms(300);
@@ -135,7 +135,17 @@ pub struct StoredKey {
     pub node: usize,
     /// `None` for the value that readers share.
     pub client: Option<usize>,
+    /// Whether a queue gave it to a waiter that never claimed it.
+    pub is_reservation: bool,
     pub during: Range<Time>,
+}
+
+/// A node has executed a client's poll of a queue. A call's first poll makes its entry there.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Poll {
+    pub key: String,
+    pub client: usize,
+    pub at: Time,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -177,6 +187,8 @@ pub struct History {
     pub closes: Vec<Close>,
     pub inspections: Vec<Inspection>,
     pub keys: Vec<StoredKey>,
+    /// In the order of their execution.
+    pub polls: Vec<Poll>,
     /// What all nodes together have executed.
     pub commands: u64,
 }

@@ -50,7 +50,7 @@ fn replay(seed: u64) {
     let plan = Plan::draw(seed);
     println!(
         "{:?}\n{:?}\n{:?}\n{:?}",
-        plan.distances,
+        (&plan.distances, &plan.ttls),
         plan.slow_spell,
         plan.faults,
         (&plan.kill, &plan.closes)

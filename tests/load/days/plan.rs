@@ -2,7 +2,9 @@
 
 mod faults;
 mod services;
+mod unequal;
 
+use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
@@ -17,6 +19,8 @@ pub struct Plan {
     pub seed: u64,
     /// For each client, the time that a message takes to or from each node.
     pub distances: Vec<Vec<Duration>>,
+    /// The clients that do not have the default TTL.
+    pub ttls: BTreeMap<usize, Duration>,
     pub slow_spell: Option<SlowSpell>,
     pub faults: Vec<Fault>,
     pub kill: Option<Kill>,
@@ -107,6 +111,9 @@ struct Draw(StdRng);
 impl Plan {
     pub fn draw(seed: u64) -> Self {
         let mut draw = Draw(StdRng::seed_from_u64(!seed));
+        if seed % 20 == 1 {
+            return draw.unequal_clients(seed);
+        }
         let mut plan = if draw.chance(0.5) { Self::basic(seed) } else { draw.services(seed) };
         draw.enrich(&mut plan);
         plan

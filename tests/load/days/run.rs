@@ -21,6 +21,9 @@ use super::plan::{Plan, Request, SlowSpell};
 /// No plan needs so long, so a call that is open then has hung.
 const LONGEST_DAY: Duration = Duration::from_secs(1_800);
 
+/// No plan needs so many. A client that asks without a pause keeps the paused clock from ever reaching [`LONGEST_DAY`].
+const MAX_COMMANDS: u64 = 1_000_000;
+
 const JITTER_INTERVAL: Duration = ms(50);
 
 thread_local! {
@@ -30,6 +33,7 @@ thread_local! {
 
 #[derive(Clone)]
 struct Day {
+    seed: u64,
     began: Instant,
     history: Arc<Mutex<History>>,
     journal: Arc<Mutex<Journal>>,
@@ -47,9 +51,9 @@ async fn play(plan: Plan) -> History {
     let cluster = MemoryCluster::with_seed(plan.distances[0].len(), plan.seed);
     cluster.nodes().iter().for_each(|node| node.set_age(100 * TTL));
     let (mut clients, mut routes) = (Vec::new(), Vec::new());
-    for distances in &plan.distances {
+    for (client, distances) in plan.distances.iter().enumerate() {
         let own: Vec<Route> = cluster.nodes().iter().map(MemoryNode::route).zip(distances.clone()).collect();
-        clients.push(connect(&own).await);
+        clients.push(connect(&own, plan.ttls.get(&client).copied().unwrap_or(TTL)).await);
         routes.extend(own);
     }
     let history = History {
@@ -61,7 +65,12 @@ async fn play(plan: Plan) -> History {
         closes: plan.closes.clone(),
         ..History::default()
     };
-    let day = Day { began: Instant::now(), history: Arc::new(Mutex::new(history)), journal: Arc::default() };
+    let day = Day {
+        seed: plan.seed,
+        began: Instant::now(),
+        history: Arc::new(Mutex::new(history)),
+        journal: Arc::default(),
+    };
     DAY_BEGAN.set(Some(day.began));
     let routes_of: Vec<Vec<_>> = routes
         .chunks(cluster.nodes().len())
@@ -125,13 +134,19 @@ async fn play(plan: Plan) -> History {
         sleep(2 * SECOND).await;
     }
     let journal = day.journal.lock().unwrap();
-    History { keys: journal.keys.clone(), commands: journal.commands, ..std::mem::take(&mut day.history()) }
+    History {
+        keys: journal.keys.clone(),
+        polls: journal.polls.clone(),
+        commands: journal.commands,
+        ..std::mem::take(&mut day.history())
+    }
 }
 
-/// A client with the default settings. Like a real one after its handshake, it has measured each node once.
-async fn connect(routes: &[Route]) -> Redlock {
+/// A client with otherwise default settings. Like a real one after its handshake, it has measured each node once.
+async fn connect(routes: &[Route], ttl: Duration) -> Redlock {
     routes.iter().for_each(|(route, distance)| route.set_distance(*distance));
-    let client = Redlock::builder().nodes(routes.iter().map(|(route, _)| route)).build().await.unwrap();
+    let client =
+        Redlock::builder().nodes(routes.iter().map(|(route, _)| route)).ttl(ttl).build().await.unwrap();
     client.inspect("first").await.unwrap();
     client
 }
@@ -149,7 +164,14 @@ impl Day {
         for (node, route) in routes.iter().enumerate() {
             let day = self.clone();
             route.observe(move |operation, holder| {
-                day.journal.lock().unwrap().record(client, node, operation, holder, day.now());
+                let mut journal = day.journal.lock().unwrap();
+                journal.record(client, node, operation, holder, day.now());
+                assert!(
+                    journal.commands < MAX_COMMANDS,
+                    "day {} does not get past {:?}",
+                    day.seed,
+                    day.now()
+                );
             });
         }
     }

@@ -29,6 +29,7 @@ pub enum Check {
     UndecidedResume,
     IdleLock,
     Overtake,
+    OvertakeByTry,
     LateAnswer,
     SlowFreeLock,
 }

@@ -25,8 +25,10 @@ impl Case<'_> {
         }
         let around = self.last_moments(POLL_INTERVAL);
         let explains = |rival: &&&Call| {
-            // A single attempt that failed is no cause, unless the two each got a part of what they need.
-            let took_a_part = rival.target.is_taken_in_steps() || call.target.is_taken_in_steps();
+            // A single attempt that failed is no cause, unless the two each got a part of what they need. If they need the
+            // same, their first key picks a winner.
+            let took_a_part = rival.target != call.target
+                && (rival.target.is_taken_in_steps() || call.target.is_taken_in_steps());
             let may_have_won = rival.waits() || rival.outcome != Outcome::Held;
             (took_a_part || may_have_won) && overlap(&rival.life(), &around)
         };
@@ -53,7 +55,10 @@ impl Case<'_> {
 
     /// No day comes near the nodes' capacity.
     pub(super) fn is_not_overloaded(&self) -> Finding {
-        require(self.call.outcome != Outcome::Overloaded, || "no overload".to_owned())
+        require(
+            self.call.outcome != Outcome::Overloaded || self.history.is_in_sudden_burst(self.call),
+            || "no overload".to_owned(),
+        )
     }
 
     pub(super) fn has_no_other_error(&self) -> Finding {

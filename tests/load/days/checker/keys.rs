@@ -9,14 +9,25 @@ use crate::history::{Call, Failure, Fault, History, Seen, StoredKey, TTL, Time};
 use crate::score::Check;
 
 /// When the last call ended that can have had a use for this key. A claim in flight can pass to another caller of its client.
+/// So can a reservation whose wake-up was lost, for as long as that client has waiting callers.
 fn last_use(key: &StoredKey, calls: &[&Call], grace: Time) -> Time {
-    let may_use = |call: &&&Call| match key.client {
-        Some(client) => call.client == client && call.started <= key.during.start + grace,
-        None => {
-            call.target.is_read() && call.started <= key.during.start.max(key.during.end.saturating_sub(TTL))
+    let mut last = key.during.start;
+    for call in calls {
+        let may_inherit = key.is_reservation && call.waits() && call.started <= last;
+        let may_use = match key.client {
+            Some(client) => {
+                call.client == client && (call.started <= key.during.start + grace || may_inherit)
+            }
+            None => {
+                call.target.is_read()
+                    && call.started <= key.during.start.max(key.during.end.saturating_sub(TTL))
+            }
+        };
+        if may_use {
+            last = last.max(call.life().end);
         }
-    };
-    calls.iter().filter(may_use).map(|call| call.life().end).fold(key.during.start, Time::max)
+    }
+    last
 }
 
 /// The key, from when no call had a use for it.

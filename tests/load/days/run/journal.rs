@@ -4,11 +4,12 @@ use std::collections::HashMap;
 
 use redquorum::protocol::lock::message::{Holder, HolderValue, Key, Operation, Owner};
 
-use crate::history::{NEVER, StoredKey, Time};
+use crate::history::{NEVER, Poll, StoredKey, Time};
 
 #[derive(Default)]
 pub struct Journal {
     pub keys: Vec<StoredKey>,
+    pub polls: Vec<Poll>,
     pub commands: u64,
     clients: HashMap<Owner, usize>,
     /// For each node and key, its present value and that value's index in `keys`.
@@ -29,12 +30,21 @@ impl Journal {
         if operation.creates() {
             self.clients.insert(owner, client);
         }
+        if let Operation::Queue { key, .. } = operation {
+            self.polls.push(Poll {
+                key: String::from_utf8_lossy(key.as_bytes()).into_owned(),
+                client,
+                at: now,
+            });
+        }
+        let is_queues = matches!(operation, Operation::Queue { .. } | Operation::HandOver { .. });
         let place = (node, operation.key().clone());
         let expires = holder.as_ref().and_then(|holder| holder.remaining).map_or(NEVER, |left| now + left);
         if let Some((value, index)) = self.present.get(&place) {
             let stored = &mut self.keys[*index].during;
             if now <= stored.end && holder.as_ref().is_some_and(|holder| holder.value == *value) {
                 stored.end = expires;
+                self.keys[*index].is_reservation &= is_queues || *value != HolderValue::Owner(owner);
                 return;
             }
             stored.end = stored.end.min(now);
@@ -44,7 +54,7 @@ impl Journal {
         let client = if let HolderValue::Owner(owner) = &value { Some(self.clients[owner]) } else { None };
         let key = String::from_utf8_lossy(operation.key().as_bytes()).into_owned();
         self.present.insert(place, (value, self.keys.len()));
-        self.keys.push(StoredKey { key, node, client, during: now..expires });
+        self.keys.push(StoredKey { key, node, client, is_reservation: is_queues, during: now..expires });
     }
 
     pub fn wipe(&mut self, node: usize, now: Time) {
