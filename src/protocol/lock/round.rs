@@ -228,14 +228,15 @@ impl Round {
         has_replied.then(|| self.votes().map(|vote| vote.elapsed).max()).flatten()
     }
 
-    /// The nodes that were disconnected or had stopped replying, if the round could have succeeded with their grants. A
-    /// retry may succeed once they are back.
+    /// The nodes that were disconnected, had stopped replying or awaited a probe, if the round could have succeeded with their
+    /// grants. A retry may succeed once they are back. A flush of any database makes a node await a probe.
     pub fn cut_off(&self) -> Option<NodeSet> {
         let cut = self.nodes_where(|reply| {
             matches!(
                 reply,
                 Reply::Unknown(Unknown::ConnectionLost(_))
                     | Reply::NotSent(NotSent::Down(_) | NotSent::Suspect)
+                    | Reply::Uncounted(Uncounted::TooYoung { until: Instant::FAR_FUTURE })
             )
         });
         (!cut.is_empty() && self.quorum.is_reached_by(self.granted() | self.pending() | cut)).then_some(cut)

@@ -2,3 +2,4 @@
 
 mod application_keys;
 mod loading;
+mod other_database;
