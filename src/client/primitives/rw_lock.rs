@@ -60,6 +60,9 @@ impl RwLock {
     }
 
     /// As [`write`](Self::write), without waiting.
+    ///
+    /// Simultaneous calls can all be refused, because a write lock consists of two keys. If one caller must win, use
+    /// [`Redlock::try_acquire`] with the same name, which also excludes readers and writers.
     pub fn try_write(&self) -> LockRequest {
         self.write().without_waiting()
     }

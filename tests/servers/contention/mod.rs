@@ -2,4 +2,5 @@
 
 mod crowds;
 mod queue;
+mod tries;
 mod waiting;

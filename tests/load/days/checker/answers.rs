@@ -26,9 +26,10 @@ impl Case<'_> {
         let around = self.last_moments(POLL_INTERVAL);
         let explains = |rival: &&&Call| {
             // A single attempt that failed is no cause, unless the two each got a part of what they need. If they need the
-            // same, their first key picks a winner.
-            let took_a_part = rival.target != call.target
-                && (rival.target.is_taken_in_steps() || call.target.is_taken_in_steps());
+            // same keys, the first picks a winner.
+            let has_winner = rival.target == call.target && call.target.names().len() > 1;
+            let took_a_part =
+                !has_winner && (rival.target.is_taken_in_steps() || call.target.is_taken_in_steps());
             let may_have_won = rival.waits() || rival.outcome != Outcome::Held;
             (took_a_part || may_have_won) && overlap(&rival.life(), &around)
         };
