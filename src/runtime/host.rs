@@ -405,8 +405,9 @@ impl Host for RequestHost {
     fn query(&mut self, nodes: NodeSet, operation: Operation) {
         let quorum = self.shared.quorum;
         let shared = self.shared.clone();
-        let replied =
-            move |replies: &[Reply]| quorum.is_reached_by(nodes_where(replies, Reply::is_an_answer));
+        let replied = move |replies: &[Reply]| {
+            nodes == quorum.all() && quorum.is_reached_by(nodes_where(replies, Reply::is_an_answer))
+        };
         self.query =
             Some(Box::pin(
                 async move { Broadcast::operation(&shared, nodes, &operation).until(replied).await },

@@ -233,7 +233,9 @@ fn malformed(operation: &Operation, answer: &Value) -> Option<&'static str> {
     let queue = matches!(operation, Operation::Queue { .. });
     let is_flag = |value: &Value| matches!(value, Value::Int(0 | 1));
     match parts.as_slice() {
-        [_, _, entered, _, _, unfinished, ..] if queue && !(is_flag(entered) && is_flag(unfinished)) => {
+        [_, _, entered, _, _, unfinished, was_in_use, ..]
+            if queue && ![entered, unfinished, was_in_use].into_iter().all(is_flag) =>
+        {
             Some("neither 0 nor 1")
         }
         [.., Value::Int(..-1)] => Some("a life below -1"),
@@ -259,8 +261,8 @@ fn same(expected: &Reply, real: &Reply) -> bool {
         (Reply::Held(expected), Reply::Held(real)) => holds(Some(expected), Some(real)),
         (Reply::Queued(expected), Reply::Queued(real)) => {
             (expected.before, expected.ahead, expected.score) == (real.before, real.ahead, real.score)
-                && (expected.entered, expected.time, expected.unfinished)
-                    == (real.entered, real.time, real.unfinished)
+                && (expected.entered, expected.time, expected.unfinished, expected.was_in_use)
+                    == (real.entered, real.time, real.unfinished, real.was_in_use)
                 && holds(expected.holder.as_ref(), real.holder.as_ref())
         }
         (Reply::Found(expected), Reply::Found(real)) => {

@@ -49,7 +49,7 @@ end
 
 -- The reply to a waiter that stays queued: the fields of `Position`. `ahead` is '' for nobody. The
 -- holder and its remaining ms (-1 if unknown) are absent if the key is free.
-local function position(before, score, entered, now, ahead, unfinished, holder, left)
+local function position(before, score, entered, now, ahead, unfinished, was_in_use, holder, left)
     if type(left) ~= 'number' then left = -1 end
-    return { before, score, entered, now, ahead, unfinished and 1 or 0, holder, holder and left }
+    return { before, score, entered, now, ahead, unfinished and 1 or 0, was_in_use and 1 or 0, holder, holder and left }
 end

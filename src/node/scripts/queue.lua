@@ -33,6 +33,7 @@ if not held then forget_last(polls) end
 -- Each poll renews QUEUE_TTL (60 s). Run EXPIRE before creating anything, so that a user without
 -- this permission leaves no key without a TTL.
 local polls_have_ttl = redis.call('EXPIRE', polls, '60') ~= 0
+local was_in_use = polls_have_ttl
 
 if request.earlier ~= '' and held == request.earlier then
     if not request.yields then
@@ -76,4 +77,4 @@ if not held then redis.pcall('DEL', key) end
 local before = redis.call('ZRANK', queue, request.entry)
 local ahead = before > 0 and split_entry(redis.call('ZRANGE', queue, before - 1, before - 1)[1]) or ''
 local left = held and redis.pcall('PTTL', key)
-return position(before, score, entered, request.now, ahead, budget == 0, held or nil, left)
+return position(before, score, entered, request.now, ahead, budget == 0, was_in_use, held or nil, left)

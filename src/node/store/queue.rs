@@ -223,15 +223,29 @@ impl WaitQueue {
     }
 
     /// An entry's position in the queue. The caller fills in the holder.
-    fn position(&self, member: Member, entered: bool, now: Instant) -> Position {
+    fn position(&self, member: Member, entered: bool, was_in_use: bool, now: Instant) -> Position {
         let score = self.scores.get(&member).copied().unwrap_or_default();
         let before = self.rank(member, score) as u32;
         let ahead = self.order.range(..before as usize).next_back().map(|(_, (owner, _))| *owner);
-        Position { before, ahead, score, entered, time: millis(now), holder: None, unfinished: false }
+        Position {
+            before,
+            ahead,
+            score,
+            entered,
+            time: millis(now),
+            holder: None,
+            unfinished: false,
+            was_in_use,
+        }
+    }
+
+    /// Whether the hash of polls exists.
+    fn is_in_use(&self) -> bool {
+        !self.last_polls.is_empty() || self.last.is_some() || !self.offers.is_empty()
     }
 
     fn is_empty(&self) -> bool {
-        self.scores.is_empty() && self.last_polls.is_empty() && self.last.is_none() && self.offers.is_empty()
+        self.scores.is_empty() && !self.is_in_use()
     }
 }
 
@@ -246,6 +260,7 @@ impl Store {
             queue.forget_last(None);
         }
         queue.polls_expire = millis(now.after(QUEUE_TTL));
+        let was_in_use = queue.is_in_use();
         let renamed = request.earlier.is_some_and(|earlier| held == Some(StoredValue::Owner(earlier)));
         if renamed && request.yields {
             self.entries.remove(key);
@@ -278,8 +293,11 @@ impl Store {
                 Turn::Unfinished => unfinished = true,
             }
         }
-        let position =
-            Position { holder: self.holder(key, now), unfinished, ..queue.position(member, entered, now) };
+        let position = Position {
+            holder: self.holder(key, now),
+            unfinished,
+            ..queue.position(member, entered, was_in_use, now)
+        };
         self.store_queue(key, queue);
         Reply::Queued(position)
     }

@@ -113,7 +113,7 @@ pub trait Host: NodeStates {
     fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T;
 
     /// Sends these nodes an operation that changes nothing. [`Request::handle_query`](super::Request::handle_query) follows
-    /// once all of them or a quorum have replied.
+    /// once all of them have replied. If every node is asked, a quorum suffices.
     fn query(&mut self, nodes: NodeSet, operation: Operation);
 
     /// Reports an event for logs, metrics and hints.

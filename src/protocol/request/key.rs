@@ -27,6 +27,8 @@ pub(super) struct KeyRequest {
     start: Start,
     /// How often it has tried again after a split vote.
     split_retries: u8,
+    /// See [`WaitStrategy::plan_to_ask_again`].
+    has_asked_again: bool,
     /// Boxed, because most requests never queue.
     queued: Option<Box<Queued>>,
     /// The semaphore slots that the nodes reported as free and that have not been tried yet, the best candidate last.
@@ -118,6 +120,7 @@ impl KeyRequest {
             strategy: WaitStrategy::new(rules, started),
             start,
             split_retries: 0,
+            has_asked_again: false,
             activity: Activity::Idle,
             retries: Retries::default(),
             queued: None,
@@ -263,7 +266,9 @@ impl KeyRequest {
     fn handle_wait_timeout(&mut self, spec: &Spec, host: &mut impl Host) {
         let role = spec.target.role(self.index);
         let now = host.now();
-        if !self.awaits_first_poll() {
+        if self.strategy.poll_ask_again(now) {
+            self.ask_again(spec, host);
+        } else if !self.awaits_first_poll() {
             let is_doubtful =
                 |node| host.eligibility(node).is_none_or(|it| it.objection_to_group(now).is_some());
             let quorum = spec.params.quorum;
@@ -271,6 +276,8 @@ impl KeyRequest {
                 !quorum.is_reached_by(quorum.all().filter(|node| host.is_usable(*node)).collect());
             if is_outage || self.waiter().is_some_and(|waiter| is_doubtful(waiter.node())) {
                 self.strategy.end_with_attempt(now);
+            } else if let Some(reservation) = self.waiter().map(Waiter::hand_over) {
+                self.strategy.plan_to_ask_again(reservation.duration(), now);
             }
             self.strategy.handle_timeout(now);
         }
@@ -428,12 +435,9 @@ impl KeyRequest {
     /// Enters the queue if necessary, and handles the waiter's next event. Returns whether there was an event.
     fn advance_queue(&mut self, spec: &Spec, host: &mut impl Host) -> bool {
         let role = spec.target.role(self.index);
-        if self.queued.is_none() {
+        let is_entering = self.queued.is_none();
+        if is_entering {
             self.queued = Queued::new(spec, role, None, host).map(Box::new);
-            // Beside the poll, so that a refusal takes one round trip.
-            if self.strategy.is_single() {
-                self.confirm_holder(spec, host);
-            }
         }
         let Some(queued) = &mut self.queued else {
             self.strategy.handle_unable(&Reply::QueueFull, host.random(), host.now());
@@ -445,7 +449,13 @@ impl KeyRequest {
         }
         let has_time = host.now().after(spec.params.timeouts.reply) < self.strategy.deadline();
         match (queued.waiter.poll_event(), role) {
-            (None, _) => return false,
+            (None, _) => {
+                // Beside the poll, so that a refusal takes one round trip. Only sending it has shown which node is the queue's.
+                if is_entering && self.strategy.is_single() {
+                    self.confirm_holder(spec, host);
+                }
+                return false;
+            }
             (Some(WaiterEvent::Claim(reservation)), _) => {
                 match queued.claim(reservation, has_time, spec, role, host) {
                     Some(lease) => {
@@ -457,14 +467,7 @@ impl KeyRequest {
             }
             (Some(WaiterEvent::Queued { position, dropped }), _) => {
                 queued.join_cohort(&position, dropped, host);
-                // A reservation is short. A claim sets the whole TTL, and gets as long to reach the other nodes: the
-                // waiter's routes may be much slower than this client's.
-                let is_waiters = |left| {
-                    let reservation = queued.waiter.hand_over().duration();
-                    let ttl = spec.params(role, host).ttl.duration();
-                    left <= reservation || (ttl.saturating_sub(reservation)..=ttl).contains(&left)
-                };
-                self.strategy.handle_queued(queued.waiter.node(), position, is_waiters);
+                self.strategy.handle_queued(queued.waiter.node(), position);
                 if self.strategy.wants_confirmation(host.now()) {
                     self.confirm_holder(spec, host);
                 }

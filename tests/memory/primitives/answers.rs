@@ -87,7 +87,8 @@ async fn key_that_a_release_missed_refuses_nobody<G: Guard>(make: Make<G>) {
         make(&redlock).wait(10 * RTT).await.unwrap_err();
         routes[missed].set_link(Link::Reset);
         held.release().await.unwrap();
-        sleep(SECOND).await;
+        // The release returns at a quorum.
+        sleep(RTT).await;
 
         let granted = make(&redlock).wait(wait).await;
 

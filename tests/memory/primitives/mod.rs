@@ -13,6 +13,7 @@ mod once;
 mod rw_lock;
 mod semaphore;
 mod support;
+mod tries;
 
 use std::time::Duration;
 

@@ -78,17 +78,25 @@ fn decode_poll(semaphore: Option<&Semaphore>, value: &Value) -> Option<Reply> {
     match parts {
         [Int(slot)] => offered(*slot, None),
         [Int(slot), Int(score)] => offered(*slot, Some(u64::try_from(*score).ok()?)),
-        [Int(before), Int(score), Int(entered), Int(time), BulkString(ahead), Int(unfinished), rest @ ..] => {
-            Some(Reply::Queued(Position {
-                before: u32::try_from(*before).ok()?,
-                ahead: Owner::from_hex(ahead),
-                score: u64::try_from(*score).ok()?,
-                entered: *entered == 1,
-                time: u64::try_from(*time).ok()?,
-                holder: holder(rest)?,
-                unfinished: *unfinished == 1,
-            }))
-        }
+        [
+            Int(before),
+            Int(score),
+            Int(entered),
+            Int(time),
+            BulkString(ahead),
+            Int(unfinished),
+            Int(was_in_use),
+            rest @ ..,
+        ] => Some(Reply::Queued(Position {
+            before: u32::try_from(*before).ok()?,
+            ahead: Owner::from_hex(ahead),
+            score: u64::try_from(*score).ok()?,
+            entered: *entered == 1,
+            time: u64::try_from(*time).ok()?,
+            holder: holder(rest)?,
+            unfinished: *unfinished == 1,
+            was_in_use: *was_in_use == 1,
+        })),
         _ => None,
     }
 }

@@ -127,13 +127,14 @@ fn poll_replies_decode_to_a_reservation_or_a_queue_position() {
         let place = [Value::Int(3), score, Value::Int(1), Value::Int(1_000), Value::BulkString(Vec::new())];
         decode(&poll(), Form::Digest, &Value::Array([&place, rest].concat()))
     };
-    let unfinished = |reply| match reply {
-        Reply::Queued(Position { before: 3, score: 17, entered: true, time: 1_000, unfinished, .. }) => {
-            unfinished
+    for flags in [[true, false], [false, true]] {
+        match place(&flags.map(|flag| Value::Int(flag.into()))) {
+            Reply::Queued(position @ Position { before: 3, score: 17, entered: true, time: 1_000, .. }) => {
+                assert_eq!([position.unfinished, position.was_in_use], flags)
+            }
+            reply => panic!("{reply:?}"),
         }
-        reply => panic!("{reply:?}"),
-    };
-    assert!(unfinished(place(&[Value::Int(1)])) && !unfinished(place(&[Value::Int(0)])));
+    }
     assert_eq!(decode(&poll(), Form::Digest, &Value::Int(1)), Reply::Reserved);
     let inspect = Operation::Inspect { key: Key::new(*b"k") };
     for (operation, number) in [(poll(), 0), (inspect.clone(), 0), (inspect, 1)] {

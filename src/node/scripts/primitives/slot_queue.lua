@@ -69,7 +69,7 @@ for _, number in ipairs(free) do
     if entry and not soonest then holder, soonest = split_entry(entry), ttl end
 end
 local before = redis.call('ZRANK', queue, request.entry)
-if budget == 0 then return position(before, score, entered, now, '', true) end
+if budget == 0 then return position(before, score, entered, now, '', true, polls_have_ttl) end
 -- Only the first waiter needs the slots' TTLs. Read at most 32 of them; a later poll finds any
 -- expiry that is missed.
 local examined = 0
@@ -83,4 +83,4 @@ for number = 0, permits - 1 do
     end
 end
 if type(holder) == 'string' then holder = string.sub(holder, 1, 64) end
-return position(before, score, entered, now, '', false, holder, soonest)
+return position(before, score, entered, now, '', false, polls_have_ttl, holder, soonest)

@@ -84,6 +84,7 @@ impl Store {
         let member = (request.owner, request.client);
         let permits = semaphore.slots().len();
         queue.polls_expire = millis(now.after(QUEUE_TTL));
+        let was_in_use = queue.is_in_use();
         for offer in queue.offers.values_mut().filter(|offer| Some(offer.owner) == request.earlier) {
             let pause = at.saturating_sub(offer.began).max(MIN_PAUSE).min(request.hand_over.as_millis());
             *offer = Offer { client: None, began: at, ends: at + pause, ..*offer };
@@ -134,8 +135,11 @@ impl Store {
                 _ => {}
             }
         }
-        let mut position =
-            Position { ahead: None, unfinished: budget == 0, ..queue.position(member, entered, now) };
+        let mut position = Position {
+            ahead: None,
+            unfinished: budget == 0,
+            ..queue.position(member, entered, was_in_use, now)
+        };
         if !position.unfinished {
             let taken = semaphore.slots().filter_map(|slot| self.holder(&semaphore.slot(slot), now));
             holders.extend(taken.take(if position.before == 0 { MAX_TTLS_READ } else { 1 }));

@@ -164,6 +164,8 @@ pub struct Position {
     /// Whether the poll stopped early because it had skipped its limit of dead entries. The key is free, and the next
     /// poll skips further entries.
     pub unfinished: bool,
+    /// Whether the queue was in use before this poll: somebody waited, or a waiter had got its turn and not ended it.
+    pub was_in_use: bool,
 }
 
 /// The result of inspecting a key on one node.

@@ -101,6 +101,7 @@ fn reply_predicates_classify_each_reply() {
         time: 0,
         holder: None,
         unfinished: false,
+        was_in_use: false,
     };
     for (reply, answer, released, granted, denied) in [
         (Reply::Granted, true, true, true, false),

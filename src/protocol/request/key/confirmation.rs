@@ -10,17 +10,29 @@ use crate::protocol::request::Host;
 use crate::protocol::request::spec::{Role, Spec};
 
 impl KeyRequest {
-    /// Reads the key on the nearest nodes that make a majority with the queue node.
+    /// A waiter reads the other nodes again. A single attempt has left the queue, and reads them beside its next poll.
+    pub(super) fn ask_again(&mut self, spec: &Spec, host: &mut impl Host) {
+        self.has_asked_again = true;
+        if let Some(queued) = &mut self.queued {
+            queued.confirming_until = None;
+            self.confirm_holder(spec, host);
+        }
+    }
+
+    /// Reads the key on the nearest nodes that make a majority with the queue node. A request that asks again reads all nodes,
+    /// since a holder may lack the nearest.
     pub(super) fn confirm_holder(&mut self, spec: &Spec, host: &mut impl Host) {
         let Some(queued) = self.queued.as_mut().filter(|queued| queued.confirming_until.is_none()) else {
             return;
         };
         let quorum = spec.params.quorum;
         let queue_node: NodeSet = [queued.waiter.node()].into_iter().collect();
-        let mut nodes = queue_node;
+        let usable: NodeSet = quorum.all().filter(|node| host.is_usable(*node)).collect();
+        let mut nodes = if self.has_asked_again { queue_node | usable } else { queue_node };
         while !quorum.is_reached_by(nodes) {
-            let usable = (quorum.all() - nodes).filter(|node| host.is_usable(*node));
-            let Some(nearest) = usable.min_by_key(|node| host.delay(*node).map(|delay| delay.latest)) else {
+            let Some(nearest) =
+                (usable - nodes).min_by_key(|node| host.delay(*node).map(|delay| delay.latest))
+            else {
                 return;
             };
             nodes.insert(nearest);

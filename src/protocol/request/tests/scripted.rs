@@ -88,6 +88,7 @@ impl Client {
                 time: self.now.as_nanos() / 1_000_000,
                 holder: Some(holder),
                 unfinished: false,
+                was_in_use: false,
             }),
             (Operation::Queue { .. }, false) => Reply::Reserved,
             (_, true) => Reply::Held(holder),

@@ -48,6 +48,7 @@ fn answer(waiter: &mut Waiter, score: u64, now: Instant) {
                 time: 0,
                 holder: Some(Holder::UNNAMED),
                 unfinished: false,
+                was_in_use: false,
             };
             waiter.handle_reply(send.call, C1, Reply::Queued(position), now);
         }
@@ -662,8 +663,16 @@ fn the_first_waiter_follows_the_holder_and_any_other_the_entry_ahead_of_it() {
     let holder = Some(Holder { value: message::HolderValue::Owner(owner(1)), remaining: None });
     for (before, predecessor) in [(0, 1), (1, 2)] {
         let (ahead, holder) = (Some(owner(2)), holder.clone());
-        let position =
-            Position { before, ahead, score: 7, entered: true, time: 0, holder, unfinished: false };
+        let position = Position {
+            before,
+            ahead,
+            score: 7,
+            entered: true,
+            time: 0,
+            holder,
+            unfinished: false,
+            was_in_use: false,
+        };
         assert_eq!(PollResult::of(&position, false, NodeSet::EMPTY).predecessor, Some(owner(predecessor)));
     }
 }

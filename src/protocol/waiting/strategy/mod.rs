@@ -5,17 +5,17 @@
 //! [`Waiter`](crate::protocol::waiting::waiter).
 
 mod availability;
+mod refusal;
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
 use crate::protocol::lock::lease::{Asking, Failure};
-use crate::protocol::lock::message::{Holder, HolderValue, Position, Reply, Unknown};
+use crate::protocol::lock::message::{Holder, Reply, Unknown};
 use crate::protocol::lock::round::Round;
 use crate::protocol::lock::{Instant, NodeId, Quorum};
 use crate::protocol::waiting::backoff::{Backoff, RetryReason};
-use crate::protocol::waiting::waiter::POLL_INTERVAL;
 
 pub use availability::Availability;
 
@@ -165,6 +165,10 @@ pub struct WaitStrategy {
     holder: Option<(NodeId, Holder)>,
     /// Whether another waiter goes first. A wait assumes so until the queue node has replied.
     is_behind_a_waiter: bool,
+    /// Whether the queue node may have given its key to a waiter that has yet to claim the other nodes.
+    may_be_claimed: bool,
+    /// See [`WaitStrategy::plan_to_ask_again`].
+    asks_again_at: Option<Instant>,
     /// When other nodes last confirmed that the key is taken.
     confirmed_at: Option<Instant>,
 }
@@ -217,6 +221,8 @@ impl WaitStrategy {
             last: None,
             holder: None,
             is_behind_a_waiter: !is_single,
+            may_be_claimed: false,
+            asks_again_at: None,
             confirmed_at: None,
         }
     }
@@ -224,7 +230,12 @@ impl WaitStrategy {
     pub fn step(&self) -> Step {
         match self.state {
             State::Attempting => Step::Attempt(self.asking),
-            State::Queueing => Step::Queue { until: self.deadline },
+            State::Queueing => match self.asks_again_at {
+                // A single attempt has no entry to keep.
+                Some(until) if self.is_single => Step::Sleep(until),
+                Some(until) => Step::Queue { until },
+                None => Step::Queue { until: self.deadline },
+            },
             State::Pausing { until } | State::TooYoung { until, .. } => Step::Sleep(until),
             State::CheckingAvailability { .. } => Step::CheckAvailability,
             State::Over { .. } => Step::Fail,
@@ -302,37 +313,6 @@ impl WaitStrategy {
         } else {
             self.step_back(random, now);
         }
-    }
-
-    /// Records what the queue node reported. `is_waiters` tells a waiter's key there by its remaining TTL.
-    pub fn handle_queued(&mut self, node: NodeId, position: Position, is_waiters: impl Fn(Duration) -> bool) {
-        if self.state != State::Queueing {
-            return;
-        }
-        self.is_behind_a_waiter = match &position.holder {
-            None => !position.unfinished,
-            Some(Holder { value: HolderValue::Owner(_), remaining }) => {
-                position.before > 0 || remaining.is_some_and(is_waiters)
-            }
-            // A stray value may never expire, and single attempts would keep the dead entries behind it for as long.
-            Some(other) => position.before > 0 && (other.value.is_shared() || !self.is_single),
-        };
-        self.holder = position.holder.map(|holder| (node, holder));
-    }
-
-    pub fn is_behind_a_waiter(&self) -> bool {
-        self.is_behind_a_waiter
-    }
-
-    /// Whether the wait may end before the next poll, with nothing but the queue node's key for a reason.
-    pub fn wants_confirmation(&self, now: Instant) -> bool {
-        let ends_soon = !self.is_single && self.deadline <= now.after(POLL_INTERVAL);
-        ends_soon && self.holder.is_some() && !self.can_prove_contention(self.deadline)
-    }
-
-    /// Records that the key is taken on a majority, if it is on the queue node.
-    pub fn handle_confirmation(&mut self, now: Instant) {
-        self.confirmed_at = Some(now);
     }
 
     /// Handles a failed claim from the queue. The waiter stays queued unless the wait is over or the failure is final.
@@ -429,6 +409,7 @@ impl WaitStrategy {
             State::TooYoung { until, queued } if now >= until => {
                 self.state = State::CheckingAvailability { again: true, queued };
             }
+            State::Queueing if self.asks_again_at.is_some() => {}
             State::Queueing if !self.can_prove_contention(now) => self.end_with_attempt(now),
             State::Queueing if now >= self.deadline => self.wait_is_over(now),
             _ => {}
@@ -451,17 +432,6 @@ impl WaitStrategy {
         let holder =
             self.holder.filter(|_| (waited.is_some() || is_single) && last.failure == Failure::Contended);
         End { last, waited, holder }
-    }
-
-    /// Whether a waiter is ahead, or a majority has just shown a holder. The queue node's key alone proves nothing, since a
-    /// release may have missed it. And an outage that the last round met may be long over.
-    fn can_prove_contention(&self, now: Instant) -> bool {
-        let shows_a_holder =
-            |last: &Failed| now.since(last.at) <= POLL_INTERVAL && last.round.majority_holder().is_some();
-        let is_confirmed =
-            self.holder.is_some() && self.confirmed_at.is_some_and(|at| now.since(at) <= POLL_INTERVAL);
-        !self.follows_outage()
-            && (self.is_behind_a_waiter || is_confirmed || self.last.as_deref().is_some_and(shows_a_holder))
     }
 
     fn allow_for_delay(&mut self, failure: Failure) {

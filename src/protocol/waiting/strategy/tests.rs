@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::protocol::fixtures::{at, ms};
-use crate::protocol::lock::message::{HolderValue, NotSent, Owner, Uncounted};
+use crate::protocol::lock::message::{HolderValue, NotSent, Owner, Position, Uncounted};
 use crate::protocol::nodes::restart::Eligibility;
 
 fn three() -> Quorum {
@@ -184,7 +184,16 @@ fn a_failure_at_the_deadline_ends_the_wait() {
 }
 
 fn behind(before: u32, holder: Option<Holder>) -> Position {
-    Position { before, ahead: None, score: 1, entered: true, time: 0, holder, unfinished: false }
+    Position {
+        before,
+        ahead: None,
+        score: 1,
+        entered: true,
+        time: 0,
+        holder,
+        unfinished: false,
+        was_in_use: false,
+    }
 }
 
 /// The queue node alone cannot tell a stray key from a holder, so a single attempt then asks all nodes.
@@ -194,15 +203,31 @@ fn a_single_attempt_on_a_contended_key_believes_the_queue_only_about_a_waiter() 
     for (position, expected) in [
         (behind(1, None), Step::Fail),
         (behind(1, Some(holder(7, None))), Step::Fail),
-        (behind(0, Some(holder(7, Some(ms(500))))), Step::Fail),
-        (behind(0, Some(holder(7, Some(ms(501))))), SET),
+        (behind(0, Some(holder(7, Some(ms(500))))), SET),
         (behind(1, Some(stray)), SET),
         (Position { unfinished: true, ..behind(150, None) }, SET),
     ] {
         let mut strategy = begun(Rules { wait: Wait::No, contended: true, is_single: true, ..rules() });
         assert_eq!(strategy.step(), Step::Queue { until: at(1_000) });
-        strategy.handle_queued(NodeId::new(0), position, |left| left <= ms(500));
+        strategy.handle_queued(NodeId::new(0), position);
         strategy.handle_timeout(at(1_002));
+        assert_eq!(strategy.step(), expected);
+    }
+}
+
+#[test]
+fn a_single_attempt_asks_again_for_one_reservation_if_the_key_may_be_a_waiters() {
+    for (was_in_use, now, expected) in [
+        (true, 1_000, Step::Sleep(at(1_001))),
+        (true, 1_100, Step::Sleep(at(1_150))),
+        (true, 1_450, Step::Sleep(at(1_500))),
+        (true, 1_500, SET),
+        (false, 1_100, SET),
+    ] {
+        let mut strategy = begun(Rules { wait: Wait::No, contended: true, is_single: true, ..rules() });
+        strategy.handle_queued(NodeId::new(0), Position { was_in_use, ..behind(0, Some(holder(7, None))) });
+        strategy.plan_to_ask_again(ms(500), at(now));
+        strategy.handle_timeout(at(now));
         assert_eq!(strategy.step(), expected);
     }
 }
@@ -232,7 +257,7 @@ fn exhausted_fencing_tokens_are_not_retried() {
     strategy.handle_failure(spent(), 0, at(1_002));
     assert_eq!(strategy.step(), Step::Fail);
     let mut claiming = queueing();
-    claiming.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), |left| left <= ms(500));
+    claiming.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))));
     claiming.handle_claim_failed(spent(), at(1_500));
     assert_eq!(claiming.step(), Step::Fail);
     for end in [strategy.into_end(), claiming.into_end()] {
@@ -326,7 +351,7 @@ fn a_queue_failure_before_the_first_attempt_backs_off_as_for_a_held_lock() {
 fn a_timeout_reports_the_holder_that_the_queue_node_named() {
     let told = |last: Option<Failed>, holder: Option<Holder>| {
         let mut strategy = begun(Rules { contended: true, ..rules() });
-        strategy.handle_queued(NodeId::new(1), behind(1, holder), |left| left <= ms(500));
+        strategy.handle_queued(NodeId::new(1), behind(1, holder));
         if let Some(last) = last {
             strategy.handle_claim_failed(last, at(2_000));
         }
@@ -348,9 +373,9 @@ fn a_timeout_reports_the_holder_that_the_queue_node_named() {
 #[test]
 fn the_holder_is_not_reported_after_leaving_the_queue() {
     let mut strategy = queueing();
-    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), |left| left <= ms(500));
+    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))));
     strategy.handle_unable(&lost(), 0, at(2_000));
-    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), |left| left <= ms(500));
+    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))));
     strategy.handle_timeout(at(3_000));
     strategy.handle_failure(contended(), 0, at(7_000));
     assert_eq!(strategy.into_end().holder, None);

@@ -113,6 +113,7 @@ fn a_waiter_yields_to_a_holder_that_stays() {
         time: 0,
         holder: None,
         unfinished: false,
+        was_in_use: false,
     };
     waiter.node.had_entry = true;
     waiter.handle_reply(call, C1, Reply::Queued(position.clone()), at(103));
@@ -188,6 +189,7 @@ fn a_waiter_that_takes_over_polling_sends_a_due_poll_at_once() {
                 time: 0,
                 holder: None,
                 unfinished: false,
+                was_in_use: false,
             }),
             at(1),
         );
@@ -273,6 +275,7 @@ fn a_waiter_that_gives_up_sends_one_release() {
         time: 0,
         holder: None,
         unfinished: false,
+        was_in_use: false,
     };
     waiter.handle_reply(call, C1, Reply::Queued(position), at(1));
     waiter.give_up();
@@ -323,7 +326,16 @@ fn repeated_split_votes_make_a_waiter_give_up_its_reservation() {
 }
 
 fn position(before: u32, holder: Option<Holder>) -> Position {
-    Position { before, ahead: None, score: 7, entered: false, time: 0, holder, unfinished: false }
+    Position {
+        before,
+        ahead: None,
+        score: 7,
+        entered: false,
+        time: 0,
+        holder,
+        unfinished: false,
+        was_in_use: false,
+    }
 }
 
 fn held_for(millis: u64, value: HolderValue) -> Option<Holder> {
@@ -606,6 +618,7 @@ fn no_poll_reply_causes_a_panic_or_a_busy_loop() {
                             time: score,
                             holder: holder.clone(),
                             unfinished,
+                            was_in_use: false,
                         };
                         let (call, _) = drain(&mut waiter, C1, now).remove(0);
                         waiter.handle_reply(call, C1, Reply::Queued(position.clone()), now);
@@ -1028,6 +1041,7 @@ fn a_waiter_donates_its_turn_only_if_a_long_queue_has_moved_too_fast() {
             time: 0,
             holder: None,
             unfinished: false,
+            was_in_use: false,
         };
         waiter.handle_reply(call, C1, Reply::Queued(position), at(10));
         waiter.set_leads(leads, at(1_000));

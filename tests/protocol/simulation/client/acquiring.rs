@@ -56,6 +56,9 @@ pub struct Acquiring {
     /// own data.
     pub waits: bool,
     pub deadline: Instant,
+    pub started: Instant,
+    /// Until when it may ask again, because the queue node has shown a key that a waiter may be claiming.
+    pub may_ask_until: Instant,
     /// The attempts and claims of each lease, how many of them were not immediate retries, and how many of those began
     /// after the deadline.
     pub rounds: [Rounds; 3],
@@ -149,7 +152,8 @@ impl World {
             contended: false,
             is_job: false,
         };
-        let acquiring = Acquiring { target: Some(target), waits, deadline, ..Acquiring::default() };
+        let acquiring =
+            Acquiring { target: Some(target), waits, deadline, started: now, ..Acquiring::default() };
         let actor = &mut self.tasks[task];
         (actor.state, actor.acquiring, actor.reads, actor.polled_from) =
             (State::Acquiring, acquiring, reads, 0);
@@ -507,7 +511,7 @@ impl World {
     /// Checks that a wait, successful or not, ended in time.
     fn see_wait_end(&mut self, task: usize) {
         let Task { client, polled_from, ref acquiring, .. } = self.tasks[task];
-        let deadline = acquiring.deadline;
+        let deadline = acquiring.deadline.max(acquiring.may_ask_until);
         if deadline == Instant::FAR_FUTURE {
             return;
         }

@@ -181,6 +181,11 @@ impl Actor<'_> {
         if place.holder.as_ref().is_some_and(|holder| !matches!(holder.value, HolderValue::Owner(_))) {
             world.counters.add(Seen::ForeignWaitedFor);
         }
+        if place.was_in_use && place.before == 0 && place.holder.is_some() {
+            let acquiring = &mut world.tasks[self.task].acquiring;
+            acquiring.may_ask_until =
+                acquiring.may_ask_until.max(acquiring.started.after(waiter.hand_over().duration()));
+        }
         if dropped {
             world.counters.add(Seen::PlaceGivenBack);
         }
@@ -450,8 +455,13 @@ impl Host for Actor<'_> {
 
     fn query(&mut self, nodes: NodeSet, operation: Operation) {
         let checks_rivals = self.waiter().is_some() || matches!(operation, Operation::Inspect { .. });
-        self.world.tasks[self.task].acquiring.rival_checks += u32::from(checks_rivals);
-        self.world.tasks[self.task].acquiring.query = Some((nodes, operation));
+        let now = self.now();
+        let acquiring = &mut self.world.tasks[self.task].acquiring;
+        // Asking again has its own allowance.
+        let asks_again =
+            acquiring.rival_checks > 0 && (acquiring.deadline..acquiring.may_ask_until).contains(&now);
+        acquiring.rival_checks += u32::from(checks_rivals && !asks_again);
+        acquiring.query = Some((nodes, operation));
         let at = self.world.now + 2 * self.world.plan.latency;
         self.world.schedule(at, Event::QueryAnswered(self.task));
     }

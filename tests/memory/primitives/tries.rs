@@ -1,0 +1,172 @@
+//! A single attempt is true first, fair second, and quick third.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use redquorum::testing::{Link, MemoryNode};
+
+use super::*;
+
+const NEAR: [Duration; 3] = [Duration::ZERO; 3];
+
+/// How long a key is reserved for a waiter, on near nodes.
+const RESERVATION: Duration = ms(500);
+
+/// A client with these round trips to the three nodes, and its routes.
+async fn client_at(
+    cluster: &MemoryCluster,
+    round_trips: [Duration; 3],
+    ttl: Duration,
+) -> (Redlock, Vec<MemoryNode>) {
+    let routes: Vec<_> = cluster.nodes().iter().map(MemoryNode::route).collect();
+    routes.iter().zip(round_trips).for_each(|(route, round_trip)| route.set_distance(round_trip / 2));
+    let redlock = Redlock::builder().nodes(&routes).ttl(ttl).without_restart_delay().build().await.unwrap();
+    redlock.inspect("first").await.unwrap();
+    (redlock, routes)
+}
+
+/// Round trips of `others`, except to one node.
+fn except(node: usize, round_trip: Duration, others: Duration) -> [Duration; 3] {
+    std::array::from_fn(|index| if index == node { round_trip } else { others })
+}
+
+/// Queues waiters behind a near client, which then releases the lock and asks for it in a loop, each time for `wait`.
+/// Returns how often the near client got the lock before all waiters had it.
+async fn overtakes<G: Guard>(
+    make: Make<G>,
+    waiters: usize,
+    round_trips: [Duration; 3],
+    ttl: Duration,
+    wait: Duration,
+) -> usize {
+    let cluster = MemoryCluster::new(3);
+    let (near, _) = client_at(&cluster, NEAR, TTL).await;
+    // Of two permits, this one expires first.
+    let _other_permit = near.try_acquire("k:slot:1").await.unwrap();
+    let held = make(&near).await.unwrap();
+    let served = Arc::new(AtomicUsize::new(0));
+    for _ in 0..waiters {
+        let (waiter, _) = client_at(&cluster, round_trips, ttl).await;
+        let served = served.clone();
+        tokio::spawn(async move {
+            let guard = make(&waiter).wait_forever().await.unwrap();
+            served.fetch_add(1, Ordering::Relaxed);
+            guard.release().await.unwrap();
+        });
+    }
+    sleep(SECOND).await;
+    held.release().await.unwrap();
+
+    let mut overtakes = 0;
+    while served.load(Ordering::Relaxed) < waiters && overtakes < 50 {
+        sleep(ms(1)).await;
+        if let Ok(guard) = make(&near).wait(wait).await {
+            overtakes += usize::from(served.load(Ordering::Relaxed) < waiters);
+            sleep(ms(20)).await;
+            guard.release().await.unwrap();
+        }
+    }
+    overtakes
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_of_tries_overtakes_no_distant_waiter() {
+    for round_trip in [ms(100), ms(200), ms(400)] {
+        for wait in [Duration::ZERO, ms(1), ms(30)] {
+            let count = overtakes(|client| client.lock("k"), 2, [round_trip; 3], TTL, wait).await;
+            assert_eq!(count, 0, "at {round_trip:?}, with a wait of {wait:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_of_tries_overtakes_no_waiter_with_another_ttl() {
+    for node in 0..3 {
+        let round_trips = except(node, Duration::ZERO, ms(40));
+        assert_eq!(overtakes(|client| client.lock("k"), 1, round_trips, 3 * TTL, Duration::ZERO).await, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_of_tries_overtakes_no_waiter_for_a_permit() {
+    for node in 0..3 {
+        let round_trips = except(node, Duration::ZERO, ms(40));
+        assert_eq!(
+            overtakes(|client| client.semaphore("k", 2).acquire(), 1, round_trips, TTL, Duration::ZERO).await,
+            0
+        );
+    }
+}
+
+/// A release returns at a quorum, so the queue node still has the key when the other client tries.
+#[tokio::test(start_paused = true)]
+async fn clients_that_take_turns_are_not_refused_by_a_late_release() {
+    for node in 0..3 {
+        let cluster = MemoryCluster::new(3);
+        let (near, _) = client_at(&cluster, NEAR, TTL).await;
+        let (slower, _) = client_at(&cluster, except(node, ms(40), Duration::ZERO), TTL).await;
+        for turn in 0..30 {
+            for client in [&slower, &near] {
+                let tried = client.try_acquire("k").await;
+                let guard = tried.unwrap_or_else(|error| panic!("turn {turn}, node {node}: {error}"));
+                sleep(ms(30)).await;
+                guard.release().await.unwrap();
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiters_key_that_its_release_missed_delays_a_try_by_one_reservation() {
+    for wait in [Duration::ZERO, ms(1), ms(300)] {
+        let cluster = MemoryCluster::new(3);
+        let (redlock, _) = client_at(&cluster, [RTT; 3], TTL).await;
+        let (other, routes) = client_at(&cluster, [RTT; 3], TTL).await;
+        let held = redlock.try_acquire("k").await.unwrap();
+        let waiter = waiting(other.lock("k")).await;
+        let queue_node = routes.iter().find(|route| route.waiting("k") == 1).unwrap();
+        drop(held);
+        let guard = waiter.await.unwrap();
+        queue_node.set_link(Link::Reset);
+        guard.release().await.unwrap();
+
+        let (granted, took) = timed(redlock.lock("k").wait(wait)).await;
+
+        assert!(granted.is_ok(), "a wait of {wait:?}: {granted:?}");
+        assert!(took <= RESERVATION + 2 * RTT, "a wait of {wait:?}: {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_that_came_from_the_queue_refuses_promptly_on_a_bare_quorum() {
+    for (node, wait) in (0..3).flat_map(|node| [(node, Duration::ZERO), (node, ms(1))]) {
+        let (cluster, clients) = nodes(2, RTT, Duration::ZERO).await;
+        let held = clients[0].try_acquire("k").await.unwrap();
+        let waiter = waiting(clients[1].lock("k")).await;
+        drop(held);
+        let _guard = waiter.await.unwrap();
+        sleep(SECOND).await;
+        cluster.node(node).forget("k");
+
+        let (refused, took) = timed(clients[0].lock("k").wait(wait)).await;
+
+        assert!(refused.unwrap_err().is_contention() && took <= 5 * RTT, "node {node}, {wait:?}: {took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_takes_one_round_trip_although_the_queue_node_is_down() {
+    // Each key has its own ranking of the nodes.
+    for key in 0..30 {
+        let (cluster, clients) = nodes(2, RTT, Duration::ZERO).await;
+        let _held = clients[1].try_acquire([key]).await.unwrap();
+        // This tells the client of a queue.
+        clients[0].lock([key]).wait(SECOND).await.unwrap_err();
+        cluster.node(0).crash();
+        sleep(SECOND).await;
+
+        let (refused, took) = timed(clients[0].try_acquire([key])).await;
+
+        assert!(refused.unwrap_err().is_contention() && took == RTT, "key {key}: {took:?}");
+    }
+}
