@@ -113,7 +113,7 @@ impl Acquiring {
 
 impl World {
     /// A task begins its next piece of work.
-    pub fn set_out(&mut self, task: usize) {
+    pub fn start_request(&mut self, task: usize) {
         if let Some(parts) = self.tasks[task].parts.take() {
             self.resume(task, parts);
         } else if !self.healed && self.draw.chance(self.plan.jobs) {
@@ -397,7 +397,7 @@ impl World {
             return self.job_not_locked(task, &last);
         }
         // Waiting is useless here, so the task counts as served.
-        self.tasks[task].got_in |= self.healed && is_final;
+        self.tasks[task].has_acquired |= self.healed && is_final;
         self.think(task);
     }
 

@@ -67,7 +67,7 @@ pub struct Task {
     /// The generation of its timer. A timer event with an older one is ignored.
     alarm: u32,
     /// Whether it has acquired and released a lock after the last fault.
-    pub got_in: bool,
+    pub has_acquired: bool,
     /// For injected bugs: the owner of the last attempt, and whether the request is learning of a failed claim.
     pub last_owner: Option<usize>,
     pub handles_failed_claim: bool,
@@ -97,7 +97,7 @@ impl World {
             return;
         }
         match self.tasks[task].state {
-            State::Thinking => self.set_out(task),
+            State::Thinking => self.start_request(task),
             State::Acquiring => self.drop_request(task),
             State::Holding(driver) => self.act_as_holder(task, driver),
             State::Transferring { driver, deadline } => self.transfer(task, driver, deadline),
@@ -116,7 +116,7 @@ impl World {
         self.drop_others(task);
         self.drop_job(task);
         self.tasks[task].cycle += 1;
-        if self.healed && self.tasks[task].got_in {
+        if self.healed && self.tasks[task].has_acquired {
             self.tasks[task].state = State::Done;
             self.all_in_at = self.now;
             return;
@@ -140,7 +140,7 @@ impl World {
             _ if self.tasks[task].others.contains(&driver) => {}
             (_, LeaseEvent::Extended(_)) => {
                 self.counters.add(Seen::Extended);
-                self.keep_on(task, driver, event);
+                self.plan_renewal(task, driver, event);
             }
             (_, LeaseEvent::NotExtended(NotExtended::Unconfirmed)) => {
                 self.counters.add(Seen::ExtensionUnconfirmed);
@@ -148,7 +148,7 @@ impl World {
                     extension.has_failed = true;
                     self.wake_after(task, 0);
                 }
-                self.keep_on(task, driver, event);
+                self.plan_renewal(task, driver, event);
             }
             (_, LeaseEvent::NotExtended(why)) => {
                 let lost = why == NotExtended::Lost;
@@ -223,7 +223,7 @@ impl World {
     }
 
     /// After the verdict on an extension of a renewed lock: plans the next one, unless the holder is about to release.
-    fn keep_on(&mut self, task: usize, driver: usize, event: LeaseEvent) {
+    fn plan_renewal(&mut self, task: usize, driver: usize, event: LeaseEvent) {
         let (random, now) = (self.draw.next() as u32, self.client_now(self.tasks[task].client));
         let Driver { lease, view, .. } = &self.drivers[driver];
         let Some(renewal) = &mut self.tasks[task].renewal else { return };
@@ -375,7 +375,7 @@ impl World {
             Released::TakenOver => Seen::ReleaseTakenOver,
             Released::Unconfirmed => Seen::ReleaseUnconfirmed,
         });
-        self.tasks[task].got_in |= self.healed;
+        self.tasks[task].has_acquired |= self.healed;
         self.forget_lease(task);
     }
 
