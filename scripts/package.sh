@@ -22,7 +22,7 @@ ls library/{docker-compose.yml,README.md,LICENSE-MIT} cli/LICENSE-MIT
 
 nodes=()
 for node in 1 2 3; do
-    "$server" --port 0 --unixsocket "$scratch/$node.sock" --save '' >"$node.log" &
+    LC_ALL=C "$server" --port 0 --unixsocket "$scratch/$node.sock" --save '' >"$node.log" &
     nodes+=("redis+unix://$scratch/$node.sock")
 done
 

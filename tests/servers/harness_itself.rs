@@ -727,3 +727,18 @@ fn a_test_server_reports_a_day_of_uptime_until_it_restarts() {
     server.restart();
     assert!(server.uptime() < day && server.dbsize() == 0);
 }
+
+/// Valkey 7.2 does not print its name. Debian's `redis-server` is a link to a program that acts by the name it is called.
+#[test]
+fn the_set_up_accepts_valkey_7_2_and_keeps_the_name_of_a_link() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let script = r#"
+        printf '#!/bin/sh\necho Server v=7.2.5 sha=0:0\n' > program && chmod +x program && ln -s program server
+        REDQUORUM_REDIS_SERVER=$PWD/server "$0/scripts/servers.sh" default
+    "#;
+
+    let output = Command::new("sh").args(["-c", script]).arg(harness::top()).current_dir(&folder).output();
+
+    let output = output.expect("a shell");
+    assert!(output.status.success() && output.stdout.ends_with(b"/server\n"), "{output:?}");
+}
