@@ -126,7 +126,7 @@ pub mod testing;
 
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
-pub use client::diagnostics::{ConnectFault, SeedReport};
+pub use client::diagnostics::{Denial, NodeFault, SeedReport, ServerMessage};
 #[cfg(feature = "runtime")]
 pub use client::error::Error;
 #[cfg(feature = "serde")]

@@ -7,8 +7,8 @@ use tokio::sync::watch;
 use crate::client::error::{BuildError, NodeTroubles};
 use crate::client::topology;
 use crate::config::{DEFAULT_STARTUP_TIMEOUT, LONGEST_CONNECT};
-use crate::node::redis::REJECTED;
 use crate::node::{Node, State};
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::lists_in_use::{Compatibility, ENTRY_LIFETIME};
 use crate::runtime::shared::Shared;
@@ -51,7 +51,7 @@ pub(super) async fn connected(shared: &Shared, limit: Duration) -> Result<(), Bu
         if is_quorum(shared, now.iter().map(|state| *state == State::Up)) {
             break true;
         }
-        let accepts = |state: &State| !matches!(state, State::Down(why) if why.contains(REJECTED));
+        let accepts = |state: &State| state.fault() != Some(NodeFault::LoginRefused);
         // A provider may have other credentials for the next attempt.
         let is_rejected = shared.config.connection.credentials.is_none()
             && !now.iter().all(accepts)
@@ -190,6 +190,7 @@ fn not_connected(shared: &Shared, within: Duration) -> BuildError {
     }
     let mut connected = 0;
     let mut troubles = Vec::new();
+    let mut faults = Vec::new();
     if shared.quorum.is_joint() {
         troubles.push(format!("a majority of each list is needed, {}", shared.quorum));
     }
@@ -200,12 +201,13 @@ fn not_connected(shared: &Shared, within: Duration) -> BuildError {
                     connected += 1;
                     continue;
                 }
-                Some(other) => format!("the same server as {other}"),
+                Some(other) => format!("the same server as {other}").into(),
             },
-            State::Connecting => "no answer yet".to_owned(),
-            State::Suspect => "silent".to_owned(),
-            State::Down(trouble) => trouble.to_string(),
+            State::Connecting => ServerMessage::new(NodeFault::Timeout, "no answer yet"),
+            State::Suspect => "silent".into(),
+            State::Down(trouble) => trouble.clone(),
         };
+        faults.push(trouble.fault());
         troubles.push(format!("n{} {}: {trouble}", index + 1, node.address()));
     }
     BuildError::NotConnected {
@@ -213,6 +215,6 @@ fn not_connected(shared: &Shared, within: Duration) -> BuildError {
         nodes: shared.nodes.len(),
         needed: shared.quorum.fewest(),
         within,
-        trouble: NodeTroubles::new(troubles.join("; ")),
+        trouble: NodeTroubles::new(troubles.join("; ")).with_faults(faults),
     }
 }

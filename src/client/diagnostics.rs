@@ -9,7 +9,7 @@ use crate::client::address::NodeAddress;
 use crate::client::builder::RedlockBuilder;
 use crate::node::Address;
 use crate::node::redis::{Asker, ask_all, diagnostic_connection, permission_probes, resolve_primaries};
-pub use crate::registry::ConnectFault;
+pub use crate::protocol::lock::message::{Denial, NodeFault, ServerMessage};
 
 /// What one Sentinel or cluster seed says.
 #[doc(hidden)]

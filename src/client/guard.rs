@@ -237,7 +237,7 @@ impl LockGuard {
             Some(FollowUp::Repeat(_)) | None => released,
         };
         let report = Report::new(&driver.round(), &shared.nodes).of_a_release();
-        let report = report.with_hint(cause::lost_in_failover(&driver.round(), &shared));
+        let report = report.with_failover(cause::lost_in_failover(&driver.round(), &shared));
         Err(match released {
             Released::TakenOver => ReleaseError::TakenOver { key, report },
             Released::Gone => ReleaseError::Expired { key, report },
@@ -350,7 +350,10 @@ impl LockGuard {
     /// Each node's reply to the acquire or to the last extension. A round ends at a quorum, so slower nodes may still
     /// show as [`Outcome::Pending`](crate::Outcome::Pending).
     pub fn report(&self) -> Report {
-        Report::new(&self.round(), &self.shared.nodes)
+        let round = self.round();
+        let mut report = Report::new(&round, &self.shared.nodes);
+        report.is_lost_in_failover = cause::lost_in_failover(&round, &self.shared).is_some();
+        report
     }
 
     /// Why the latest extension failed or is overdue, such as a failover or a missing replica. `None` if it succeeded. The

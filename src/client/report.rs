@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::client::format::rounded;
 use crate::client::holder::HolderInfo;
 use crate::node::Node;
-use crate::protocol::lock::message::{Found, Holder, HolderValue, Key, NotSent, Reply, Uncounted};
+use crate::protocol::lock::message::{Found, Holder, HolderValue, Key, NodeFault, NotSent, Reply, Uncounted};
 use crate::protocol::lock::round::{Round, Vote};
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 use crate::protocol::primitives::holder::{LockState, Occupancy, lock_state, value_in};
@@ -35,6 +35,7 @@ pub struct Report {
     pub(super) is_slot: bool,
     /// Whether the client was too busy to ask a quorum.
     pub(super) is_overload: bool,
+    pub(super) is_lost_in_failover: bool,
     /// In an overload, how many milliseconds a quorum took to reply at that time. A wider type would make
     /// `AcquireError` so large that Clippy warns in its users' code.
     pub(super) quorum_delay_ms: Option<u16>,
@@ -54,6 +55,29 @@ pub struct NodeReport {
     pub elapsed: Duration,
     /// Whether the request was not sent for lack of a connection.
     is_down: bool,
+    fault: Option<NodeFault>,
+    /// Set if the key is held.
+    holder_kind: Option<HolderKind>,
+}
+
+/// What a key's value stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum HolderKind {
+    Client,
+    Readers,
+    Revoked,
+}
+
+impl HolderKind {
+    fn of(value: &HolderValue) -> Self {
+        if value.is_shared() {
+            Self::Readers
+        } else if value.revoked().is_some() {
+            Self::Revoked
+        } else {
+            Self::Client
+        }
+    }
 }
 
 /// The state of one lock on all nodes, from [`Redlock::inspect`](crate::Redlock::inspect). It may have changed since
@@ -300,6 +324,17 @@ impl Report {
         Self { hint: hint.map(Into::into), ..self }
     }
 
+    /// Adds the description of a failover that has lost the key, if there was one.
+    pub(crate) fn with_failover(self, failover: Option<String>) -> Self {
+        Self { is_lost_in_failover: failover.is_some(), ..self }.with_hint(failover)
+    }
+
+    /// Whether an extension or a release failed because a new primary lacks the key, for the CLI.
+    #[doc(hidden)]
+    pub fn is_lost_in_failover(&self) -> bool {
+        self.is_lost_in_failover
+    }
+
     /// The likely cause of a failed request and the setting that fixes it, if the client can tell. The error message
     /// includes it.
     pub fn hint(&self) -> Option<&str> {
@@ -316,6 +351,7 @@ impl Report {
             is_own: false,
             is_slot: false,
             is_overload: false,
+            is_lost_in_failover: false,
             quorum_delay_ms: None,
             hint: None,
         }
@@ -345,6 +381,8 @@ impl Report {
     pub(crate) fn with_holder(&self, node: NodeId, holder: Holder, elapsed: Duration) -> Self {
         let mut nodes = self.nodes.to_vec();
         if let Some(report) = nodes.get_mut(node.index()) {
+            report.holder_kind = Some(HolderKind::of(&holder.value));
+            report.fault = None;
             report.outcome = Outcome::new(&Reply::Held(holder), Instant::default());
             report.elapsed = elapsed;
             report.is_down = false;
@@ -361,6 +399,28 @@ impl Report {
             })
         };
         names().max_by_key(|name| names().filter(|other| other == name).count())
+    }
+
+    fn holder_kind(&self) -> Option<HolderKind> {
+        let name = self.holder()?;
+        let names_it = |node: &&NodeReport| matches!(&node.outcome, Outcome::Held { holder: Some(holder), .. } if holder == name);
+        self.nodes.iter().find(names_it)?.holder_kind
+    }
+
+    pub(crate) fn is_held_by_readers(&self) -> bool {
+        self.holder_kind() == Some(HolderKind::Readers)
+    }
+
+    /// Whether the holder was revoked, for the CLI.
+    #[doc(hidden)]
+    pub fn is_revoked(&self) -> bool {
+        self.holder_kind() == Some(HolderKind::Revoked)
+    }
+
+    /// Whether a refusal shows no more than that another client has the lock. The CLI then adds who that is.
+    #[doc(hidden)]
+    pub fn is_plain_refusal(&self) -> bool {
+        !(self.is_split() || self.is_slot || self.is_own || self.is_held_by_readers() || self.hint.is_some())
     }
 
     /// The number of nodes that granted, extended or deleted the lock as requested.
@@ -428,7 +488,18 @@ impl NodeReport {
         let answered = started.after(vote.elapsed);
         let outcome = vote.reply.map_or(Outcome::Pending, |reply| Outcome::new(reply, answered));
         let is_down = matches!(vote.reply, Some(Reply::NotSent(NotSent::Down(_))));
-        Self { address: node.address().clone(), outcome, elapsed: vote.elapsed, is_down }
+        let fault = vote.reply.and_then(Reply::fault);
+        let holder_kind = match vote.reply {
+            Some(Reply::Held(holder)) => Some(HolderKind::of(&holder.value)),
+            _ => None,
+        };
+        Self { address: node.address().clone(), outcome, elapsed: vote.elapsed, is_down, fault, holder_kind }
+    }
+
+    /// The kind of the node's error, for the CLI.
+    #[doc(hidden)]
+    pub fn fault(&self) -> Option<NodeFault> {
+        self.fault
     }
 
     /// Formats the result, with `done` as the verb for success.
@@ -561,6 +632,8 @@ mod tests {
                 outcome: (*outcome).clone(),
                 elapsed: Duration::ZERO,
                 is_down: false,
+                fault: None,
+                holder_kind: None,
             };
             let report = of_nodes(outcomes.iter().map(node).collect());
 
@@ -577,6 +650,7 @@ mod tests {
             is_own: false,
             is_slot: false,
             is_overload: false,
+            is_lost_in_failover: false,
             quorum_delay_ms: None,
             hint: None,
         }
@@ -590,6 +664,8 @@ mod tests {
             outcome: Outcome::Granted,
             elapsed: Duration::from_millis(2),
             is_down: false,
+            fault: None,
+            holder_kind: None,
         };
         let of = of_nodes(vec![node]);
         for (report, word) in [
@@ -613,6 +689,8 @@ mod tests {
             outcome: held,
             elapsed: Duration::from_millis(2),
             is_down: false,
+            fault: None,
+            holder_kind: None,
         };
         assert_eq!(node.to_string(), "node held by another client (9.0s left), answered after 2.0ms");
     }

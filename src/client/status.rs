@@ -6,9 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use crate::client::format::rounded;
 use crate::node::{Node, State};
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{self, Eligibility};
-use crate::registry::{ConnectFault, GroupInfo, ScriptUse, ServerInfo};
+use crate::registry::{GroupInfo, ScriptUse, ServerInfo};
 use crate::runtime::shared::Shared;
 
 /// The status of one node, from [`Redlock::nodes`](crate::Redlock::nodes). A field is `None` if the node was never
@@ -58,9 +59,9 @@ pub struct NodeStatus {
     pub round_trip: Option<Duration>,
     /// The node's primary and replicas, if its address names a group or its server has replicas.
     pub group: Option<GroupStatus>,
-    /// Why the last attempt to connect failed, for the CLI.
+    /// Why the node is down or refuses writes, for the CLI.
     #[doc(hidden)]
-    pub connect_fault: Option<ConnectFault>,
+    pub fault: Option<NodeFault>,
 }
 
 /// The primary and replicas of a [replicated group](crate::docs::failover), as of the client's last contact.
@@ -94,6 +95,7 @@ impl GroupStatus {
             .into_iter()
             .map(|replica| ReplicaStatus { in_sync: replica.is_in_sync(), address: replica.address })
             .collect();
+        let unconfirmed = unconfirmed.as_deref().map(Into::into);
         (is_group || !replicas.is_empty()).then_some(Self { primary, replicas, confirm, unconfirmed })
     }
 }
@@ -244,17 +246,16 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
     let ServerInfo {
         version, run_id, role, uptime, append_only, fsync, eviction, scripts, marker_date, ..
     } = shared.node_table.server_info(id);
-    let refusal = shared.node_table.refusal(id).map(|why| why.to_string().into());
+    let refusal = shared.node_table.refusal(id);
     let uptime = uptime.map(|(uptime, read)| uptime.saturating_add(now.since(read)));
     let time = shared.node_table.time(id, now);
     let marker_age =
         time.zip(marker_date).map(|(time, date)| Duration::from_micros(time.saturating_sub(date)));
-    // The state is read first, since it is written after the fault.
     let state = node.state().borrow().clone();
     let group = shared.node_table.group(id);
     NodeStatus {
         address: node.address().clone(),
-        health: match state {
+        health: match &state {
             State::Connecting => Health::Connecting,
             State::Up => Health::Up,
             State::Suspect => Health::Suspect,
@@ -272,7 +273,7 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             Eligibility::Several => NodeVote::SeveralServers,
             Eligibility::Unconfirmed => NodeVote::Unconfirmed,
         },
-        refusal,
+        refusal: refusal.as_deref().map(Into::into),
         list: match shared.quorum.lists_of(id) {
             (_, false) => NodeList::Present,
             (false, true) => NodeList::Next,
@@ -298,7 +299,7 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             ScriptUse::Missing => Scripts::Missing,
         }),
         round_trip: shared.node_table.round_trip(id).smoothed(),
-        connect_fault: group.connect_fault,
+        fault: state.fault().or(refusal.as_ref().map(ServerMessage::fault)),
         group: GroupStatus::of(group),
     }
 }

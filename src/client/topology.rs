@@ -2,6 +2,7 @@
 
 use crate::client::error::BuildError;
 use crate::node::State;
+use crate::protocol::lock::message::NodeFault;
 use crate::protocol::lock::{NodeId, NodeSet};
 use crate::protocol::nodes::restart::Role;
 use crate::runtime::shared::Shared;
@@ -27,7 +28,8 @@ pub(super) fn check(shared: &Shared) -> Result<(), BuildError> {
 
 /// The nodes whose address cannot work as written.
 pub(super) fn misconfigured(shared: &Shared) -> NodeSet {
-    shared.quorum.all().filter(|node| shared.node_table.group(*node).is_misconfigured).collect()
+    let fault = |node: &NodeId| shared.nodes.get(node.index())?.state().borrow().fault();
+    shared.quorum.all().filter(|node| fault(node).is_some_and(NodeFault::is_misconfigured)).collect()
 }
 
 /// The replicas that share their replication ID with another node. A lone replica is not among them: it may be a hosted primary

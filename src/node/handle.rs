@@ -19,7 +19,7 @@ use crate::protocol::load::delay::{Delay, ShortestDelay};
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::in_doubt::Cleanup;
 use crate::protocol::lock::message::{
-    CallId, ConnectionId, NotSent, Operation, Reply, ServerMessage, Unknown,
+    CallId, ConnectionId, NodeFault, NotSent, Operation, Reply, ServerMessage, Unknown,
 };
 use crate::protocol::lock::{Instant, NodeId, RoundTrip};
 use crate::protocol::nodes::rank::NodeName;
@@ -61,6 +61,13 @@ pub(crate) enum State {
     Up,
     /// Connected, but replies are overdue.
     Suspect,
+}
+
+impl State {
+    /// Why the node is down, if it is.
+    pub(crate) fn fault(&self) -> Option<NodeFault> {
+        if let Self::Down(why) = self { Some(why.fault()) } else { None }
+    }
 }
 
 /// The callers' handle on a node.

@@ -21,7 +21,7 @@ use self::route::{Conditions, Link, Route};
 use super::handle::{Call, Inbox};
 use super::store::{Store, WakeUp};
 use crate::clock::Clock;
-use crate::protocol::lock::message::{NotSent, Operation, Reply, Unknown};
+use crate::protocol::lock::message::{NodeFault, NotSent, Operation, Reply, ServerMessage, Unknown};
 use crate::protocol::lock::{Instant, NodeId, Timeouts};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::restart::{Eligibility, RestartDelay};
@@ -275,7 +275,7 @@ pub(crate) async fn serve(
     shutdown: CancellationToken,
 ) {
     if !server.faults().is_reachable() {
-        inbox.close("no answer yet".into());
+        inbox.close(ServerMessage::new(NodeFault::Timeout, "no answer yet"));
     }
     loop {
         let reachable = async {

@@ -14,7 +14,6 @@
 
 mod backlog;
 mod cleanups;
-mod connect_fault;
 mod contended_keys;
 mod lists_in_use;
 mod mailbox;
@@ -24,7 +23,6 @@ mod wakeups;
 
 pub(crate) use backlog::Backlog;
 pub(crate) use cleanups::{CleanupChannel, Notice};
-pub use connect_fault::ConnectFault;
 pub(crate) use contended_keys::{Attempt, ContendedKeys};
 pub(crate) use lists_in_use::ListsInUse;
 pub(crate) use mailbox::{Answers, Mailbox};

@@ -11,7 +11,7 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> St
     let group = shared.node_table.group(node);
     // An unconfirmed primary may be silent, or refuse the confirmation's own commands.
     let unconfirmed = group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));
-    let quoted = unconfirmed.as_deref().and_then(Kind::of_message);
+    let quoted = unconfirmed.as_ref().and_then(Kind::of_message);
     let is_delayed = shared.node_table.last_eligibility(node).objection(shared.clock.now()).is_some();
     let server = shared.node_table.server_info(node);
     let uptime = server.uptime.map(|(uptime, read)| uptime.saturating_add(shared.clock.now().since(read)));

@@ -4,8 +4,8 @@ use std::sync::{Arc, Weak};
 
 use super::executor::Releases;
 use super::shared::Shared;
-use crate::node::redis::CLIENT_CLOSED;
 use crate::node::{Node, State};
+use crate::protocol::lock::message::NodeFault;
 use crate::protocol::lock::{NodeId, Quorum};
 
 /// A view of an epoch that does not keep it alive.
@@ -64,7 +64,7 @@ fn has_replied(node: &Node) -> bool {
     node.is_idle()
         && match &*node.state().borrow() {
             State::Up => true,
-            State::Down(reason) => &**reason == CLIENT_CLOSED,
+            State::Down(reason) => reason.fault() == NodeFault::ClientClosed,
             State::Connecting | State::Suspect => false,
         }
 }

@@ -209,8 +209,12 @@ async fn errors_that_a_test_meets_on_new_nodes_name_the_way_out() {
     let too_long = in_memory.lock("k").ttl(Duration::from_secs(600)).await.unwrap_err();
     let delayed = Redlock::builder().nodes(cluster.nodes()).build().await.unwrap();
     let too_young = delayed.try_acquire("k").await.unwrap_err();
+    let timed_out = AcquireError::TimedOut { waited: Duration::ZERO, last: Box::new(too_young.clone()) };
 
-    for error in [too_long.to_string(), too_young.to_string()] {
+    for shown_to_callers in [too_young.to_string(), timed_out.to_string()] {
+        assert!(!shown_to_callers.contains("without_restart_delay"), "{shown_to_callers}");
+    }
+    for error in [too_long.to_string(), format!("{too_young:#}"), format!("{timed_out:#}")] {
         assert!(error.contains("tests") && error.contains("`without_restart_delay`"), "{error}");
     }
 }

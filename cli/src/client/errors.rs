@@ -48,14 +48,10 @@ pub async fn refusal(redlock: &Redlock, prefix: &str, mut error: AcquireError, b
         AcquireError::Held { key, .. } => inspect(redlock, &key[prefix.len()..]).await,
         _ => None,
     };
-    let mut failure = Failure::from(error);
     // Redis 6.2 and Kvrocks do not return the holder when they refuse a lock, so only the inspection shows that readers
     // hold it.
-    if let Some(start) = failure.what.strip_suffix("another")
-        && lock.as_ref().is_some_and(|lock| lock.details().readers.is_some())
-    {
-        failure.what = format!("{start}readers");
-    }
+    let has_readers = lock.as_ref().is_some_and(|lock| lock.details().readers.is_some());
+    let mut failure = acquire_failure(&error, has_readers);
     failure.what += &metadata(lock);
     failure
 }
@@ -75,49 +71,34 @@ fn metadata(lock: Option<LockView>) -> String {
 
 impl From<AcquireError> for Failure {
     fn from(error: AcquireError) -> Self {
-        let (code, kind, next) = classify(&error);
-        let next = match remaining_delay(&error) {
-            // Round up and add a second, since the remaining delay is an estimate.
-            Some(left) => next.replace("with --wait", &format!("with --wait {}s", left.as_secs() + 2)),
-            None => next.to_owned(),
-        };
-        let what = with_flag_names(&strip_errno(&summarize(&error)));
-        let nodes = error.report().cloned().map(Box::new);
-        Self { nodes, ..Self::new(code, kind, what).next(next) }
+        acquire_failure(&error, false)
     }
 }
 
-fn remaining_delay(error: &AcquireError) -> Option<Duration> {
-    match error {
-        AcquireError::TimedOut { last, .. } => remaining_delay(last),
-        AcquireError::NodesTooYoung { remaining, .. } => *remaining,
-        _ => None,
-    }
+fn acquire_failure(error: &AcquireError, has_readers: bool) -> Failure {
+    let (code, kind, next) = classify(error);
+    let what = with_flag_names(&strip_errno(&summarize(error, has_readers)));
+    let nodes = error.report().cloned().map(Box::new);
+    Failure { nodes, ..Failure::new(code, kind, what).next(next) }
 }
 
 /// Describes the cause in one line: the holder of the lock, or the nodes that failed.
-fn summarize(error: &AcquireError) -> String {
+fn summarize(error: &AcquireError, has_readers: bool) -> String {
     match error {
         AcquireError::TimedOut { waited, last } => {
-            format!("gave up after {}: {}", time(*waited), summarize(last))
+            format!("gave up after {}: {}", time(*waited), summarize(last, has_readers))
         }
         AcquireError::NoQuorum { report, .. } => {
             format!("{error}; {}", node_errors(report, false).join("; "))
         }
         AcquireError::NodesTooYoung { report, .. } => {
-            // The next step says when the delay may be turned off.
-            let cause = error
-                .to_string()
-                .replace(" (in tests only, `without_restart_delay` turns the delay off)", "");
-            [vec![cause], node_errors(report, true)].concat().join("; ")
+            [vec![error.to_string()], node_errors(report, true)].concat().join("; ")
         }
-        AcquireError::Held { report, .. } => {
-            let text = error.to_string();
-            match report.holder().filter(|_| text.ends_with("by another")) {
-                Some(holder) => format!("{text}: {holder}"),
-                None => text,
-            }
-        }
+        AcquireError::Held { key, report } if report.is_plain_refusal() => match report.holder() {
+            Some(holder) => format!("{error}: {holder}"),
+            None if has_readers => format!("lock \"{key}\" is held by readers"),
+            None => error.to_string(),
+        },
         AcquireError::PeriodUnknown { .. } | AcquireError::StartUnrecorded { .. } => format!("{error:#}"),
         other => other.to_string(),
     }
@@ -135,9 +116,9 @@ fn node_errors(report: &Report, is_delay_reported: bool) -> Vec<String> {
 }
 
 /// Returns the exit code, JSON error kind and advice for an error. A timeout is classified by its last cause.
-fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
-    match error {
-        AcquireError::TimedOut { last, .. } => classify(last),
+fn classify(error: &AcquireError) -> (u8, &'static str, String) {
+    let (code, kind, next) = match error {
+        AcquireError::TimedOut { last, .. } => return classify(last),
         AcquireError::Held { .. } => {
             (HELD, "held", "wait longer with --wait; `redquorum status` shows the holder and who waits")
         }
@@ -154,23 +135,9 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
             "attempts_exhausted",
             "check what that attempt did; --again runs the job once more (name a past period with --once)",
         ),
-        // The error has a more specific cause than the restart delay, so do not suggest `--no-restart-delay`.
-        AcquireError::NodesTooYoung { report, .. } if report.hint().is_some() => (
-            NO_QUORUM,
-            "too_young",
-            "wait for the restart delay with --wait; `redquorum doctor` checks each node",
-        ),
-        AcquireError::NodesTooYoung { report, .. } if !node_errors(report, true).is_empty() => (
-            NO_QUORUM,
-            "too_young",
-            "run `redquorum doctor` for the nodes that failed, then wait for the restart delay with --wait",
-        ),
-        AcquireError::NodesTooYoung { .. } => (
-            NO_QUORUM,
-            "too_young",
-            "wait for the restart delay with --wait; it is as long as the TTL, which `run` renews and can keep short. \
-             Use --no-restart-delay only on new nodes that hold no locks",
-        ),
+        AcquireError::NodesTooYoung { report, remaining, .. } => {
+            return (NO_QUORUM, "too_young", restart_delay_advice(report, *remaining));
+        }
         AcquireError::TooSlow { .. } => {
             (NO_QUORUM, "too_late", "use a longer --ttl; `redquorum bench` measures these nodes")
         }
@@ -182,6 +149,24 @@ fn classify(error: &AcquireError) -> (u8, &'static str, &'static str) {
         }
         AcquireError::Invalid(_) => (USAGE, "usage", "see `redquorum help run`"),
         _ => (SYSTEM, "system", "try again"),
+    };
+    (code, kind, next.to_owned())
+}
+
+fn restart_delay_advice(report: &Report, remaining: Option<Duration>) -> String {
+    // Round up and add a second, since the remaining delay is an estimate.
+    let limit = remaining.map(|left| format!(" {}s", left.as_secs() + 2)).unwrap_or_default();
+    let wait = format!("wait for the restart delay with --wait{limit}");
+    if report.hint().is_some() {
+        // The error has a more specific cause than the restart delay, so do not suggest `--no-restart-delay`.
+        format!("{wait}; `redquorum doctor` checks each node")
+    } else if !node_errors(report, true).is_empty() {
+        format!("run `redquorum doctor` for the nodes that failed, then {wait}")
+    } else {
+        format!(
+            "{wait}; it is as long as the TTL, which `run` renews and can keep short. Use --no-restart-delay only on \
+             new nodes that hold no locks"
+        )
     }
 }
 

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use redquorum::{
-    BuildError, ConnectFault, Health, NodeAddress, NodeList, NodeStatus, NodeVote, Outcome, Redlock, Scripts,
+    BuildError, Health, NodeAddress, NodeFault, NodeList, NodeStatus, NodeVote, Outcome, Redlock, Scripts,
+    ServerMessage,
 };
 
 use crate::config::Config;
-use crate::config::endpoint::is_auth_error;
 use crate::output::format::{millis, strip_errno, time};
 use crate::output::json;
 use crate::output::log::SAFETY;
@@ -123,10 +123,14 @@ impl NodeProbe {
 /// Tries a lock on each connected node. Each gets its own single-node client, because a normal client stops
 /// waiting once it has a quorum.
 pub async fn probe_nodes(config: &Config, redlock: &Redlock) -> Vec<NodeProbe> {
-    let probes = current(redlock).into_iter().zip(config.all_nodes()).map(async |(status, node)| {
+    let probes = current(redlock).into_iter().zip(config.all_nodes()).map(async |(mut status, node)| {
         let refused = match (&status.health, &status.refusal) {
             (Health::Up, Some(why)) => Some(why.to_string()),
-            (Health::Up, None) => refusal(config, node).await,
+            (Health::Up, None) => {
+                let refusal = refusal(config, node).await;
+                status.fault = refusal.as_ref().map(ServerMessage::fault);
+                refusal.as_deref().map(str::to_owned)
+            }
             _ => None,
         };
         NodeProbe { status, refused }
@@ -151,7 +155,7 @@ pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<Stri
     // Build a client only if a node's status suggests such a problem. If the nodes are merely down, building would take
     // a whole connect timeout.
     let is_suspect = |node: &NodeProbe| match &node.status.health {
-        Health::Down(_) => node.status.connect_fault == Some(ConnectFault::Sentinel),
+        Health::Down(_) => node.status.fault == Some(NodeFault::Sentinel),
         _ => node.status.vote == NodeVote::Replica,
     };
     nodes.iter().find(|node| is_suspect(node))?;
@@ -163,7 +167,7 @@ pub async fn topology_error(config: &Config, nodes: &[NodeProbe]) -> Option<Stri
 
 /// Tries a lock on one node, and returns why it failed. Returns `None` on success, and also if the node is
 /// down or cannot vote, which its status already shows.
-async fn refusal(config: &Config, node: &NodeAddress) -> Option<String> {
+async fn refusal(config: &Config, node: &NodeAddress) -> Option<ServerMessage> {
     // This client has only one node, so disable the check that its node list matches that of other clients.
     let one = config.settings().client_name(OBSERVER_NAME).node(node).allow_other_lists();
     let redlock = one.build().await.ok()?;
@@ -171,16 +175,20 @@ async fn refusal(config: &Config, node: &NodeAddress) -> Option<String> {
     // Retry timeouts, since a busy machine may miss a single reply.
     for _ in 0..SAMPLES {
         let key = format!("redquorum-nodes:{:016x}", rand::random::<u64>());
-        let outcome = match redlock.try_acquire(key).await {
+        let failed = match redlock.try_acquire(key).await {
             Ok(guard) => {
                 let _ = guard.release().await;
                 None
             }
-            Err(error) => error.report().and_then(|report| Some(report.nodes().first()?.outcome.clone())),
+            Err(error) => error.report().and_then(|report| report.nodes().first().cloned()),
         };
+        let fault = failed.as_ref().and_then(|node| node.fault()).unwrap_or(NodeFault::Other);
+        let outcome = failed.map(|node| node.outcome);
         let is_late = matches!(outcome, Some(Outcome::Unknown(_)));
         refusal = match outcome {
-            Some(Outcome::Refused(why) | Outcome::NotSent(why) | Outcome::Unknown(why)) => Some(why),
+            Some(Outcome::Refused(why) | Outcome::NotSent(why) | Outcome::Unknown(why)) => {
+                Some(ServerMessage::new(fault, why))
+            }
             _ => None,
         };
         if !is_late {
@@ -234,10 +242,12 @@ pub fn warn_about_rejected_connections(redlock: &Redlock) {
         let redlock = redlock.clone();
         // Spawned, so that acquiring does not wait for a slow node.
         tokio::spawn(async move {
-            while let Some(NodeStatus { health, address, .. }) = redlock.nodes().get(index) {
+            while let Some(NodeStatus { health, address, fault, .. }) = redlock.nodes().get(index) {
                 match health {
                     Health::Connecting => tokio::time::sleep(POLL_INTERVAL).await,
-                    Health::Down(why) if is_auth_error(why) || why.contains("MISCONF") => {
+                    Health::Down(why)
+                        if matches!(fault, Some(NodeFault::LoginRefused | NodeFault::DiskFailure)) =>
+                    {
                         tracing::warn!({ SAFETY } = true, "n{} {address} cannot vote: {why}", index + 1);
                         break;
                     }

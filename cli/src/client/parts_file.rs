@@ -97,9 +97,7 @@ pub fn resume_error(key: &str, error: ResumeError) -> Failure {
             let nodes = Some(Box::new(report));
             Failure { nodes, ..unconfirmed_error(key) }
         }
-        ResumeError::Lost { report, .. }
-            if report.holder().is_some_and(|holder| holder.starts_with("\"revoked:")) =>
-        {
+        ResumeError::Lost { report, .. } if report.is_revoked() => {
             lost_error(key, "it was revoked").next("stop the work; `redquorum release` then frees the lock")
         }
         ResumeError::Lost { .. } => lost_error(key, "a majority of the nodes no longer has its key"),

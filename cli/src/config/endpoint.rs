@@ -1,7 +1,7 @@
 //! A server's display name, and the `redis-cli` commands suggested for it. Neither ever includes a password.
 
 use redis::{ConnectionAddr, ConnectionInfo, RedisError};
-use redquorum::{IntoNode, NodeAddress};
+use redquorum::{IntoNode, NodeAddress, NodeFault, ServerMessage};
 
 use super::tls::Tls;
 use crate::output::format::{needs_escape, sanitize, shell_quote};
@@ -132,8 +132,8 @@ impl Endpoint {
         }
     }
 
-    pub fn redacted(&self, error: &RedisError) -> String {
-        self.sanitize(&error.to_string())
+    pub fn redacted(&self, error: &RedisError) -> ServerMessage {
+        ServerMessage::new(NodeFault::of_error(error), self.sanitize(&error.to_string()))
     }
 
     /// Masks the password in text from the server and makes it safe to print.
@@ -177,12 +177,6 @@ pub fn pasteable(commands: &[String]) -> Vec<String> {
     }
 }
 
-/// Whether the text of an error says that the server rejected the credentials.
-pub fn is_auth_error(error: &str) -> bool {
-    ["WRONGPASS", "NOAUTH", "AUTH ", "uthentication", "invalid username"]
-        .iter()
-        .any(|pattern| error.contains(pattern))
-}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,13 +11,13 @@ pub mod tls;
 
 use std::time::{Duration, Instant};
 
-use redquorum::{BuildError, NodeAddress, Redlock, RedlockBuilder};
+use redquorum::{BuildError, NodeAddress, NodeFault, Redlock, RedlockBuilder};
 
 use crate::exit::{CONFIG, Failure};
 use crate::output::format::needs_escape;
 use args::GlobalArgs;
 use duration::Wait;
-use endpoint::{Endpoint, is_auth_error};
+use endpoint::Endpoint;
 use file::candidates;
 use password::PasswordFile;
 use sources::{Origins, Resolver, Source};
@@ -252,5 +252,5 @@ pub const RUN_MARKER: &str = "REDQUORUM_RUN";
 /// Whether so many nodes reject the credentials that waiting cannot bring a quorum.
 pub fn is_login_refused(error: &BuildError) -> bool {
     let BuildError::NotConnected { nodes, needed, trouble, .. } = error else { return false };
-    trouble.as_str().split("; n").filter(|error| is_auth_error(error)).count() + needed > *nodes
+    trouble.faults().iter().filter(|fault| **fault == NodeFault::LoginRefused).count() + needed > *nodes
 }

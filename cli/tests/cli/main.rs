@@ -5,6 +5,7 @@
 
 mod advice;
 mod bench;
+mod causes;
 mod config;
 mod defaults;
 mod demo;

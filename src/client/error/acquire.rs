@@ -11,7 +11,7 @@ use crate::client::report::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::lease::{Failure, Params};
-use crate::protocol::lock::message::{HolderValue, Key, READERS};
+use crate::protocol::lock::message::Key;
 use crate::protocol::waiting::strategy::{End, Failed};
 use crate::runtime::host::NotAcquired;
 use crate::runtime::shared::Shared;
@@ -126,6 +126,9 @@ pub enum AcquireError {
     },
 }
 
+/// Advice for developers. Only `{:#}` has it, since a service may show `{}` to its callers.
+const DELAY_IN_TESTS: &str = " (in tests only, `without_restart_delay` turns the delay off)";
+
 impl fmt::Display for AcquireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -137,9 +140,7 @@ impl fmt::Display for AcquireError {
                 let name = slot.rsplit_once(":slot:").map_or(&*slot, |(name, _)| name);
                 write!(f, "no permit of semaphore \"{name}\" is free")?;
             }
-            Self::Held { key, report }
-                if report.holder() == Some(&HolderValue::read(READERS).to_string()) =>
-            {
+            Self::Held { key, report } if report.is_held_by_readers() => {
                 write!(f, "lock \"{key}\" is held by readers")?;
             }
             Self::Held { key, report } if report.is_own() => {
@@ -184,7 +185,9 @@ impl fmt::Display for AcquireError {
                     "lock \"{key}\" not acquired: the restart delay keeps too many nodes from voting, {time}. They are \
                      new, restarted or lost data, and may have forgotten a held lock"
                 )?;
-                f.write_str(" (in tests only, `without_restart_delay` turns the delay off)")?;
+                if f.alternate() {
+                    f.write_str(DELAY_IN_TESTS)?;
+                }
                 if f.alternate() && report.hint().is_none() {
                     f.write_str(
                         ". Wait; the delay is the longest TTL, so prefer a short TTL with `keep_alive`",
@@ -197,7 +200,12 @@ impl fmt::Display for AcquireError {
                  longer TTL or nearer nodes"
             )?,
             Self::TokensExhausted { key, .. } => write!(f, "no fencing token is left for lock \"{key}\"")?,
-            Self::TimedOut { waited, last } => write!(f, "gave up after {waited:.1?}: {last}")?,
+            Self::TimedOut { waited, last } => {
+                write!(f, "gave up after {waited:.1?}: {last}")?;
+                if f.alternate() && matches!(**last, Self::NodesTooYoung { .. }) {
+                    f.write_str(DELAY_IN_TESTS)?;
+                }
+            }
             Self::PeriodUnknown { key, nodes } => {
                 write!(f, "too few nodes told whether job \"{key}\" is already done")?;
                 if f.alternate() {

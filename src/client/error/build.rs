@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::NodeTroubles;
 use crate::config::InvalidRequest;
 use crate::node::url::AddressError;
+use crate::protocol::lock::message::NodeFault;
 
 /// Why a client could not be built.
 ///
@@ -138,15 +139,19 @@ pub enum BuildError {
     },
 }
 
-/// What a node's error contains while it starts, and the cause in words that need no address.
-const STARTUP_CAUSES: [(&str, &str); 6] = [
-    ("LOADING", "a node is still loading its data"),
-    ("lookup", "a host name was not resolved"),
-    ("Connection refused", "nothing listens at a node's address"),
-    ("is a proxy", "a node closes each connection, as a proxy without its server or a TLS port does"),
-    ("no connection within", "a node does not reply"),
-    ("no answer yet", "a node does not reply"),
-];
+/// Words a fault that a node can have while it starts, without its address.
+fn startup_cause(fault: NodeFault) -> Option<&'static str> {
+    Some(match fault {
+        NodeFault::Loading => "a node is still loading its data",
+        NodeFault::Unresolved | NodeFault::LookupTimeout => "a host name was not resolved",
+        NodeFault::NobodyListens | NodeFault::NoSeedListens => "nothing listens at a node's address",
+        NodeFault::HangsUp => {
+            "a node closes each connection, as a proxy without its server or a TLS port does"
+        }
+        NodeFault::TlsTimeout | NodeFault::Timeout => "a node does not reply",
+        _ => return None,
+    })
+}
 
 fn not_connected(
     connected: &usize,
@@ -158,7 +163,7 @@ fn not_connected(
 ) -> fmt::Result {
     write!(f, "connected to {connected} of {nodes} nodes within {within:?}, need {needed}")?;
     if trouble.outlasted_startup {
-        let known = STARTUP_CAUSES.iter().find(|(sign, _)| trouble.as_str().contains(sign));
+        let known = trouble.faults.iter().filter_map(|fault| Some((fault, startup_cause(*fault)?))).min();
         let cause = known.map(|(_, cause)| format!("{cause}; ")).unwrap_or_default();
         write!(f, " ({cause}to start before the nodes are ready, build with `lazy()`)")?;
     }

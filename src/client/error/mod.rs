@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::client::report::Report;
 use crate::node::Node;
-use crate::protocol::lock::message::{NotSent, Reply};
+use crate::protocol::lock::message::{NodeFault, NotSent, Reply};
 use crate::protocol::lock::{NodeId, NodeSet};
 
 mod acquire;
@@ -45,11 +45,22 @@ pub struct NodeTroubles {
     pub(super) outlasted_startup: bool,
     /// Whether no node was asked, because the client is overloaded.
     is_overload: bool,
+    faults: Box<[NodeFault]>,
 }
 
 impl NodeTroubles {
     pub(crate) fn new(text: String) -> Self {
-        Self { text: text.into(), outlasted_startup: false, is_overload: false }
+        Self { text: text.into(), outlasted_startup: false, is_overload: false, faults: Box::default() }
+    }
+
+    pub(crate) fn with_faults(self, faults: Vec<NodeFault>) -> Self {
+        Self { faults: faults.into(), ..self }
+    }
+
+    /// The fault of each node that kept a client from starting, for the CLI.
+    #[doc(hidden)]
+    pub fn faults(&self) -> &[NodeFault] {
+        &self.faults
     }
 
     /// Describes each node's reply to a broadcast.

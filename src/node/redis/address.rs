@@ -8,7 +8,6 @@ use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion};
 use super::sanitize::shown;
 use crate::node::topology::{Endpoint, Topology};
 pub(crate) use crate::node::url::AddressError;
-use crate::protocol::lock::message::ServerMessage;
 
 /// The placeholder that replaces a password in output.
 const REDACTED: &str = "***";
@@ -202,7 +201,7 @@ impl Address {
 
     /// Masks this node's password in an error message. A server that does not know `HELLO` echoes
     /// the command's arguments, including the password.
-    pub(crate) fn redact(&self, message: &str) -> ServerMessage {
+    pub(crate) fn redact(&self, message: &str) -> Arc<str> {
         match self.info.redis_settings().password() {
             Some(password) if !password.is_empty() => message.replace(password, REDACTED).into(),
             _ => message.into(),

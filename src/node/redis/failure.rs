@@ -5,24 +5,13 @@ use redis::{ErrorKind, RedisError};
 use crate::node::redis::address::Address;
 use crate::node::redis::query::is_unknown_command;
 use crate::node::redis::server_error;
-use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::nodes::reconnect::Failure;
-use crate::registry::ConnectFault;
-
-/// The hint that is appended to every authentication error. Other code recognises such errors by this text.
-pub(crate) const REJECTED: &str = " (authentication failed: check the user and the password)";
 
 /// A failed connection attempt.
 pub(crate) struct Failed {
-    /// The error message, sanitized for display.
     pub(crate) reason: ServerMessage,
     pub(crate) failure: Failure,
-    /// No process accepts connections at the address.
-    pub(crate) nobody_listens: bool,
-    /// Whether the address can never work as configured, so that a starting client need not wait
-    /// for it.
-    pub(crate) is_misconfigured: bool,
-    pub(crate) fault: Option<ConnectFault>,
 }
 
 /// Why a handshake ended without a usable connection.
@@ -40,13 +29,7 @@ impl From<RedisError> for Aborted {
 
 impl Failed {
     pub(crate) fn refused(reason: ServerMessage) -> Self {
-        Self {
-            reason,
-            failure: Failure::Refused,
-            nobody_listens: false,
-            is_misconfigured: false,
-            fault: None,
-        }
+        Self { reason, failure: Failure::Refused }
     }
 
     pub(crate) fn away(reason: String) -> Self {
@@ -54,15 +37,11 @@ impl Failed {
     }
 
     pub(crate) fn misconfigured(reason: String) -> Self {
-        Self { is_misconfigured: true, ..Self::refused(reason.into()) }
+        Self::refused(ServerMessage::new(NodeFault::Misconfigured, reason))
     }
 
-    pub(crate) fn with_fault(self, fault: ConnectFault) -> Self {
-        Self { fault: Some(fault), ..self }
-    }
-
-    pub(crate) fn is_rejected(&self) -> bool {
-        self.reason.contains(REJECTED)
+    pub(crate) fn with_fault(self, fault: NodeFault) -> Self {
+        Self { reason: ServerMessage::new(fault, &*self.reason), ..self }
     }
 
     /// Classifies a connection error, and adds a hint if it has a common cause.
@@ -72,29 +51,31 @@ impl Failed {
         has_connected: bool,
         is_unresolved: bool,
     ) -> Self {
-        let text = server_error::describe(error, address);
-        let nobody_listens = error.is_connection_refusal();
+        let message = server_error::describe(error, address);
         // A TLS server answers a plain-text client with a TLS alert or by disconnecting. Suggest TLS after a disconnect
         // only if no connection to this node has ever worked.
         let is_protocol_mismatch = error.kind() == ErrorKind::Parse || (is_dropped(error) && !has_connected);
-        let is_rejected = error.kind() == ErrorKind::AuthenticationFailed
-            || matches!(error.code(), Some("WRONGPASS" | "NOAUTH"));
-        let hint = match () {
-            () if is_rejected => REJECTED,
-            () if !is_protocol_mismatch => "",
-            () if address.is_plain_tcp() && is_dropped(error) => {
+        let may_need_tls = is_protocol_mismatch && address.is_plain_tcp();
+        let fault = match message.fault() {
+            NodeFault::Other if is_unresolved => NodeFault::Unresolved,
+            NodeFault::Other if may_need_tls && is_dropped(error) => NodeFault::HangsUp,
+            NodeFault::Other if may_need_tls => NodeFault::MayNeedTls,
+            fault => fault,
+        };
+        let hint = match fault {
+            NodeFault::LoginRefused => " (authentication failed: check the user and the password)",
+            NodeFault::HangsUp => {
                 " (is a proxy not connected to its server yet? or does the port speak TLS? then the address begins with rediss://)"
             }
-            () if address.is_plain_tcp() => {
-                " (does the port speak TLS? then the address begins with rediss://)"
+            NodeFault::MayNeedTls => " (does the port speak TLS? then the address begins with rediss://)",
+            _ if is_protocol_mismatch && address.is_tls() => {
+                " (does the server demand a client certificate?)"
             }
-            () if address.is_tls() => " (does the server demand a client certificate?)",
-            () => "",
+            _ => "",
         };
-        let failure =
-            if is_unresolved || is_rejected || is_refusal(error) { Failure::Refused } else { Failure::Away };
-        let fault = (is_protocol_mismatch && address.is_plain_tcp()).then_some(ConnectFault::MayNeedTls);
-        Self { failure, nobody_listens, fault, ..Self::refused(format!("{text}{hint}").into()) }
+        let backs_off = is_unresolved || fault == NodeFault::LoginRefused || is_refusal(error);
+        let failure = if backs_off { Failure::Refused } else { Failure::Away };
+        Self { reason: ServerMessage::new(fault, format!("{message}{hint}")), failure }
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) mod address;
 mod command;
 mod connect;
 mod failure;
+mod fault;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
 mod group;
@@ -48,17 +49,16 @@ pub(crate) use self::command::compact;
 #[cfg(feature = "testing")]
 use self::command::{Form, batch::Batch};
 pub(crate) use self::connect::diagnostic_connection;
-pub(crate) use self::failure::REJECTED;
 pub(crate) use self::group::discovery::resolve_primaries;
 pub(crate) use self::group::poll::ask_all;
 pub(crate) use self::group::seed::Asker;
 use self::handshake::Connector;
 pub(crate) use self::permissions::permission_probes;
-pub(crate) use self::session::{CLIENT_CLOSED, LINGER};
+pub(crate) use self::session::LINGER;
 use self::session::{Ended, History, Session};
 pub(crate) use self::settings::Settings;
 use super::Inbox;
-use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 #[cfg(feature = "testing")]
 use crate::protocol::lock::message::{Operation, Reply, Unknown};
 use crate::protocol::nodes::reconnect::{Failure, Reconnect};
@@ -92,11 +92,6 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
             }
         };
         calls_wait = false;
-        let is_misconfigured = connected.as_ref().is_err_and(|failed| failed.is_misconfigured);
-        settings.node_table.update_group(node, |group| {
-            group.is_misconfigured = is_misconfigured;
-            group.connect_fault = connected.as_ref().err().and_then(|failed| failed.fault);
-        });
         let (reason, failure) = match connected {
             Ok(link) => {
                 backoff.handle_connected();
@@ -117,7 +112,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                 }
             }
             Err(failed) => {
-                if failed.nobody_listens {
+                if failed.reason.fault() == NodeFault::NobodyListens {
                     inbox.report_nobody_listens();
                 }
                 inbox.close(failed.reason.clone());

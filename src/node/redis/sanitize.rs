@@ -5,8 +5,6 @@
 
 use std::sync::Arc;
 
-use crate::protocol::lock::message::ServerMessage;
-
 /// The maximum length of a message, in characters before escaping.
 const MAX_MESSAGE_LEN: usize = 240;
 
@@ -14,7 +12,7 @@ const MAX_MESSAGE_LEN: usize = 240;
 const MAX_FIELD_LEN: usize = 64;
 
 /// Escapes a server's message, and truncates it to one line.
-pub(super) fn shown(text: &str) -> ServerMessage {
+pub(super) fn shown(text: &str) -> Arc<str> {
     escape_and_truncate(text, MAX_MESSAGE_LEN)
 }
 

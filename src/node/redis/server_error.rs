@@ -1,20 +1,19 @@
 //! Classifies a server's error replies. [`super::command`] decides what they mean for an operation.
 
+use std::sync::Arc;
+
 use redis::{RedisError, RedisResult, Value};
 
 use super::address::Address;
 use super::sanitize::shown;
-use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 
-/// Formats a connection or server error for display, sanitized and without the password.
+/// Classifies a connection or server error, and formats it for display, sanitized and without the password.
 pub(super) fn describe(error: &RedisError, address: &Address) -> ServerMessage {
+    let text = ServerError::of(error)
+        .map_or_else(|| error.to_string(), |error| error.text(address.topology().is_cluster()));
     // Redact first, because truncation could cut a long password so that it no longer matches.
-    shown(
-        &address.redact(
-            &ServerError::of(error)
-                .map_or_else(|| error.to_string(), |error| error.text(address.topology().is_cluster())),
-        ),
-    )
+    ServerMessage::new(NodeFault::of_error(error), shown(&address.redact(&text)))
 }
 
 /// Splits a result into a value, an error reply (inner error), or a connection failure (outer
@@ -37,7 +36,7 @@ pub(crate) struct ServerError {
     pub(super) code: String,
     pub(super) detail: String,
     /// The message to display, if it differs from the raw text.
-    pub(super) shown: Option<ServerMessage>,
+    pub(super) shown: Option<Arc<str>>,
 }
 
 impl ServerError {
@@ -65,7 +64,8 @@ impl ServerError {
 
     /// The sanitized message for display.
     pub(super) fn message(&self) -> ServerMessage {
-        self.shown.clone().unwrap_or_else(|| shown(&self.text(false)))
+        let text = self.shown.clone().unwrap_or_else(|| shown(&self.text(false)));
+        ServerMessage::new(NodeFault::of_reply(&self.code, &self.detail), text)
     }
 
     /// The error's text, with advice for cluster redirects. `is_cluster` says whether the node has

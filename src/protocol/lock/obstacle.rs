@@ -1,7 +1,7 @@
 //! The likely cause of a failed round, for error messages and logs. No decision depends on it.
 
 use crate::protocol::lock::NodeId;
-use crate::protocol::lock::message::{NotSent, Reply, Uncounted, Unknown};
+use crate::protocol::lock::message::{NodeFault, NotSent, Reply, ServerMessage, Uncounted, Unknown};
 use crate::protocol::lock::round::Round;
 
 /// Why one node did not vote.
@@ -63,18 +63,17 @@ impl Kind {
         }
     }
 
-    /// Finds a server's error code anywhere in a message. The message of a failed handshake or confirmation may quote
-    /// the server's error.
-    pub fn of_message(message: &str) -> Option<Self> {
-        message.split(' ').find_map(|word| match word {
-            "OOM" => Some(Self::Full),
-            "MISCONF" => Some(Self::DiskFailure),
-            "ASK" | "TRYAGAIN" => Some(Self::SlotMigrating),
-            "CLUSTERDOWN" => Some(Self::ClusterDown),
-            "NOREPLICAS" => Some(Self::WritesNeedReplicas),
-            "READONLY" => Some(Self::Demoted),
+    /// The obstacle that a server's error shows, also that of a failed handshake or confirmation.
+    pub fn of_message(message: &ServerMessage) -> Option<Self> {
+        match message.fault() {
+            NodeFault::Full => Some(Self::Full),
+            NodeFault::DiskFailure => Some(Self::DiskFailure),
+            NodeFault::SlotMigrating => Some(Self::SlotMigrating),
+            NodeFault::ClusterDown => Some(Self::ClusterDown),
+            NodeFault::WritesNeedReplicas => Some(Self::WritesNeedReplicas),
+            NodeFault::ReadOnly => Some(Self::Demoted),
             _ => None,
-        })
+        }
     }
 }
 
@@ -93,7 +92,8 @@ mod tests {
     #[test]
     fn the_most_specific_failure_is_reported_as_the_cause() {
         let down = |why: &str| Reply::NotSent(NotSent::Down(why.into()));
-        let full = Reply::Refused("OOM command not allowed".into());
+        let full = Reply::Refused(ServerMessage::new(NodeFault::Full, "full"));
+        let migrating = ServerMessage::new(NodeFault::SlotMigrating, "redirected");
         let taken = || Reply::Held(Holder::UNNAMED);
         for (replies, expected) in [
             (vec![taken(), taken()], None),
@@ -103,7 +103,8 @@ mod tests {
             (vec![Reply::Granted], Some((1, Kind::Unreachable))),
             (vec![down("refused"), Reply::Absent, full], Some((2, Kind::Full))),
             (vec![down("refused"), Reply::Absent, Reply::Absent], Some((1, Kind::KeyMissing))),
-            (vec![down("primary a:1: ASK 7 b:1")], Some((0, Kind::SlotMigrating))),
+            (vec![down("no group named OOM here")], Some((0, Kind::Unreachable))),
+            (vec![Reply::NotSent(NotSent::Down(migrating))], Some((0, Kind::SlotMigrating))),
         ] {
             let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
             for (node, reply) in replies.iter().enumerate() {
@@ -115,12 +116,12 @@ mod tests {
 
     #[test]
     fn each_refusal_has_its_kind() {
-        let refused = |message: &str| Reply::Refused(message.into());
+        let refused = |fault| Reply::Refused(ServerMessage::new(fault, "refused"));
         for (reply, kind) in [
-            (refused("CLUSTERDOWN Hash slot not served"), Kind::ClusterDown),
-            (refused("NOREPLICAS Not enough good replicas"), Kind::WritesNeedReplicas),
-            (refused("MISCONF Errors writing to the AOF file"), Kind::DiskFailure),
-            (refused("READONLY"), Kind::Demoted),
+            (refused(NodeFault::ClusterDown), Kind::ClusterDown),
+            (refused(NodeFault::WritesNeedReplicas), Kind::WritesNeedReplicas),
+            (refused(NodeFault::DiskFailure), Kind::DiskFailure),
+            (refused(NodeFault::ReadOnly), Kind::Demoted),
             (Reply::Uncounted(Uncounted::Replica), Kind::Demoted),
             (Reply::Uncounted(Uncounted::Unconfirmed), Kind::Unconfirmed),
             (Reply::Uncounted(Uncounted::TooYoung { until: at(1) }), Kind::TooYoung),

@@ -8,7 +8,6 @@ use super::{NodeTable, lock};
 use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::group::Confirmation;
-use crate::registry::ConnectFault;
 
 /// What is known of a node's replication.
 #[derive(Clone, Debug, Default)]
@@ -21,10 +20,6 @@ pub(crate) struct GroupInfo {
     pub(crate) replicas: Vec<Replica>,
     /// Why the primary is not confirmed.
     pub(crate) unconfirmed: Option<ServerMessage>,
-    /// Whether the last connection attempt showed that the address cannot work as written.
-    pub(crate) is_misconfigured: bool,
-    /// Why that attempt failed, if it is of a known kind.
-    pub(crate) connect_fault: Option<ConnectFault>,
     /// If the address leads to a Sentinel, the groups that it monitors.
     pub(crate) monitored: Option<Vec<Arc<str>>>,
 }

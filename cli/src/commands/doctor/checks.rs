@@ -571,7 +571,9 @@ mod tests {
     #[test]
     fn suggested_commands_are_safe() {
         let refuses = |why: &str| {
-            let refused = vec![("CONFIG GET", why.to_owned())];
+            let (code, detail) = why.split_once(' ').expect("an error reply");
+            let fault = redquorum::NodeFault::of_reply(code, detail);
+            let refused = vec![("CONFIG GET", redquorum::ServerMessage::new(fault, why))];
             survey(vec![ServerInfo { refused, ..with_info(&[("aof_enabled", "0")]) }])
         };
         let fix = |findings: Vec<Finding>| findings.into_iter().next().expect("a fault").fix;

@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
 use futures::future::join_all;
-use redquorum::{BuildError, Health};
+use redquorum::{BuildError, Health, NodeFault};
 
 use crate::client::data_ages::DataAges;
 use crate::client::nodes::{NodeProbe, connect_observer, probe_nodes, topology_error, try_all_nodes};
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
-use crate::config::endpoint::{Endpoint, is_auth_error};
+use crate::config::endpoint::Endpoint;
 use crate::config::{Config, RestartDelay, TTL};
 use crate::exit::{self, Failure};
 use crate::output::Output;
@@ -123,7 +123,8 @@ async fn examine(config: &Config, args: &Args) -> Result<Survey, Failure> {
             .iter()
             .any(|field| server.info.get(*field).is_some_and(|mode| mode == "sentinel"));
         if let (Health::Down(why), true) = (&node.status.health, address.is_group() || is_sentinel) {
-            let error = if is_auth_error(why) { ProbeError::Denied } else { ProbeError::NoPrimary };
+            let is_denied = node.status.fault == Some(NodeFault::LoginRefused);
+            let error = if is_denied { ProbeError::Denied } else { ProbeError::NoPrimary };
             *server = ServerInfo { error: Some(error(why.clone())), ..ServerInfo::default() };
         }
     }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use redquorum::{ConnectFault, Health, NodeVote, Scripts};
+use redquorum::{Denial, Health, NodeFault, NodeVote, Scripts, ServerMessage};
 
 use super::model::{Finding, Fix, Survey};
-use super::probe::{Administrator, ProbeError, ServerInfo, is_denial};
+use super::probe::{Administrator, ProbeError, ServerInfo, is_denial, is_unknown, stops_writes};
 use crate::config::endpoint::Endpoint;
 use crate::output::format::{count, shell_quote, time};
 
@@ -146,11 +146,6 @@ fn has_config_file(server: &ServerInfo) -> bool {
     info(server, "config_file").is_some_and(|file| !file.is_empty())
 }
 
-/// Whether the error says that the command does not exist, for example because it was renamed.
-fn is_unknown(why: &str) -> bool {
-    why.to_lowercase().contains("unknown command")
-}
-
 fn info<'a>(server: &'a ServerInfo, name: &str) -> Option<&'a str> {
     server.info.get(name).map(String::as_str)
 }
@@ -181,8 +176,10 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
         let Some(node) = finding.node.and_then(|index| survey.probes.get(index)) else { continue };
         if let Health::Down(why) = &node.status.health {
             finding.what = format!("cannot be reached: {why}");
-            if matches!(node.status.connect_fault, Some(ConnectFault::MayNeedTls | ConnectFault::TlsTimeout))
-            {
+            if matches!(
+                node.status.fault,
+                Some(NodeFault::HangsUp | NodeFault::MayNeedTls | NodeFault::TlsTimeout)
+            ) {
                 finding.fix = Fix::advice(
                     "begin the address with rediss:// for a port with TLS, with redis:// for one without; if that is \
                      right, start the server, or check the firewall and the route",
@@ -403,7 +400,7 @@ fn fencing_counters(server: &ServerInfo) -> String {
 pub fn write_stopped(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
         let failed = |name| info(server, name).is_some_and(|status| status != "ok");
-        let misconf = server.refused.iter().any(|(_, why)| why.contains("MISCONF"));
+        let misconf = server.refused.iter().any(|(_, why)| why.fault() == NodeFault::DiskFailure);
         let what = match (failed("aof_last_write_status"), misconf) {
             (true, _) => "cannot write its append-only file",
             (false, true) => "refuses writes, because its last snapshot failed",
@@ -432,7 +429,7 @@ pub fn needs_replicas(survey: &Survey) -> Vec<Finding> {
 fn refusals(
     prefix: &str,
     endpoint: &Endpoint,
-    refused: &[&(&str, String)],
+    refused: &[&(&str, ServerMessage)],
     server: &ServerInfo,
 ) -> Option<(String, Fix)> {
     let (_, why) = refused.first()?;
@@ -444,15 +441,17 @@ fn refusals(
     } else {
         // If the error is about a key or channel pattern, suggest allowing the pattern. The command itself may already
         // be permitted.
-        let (patterns, commands): (Vec<_>, Vec<_>) =
-            refused.iter().copied().partition(|(_, why)| why.contains("access"));
+        let (patterns, commands): (Vec<_>, Vec<_>) = refused
+            .iter()
+            .copied()
+            .partition(|(_, why)| matches!(why.fault(), NodeFault::Denied(Denial::Key | Denial::Channel)));
 
         let mut permissions: Vec<_> =
             commands.iter().map(|(name, _)| format!("+{}", name.to_lowercase().replace(' ', "|"))).collect();
-        if patterns.iter().any(|(_, why)| why.contains("key")) {
+        if patterns.iter().any(|(_, why)| why.fault() == NodeFault::Denied(Denial::Key)) {
             permissions.push(format!("~{prefix}*"));
         }
-        if patterns.iter().any(|(_, why)| why.contains("channel")) {
+        if patterns.iter().any(|(_, why)| why.fault() == NodeFault::Denied(Denial::Channel)) {
             permissions.push(format!("&{prefix}redquorum:wake:*"));
         }
         allow(endpoint, server, &permissions)
@@ -461,10 +460,8 @@ fn refusals(
 }
 
 /// The rejected commands, except for transient errors and `CONFIG GET`, which locks do not need.
-fn refused(server: &ServerInfo) -> Vec<&(&'static str, String)> {
-    let transient = ["misconf", "noreplicas", "oom"];
-    let is_transient = |why: &str| transient.iter().any(|word| why.to_lowercase().contains(word));
-    server.refused.iter().filter(|(name, why)| *name != "CONFIG GET" && !is_transient(why)).collect()
+fn refused(server: &ServerInfo) -> Vec<&(&'static str, ServerMessage)> {
+    server.refused.iter().filter(|(name, why)| *name != "CONFIG GET" && !stops_writes(why)).collect()
 }
 
 /// Whether the server rejects a command that locks need. Commands used only by scripts do not count if native

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, ConnectionInfo, RedisError, Value};
-use redquorum::RedlockBuilder;
+use redquorum::{Denial, NodeFault, RedlockBuilder, ServerMessage};
 use tokio::time::timeout;
 
 use crate::client::nodes::OBSERVER_NAME;
 use crate::config::Config;
-use crate::config::endpoint::{Endpoint, is_auth_error};
+use crate::config::endpoint::Endpoint;
 use crate::output::format::sanitize;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -77,11 +77,11 @@ pub struct ServerInfo {
     pub reveals_password: bool,
     pub marker: Option<Vec<u8>>,
     /// Commands that a client needs but the server rejects, each with the error.
-    pub refused: Vec<(&'static str, String)>,
+    pub refused: Vec<(&'static str, ServerMessage)>,
     pub round_trip: Option<Duration>,
     pub speaks_resp3: bool,
     /// The error from `CLIENT TRACKING`, which clients use to detect a flush. `None` if it works.
-    pub tracking_error: Option<String>,
+    pub tracking_error: Option<ServerMessage>,
     /// The distinct run IDs seen over all connections.
     pub run_ids: Vec<String>,
     pub clock: Option<Clock>,
@@ -100,7 +100,7 @@ pub struct ServerInfo {
     /// replica redirects even in a cluster of one shard.
     pub has_other_shards: bool,
     /// The error that `WAIT` returned, if any.
-    pub wait_error: Option<String>,
+    pub wait_error: Option<ServerMessage>,
     /// Whether `CLIENT LIST TYPE replica` fails.
     pub hides_replica_connections: bool,
 }
@@ -119,7 +119,7 @@ impl ServerInfo {
     /// Whether the `confirm` option could work on this primary, provided that the ACL permits its commands.
     pub fn supports_confirm(&self) -> bool {
         ["master_replid", "sync_full", "sync_partial_ok"].iter().all(|field| self.info.contains_key(*field))
-            && self.wait_error.as_deref().is_none_or(is_denial)
+            && self.wait_error.as_ref().is_none_or(is_denial)
     }
 
     /// The product's name and version. Compatible servers also report a Redis version that is not their own.
@@ -149,6 +149,15 @@ pub enum ProbeError {
     NoPrimary(String),
 }
 
+impl ProbeError {
+    fn of(error: &ServerMessage) -> Self {
+        match error.fault() {
+            NodeFault::LoginRefused => Self::Denied(error.to_string()),
+            _ => Self::Unreachable(error.to_string()),
+        }
+    }
+}
+
 /// A server's clock compared with the local clock. Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Clock {
@@ -169,23 +178,15 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     let mut connection = match connect(endpoint, &endpoint.info, config).await {
         Ok(connection) => connection,
         Err(error) => {
-            let text = endpoint.redacted(&error);
-
-            server.error = Some(if is_auth_error(&text) {
-                ProbeError::Denied(text)
-            } else {
-                ProbeError::Unreachable(text)
-            });
+            server.error = Some(ProbeError::of(&endpoint.redacted(&error)));
             return server;
         }
     };
     if let Err(error) = query::<String>(&mut connection, &["PING"]).await {
-        let text = endpoint.redacted(&error);
+        let why = endpoint.redacted(&error);
         // Without an error code, the reply was missing or not that of a Redis server.
-        if text.contains("NOAUTH") || error.code().is_none() {
-            let denied = text.contains("NOAUTH");
-            server.error =
-                Some(if denied { ProbeError::Denied(text) } else { ProbeError::Unreachable(text) });
+        if why.fault() == NodeFault::LoginRefused || error.code().is_none() {
+            server.error = Some(ProbeError::of(&why));
             return server;
         }
     }
@@ -221,7 +222,7 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     server.speaks_resp3 = resp3.is_ok();
     server.tracking_error = match resp3 {
         Ok(mut resp3) => tracking(&mut resp3).await.err().map(|error| endpoint.redacted(&error)),
-        Err(_) => Some("it speaks RESP2 only".to_owned()),
+        Err(_) => Some("it speaks RESP2 only".into()),
     };
     server.administrator = administrator(&mut connection, endpoint, config).await;
     let mut patient = connection.clone();
@@ -467,7 +468,7 @@ async fn refused(
     endpoint: &Endpoint,
     builder: &RedlockBuilder,
     prefix: &str,
-) -> Vec<(&'static str, String)> {
+) -> Vec<(&'static str, ServerMessage)> {
     let probes =
         builder.permission_probes(CLIENT_NAME).into_iter().map(|(name, command)| {
             let mut connection = connection.clone();
@@ -480,16 +481,27 @@ async fn refused(
     // untested.
     let dry_run = ["ACL", "DRYRUN", endpoint.user(), "SUBSCRIBE", &format!("{prefix}redquorum:wake:doctor")];
     if let Ok(reply) = query::<String>(&mut connection.clone(), &dry_run).await {
-        refused.push(("SUBSCRIBE", endpoint.sanitize(&reply)));
+        // Its verdict is the text of an error, without a code.
+        let why = ServerMessage::new(NodeFault::of_reply("", &reply), endpoint.sanitize(&reply));
+        refused.push(("SUBSCRIBE", why));
     }
-    let denials = ["noperm", "no permissions", "unknown command", "misconf", "noreplicas", "oom"];
-    refused.retain(|(_, why)| denials.iter().any(|denial| why.to_lowercase().contains(denial)));
+    refused.retain(|(_, why)| is_denial(why) || is_unknown(why) || stops_writes(why));
     refused
 }
 
-/// Whether an error says that the user lacks a permission.
-pub fn is_denial(error: &str) -> bool {
-    error.to_lowercase().contains("noperm")
+/// Whether the user lacks a permission for the command that was sent.
+pub fn is_denial(error: &ServerMessage) -> bool {
+    matches!(error.fault(), NodeFault::Denied(denial) if denial != Denial::InScript)
+}
+
+/// Whether the command does not exist, for example because it was renamed.
+pub fn is_unknown(error: &ServerMessage) -> bool {
+    error.fault() == NodeFault::UnknownCommand
+}
+
+/// Whether the server's state keeps it from writing, whoever asks.
+pub fn stops_writes(error: &ServerMessage) -> bool {
+    matches!(error.fault(), NodeFault::DiskFailure | NodeFault::WritesNeedReplicas | NodeFault::Full)
 }
 
 /// Like [`probe`], with an overall timeout for a server that is slow but never exceeds the reply timeout.

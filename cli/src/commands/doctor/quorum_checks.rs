@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use redquorum::{ConnectFault, Health, NodeVote};
+use redquorum::{Health, NodeFault, NodeVote};
 
 use super::model::{Finding, Fix, Survey};
 use super::node_checks::is_replica;
@@ -232,13 +232,12 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
             (None, Health::Suspect | Health::Connecting) => "it is silent".to_owned(),
             _ => return None,
         };
-        let fix = if why.contains("LOADING") {
-            "wait until it has loaded its data"
-        } else if matches!(node.status.connect_fault, Some(ConnectFault::Timeout | ConnectFault::TlsTimeout))
-        {
-            "set a longer connect timeout, or use a nearer node"
-        } else {
-            "fix the cause that the server names; its log may have details"
+        let fix = match node.status.fault {
+            Some(NodeFault::Loading) => "wait until it has loaded its data",
+            Some(NodeFault::Timeout | NodeFault::TlsTimeout | NodeFault::LookupTimeout) => {
+                "set a longer connect timeout, or use a nearer node"
+            }
+            _ => "fix the cause that the server names; its log may have details",
         };
         Some(Finding { node: Some(index), what: format!("takes no locks: {why}"), fix: Fix::advice(fix) })
     });

@@ -293,15 +293,16 @@ impl Job<'_> {
         use redquorum::ReleaseError::{Expired, TakenOver};
         match error {
             Expired { .. } | TakenOver { .. } => {
+                let next = if error.report().is_lost_in_failover() {
+                    supervisor::FAILOVER_ADVICE
+                } else {
+                    "check what the command did; find out who deletes keys on the nodes"
+                };
                 let failure = Failure::from(error);
                 let what = format!(
                     "the command ended with {ended}, but the lock was lost before that: {}",
                     failure.what
                 );
-                let next = match what.contains(supervisor::FAILOVER_CAUSE) {
-                    true => supervisor::FAILOVER_ADVICE,
-                    false => "check what the command did; find out who deletes keys on the nodes",
-                };
                 Err(Failure { what, ..failure }.next(next))
             }
             _ => {

@@ -143,6 +143,10 @@ impl Lock {
         cause.map_or_else(|| reason.to_owned(), |cause| format!("{reason}: {cause}"))
     }
 
+    pub fn is_lost_in_failover(&self) -> bool {
+        self.locks().iter().any(|lock| lock.report().is_lost_in_failover())
+    }
+
     pub fn is_valid(&self) -> bool {
         !self.remaining().is_zero()
     }

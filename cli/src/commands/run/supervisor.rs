@@ -41,9 +41,6 @@ const SURVIVOR_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// that are for noticing the loss and killing the command.
 const GRACE_AFTER_DATA_LOSS: Duration = crate::config::TTL.saturating_sub(Duration::from_secs(2));
 
-/// The part of the library's message that shows a key to have been lost in a failover.
-pub const FAILOVER_CAUSE: &str = "its new primary lacks";
-
 /// Advice shown after a lost lock, one for each cause.
 const OUTAGE_ADVICE: &str = "check the nodes with `redquorum doctor`; a longer --ttl survives longer outages";
 pub const FAILOVER_ADVICE: &str = "check what the command did; a failover loses the locks that the old primary grants \
@@ -347,7 +344,7 @@ impl<'a> Supervisor<'a> {
                 if self.stopping.as_ref().is_none_or(|stopping| stopping.cause == StopReason::MaxHold) {
                     let cause = self.lock.with_cause(&reason.to_string());
                     let next = match reason {
-                        _ if cause.contains(FAILOVER_CAUSE) => FAILOVER_ADVICE,
+                        _ if self.lock.is_lost_in_failover() => FAILOVER_ADVICE,
                         Lost::TakenOver => TAKEOVER_ADVICE,
                         Lost::Forgotten => KEY_MISSING_ADVICE,
                         _ => OUTAGE_ADVICE,

@@ -9,7 +9,7 @@ use super::values::holder;
 use crate::node::redis::server_error::ServerError;
 use crate::protocol::lock::fencing::{END, FencingToken, Retention};
 use crate::protocol::lock::message::{
-    Found, Holder, HolderValue, Operation, Owner, Position, ReaderAction, Reply, Unknown,
+    Denial, Found, Holder, HolderValue, NodeFault, Operation, Owner, Position, ReaderAction, Reply, Unknown,
 };
 use crate::protocol::primitives::slots::Semaphore;
 
@@ -236,7 +236,7 @@ pub(crate) fn decode_error(form: Form, error: &ServerError) -> Reply {
 
 /// Corrects a reply for what the call may already have written. A fenced set falls back to the
 /// script only after setting the key, so a refused script makes its outcome unknown. An auxiliary
-/// script that an ACL stopped has written nothing.
+/// script that an ACL stopped has written nothing, because only its last command writes.
 pub(crate) fn with_earlier_form(operation: &Operation, form: Form, reply: Reply) -> Reply {
     match (operation, reply) {
         (Operation::SetFenced { .. }, Reply::Refused(message) | Reply::Forbidden(message))
@@ -245,7 +245,7 @@ pub(crate) fn with_earlier_form(operation: &Operation, form: Form, reply: Reply)
             Reply::Unknown(Unknown::Error(message))
         }
         (Operation::Auxiliary { .. }, Reply::Unknown(Unknown::Error(message)))
-            if primitives::is_denial(&message) =>
+            if matches!(message.fault(), NodeFault::Denied(Denial::Command | Denial::InScript)) =>
         {
             Reply::Forbidden(message)
         }

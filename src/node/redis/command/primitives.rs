@@ -138,11 +138,6 @@ fn escaped(text: &[u8], special: &[u8]) -> impl Iterator<Item = u8> {
     text.iter().flat_map(|byte| special.contains(byte).then_some(b'\\').into_iter().chain([*byte]))
 }
 
-/// Whether an ACL stopped a script. An auxiliary script has changed nothing then, because only its last command writes.
-pub(super) fn is_denial(error: &str) -> bool {
-    error.contains("can't run this command") || error.contains("no permissions to run")
-}
-
 /// Decodes the reply to an auxiliary request; `None` if it is malformed.
 pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
     let data = match (request, value) {

@@ -246,7 +246,7 @@ impl Refusal {
             Some("OOM") => Kind::Full,
             _ => Kind::Temporary,
         };
-        Self::new(kind, format!("{command} failed: {text}"))
+        Self::new(kind, text.reworded(format!("{command} failed: {text}")))
     }
 }
 

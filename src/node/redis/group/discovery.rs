@@ -18,6 +18,7 @@ use crate::node::redis::failure::{Aborted, Failed};
 use crate::node::redis::query::{command, is_withheld, query};
 use crate::node::redis::settings::Settings;
 use crate::node::topology::{Discovery, Endpoint};
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::nodes::group::discovery::{Choice, Verdict, Vote, decide, straggler_wait};
 use crate::protocol::nodes::group::discovery_pause;
 use crate::protocol::nodes::reconnect::Failure;
@@ -223,10 +224,14 @@ impl Locator {
             return Failed::away(format!("the {kind}s do not agree on a primary ({})", reasons.join("; ")));
         }
         let is_refused = failures.iter().all(|failed| failed.failure == Failure::Refused);
+        let fault = match failures.iter().map(|failed| failed.reason.fault()).min() {
+            Some(NodeFault::NobodyListens) => NodeFault::NoSeedListens,
+            Some(fault) => fault,
+            None => NodeFault::Other,
+        };
         Failed {
-            is_misconfigured: failures.iter().any(|failed| failed.is_misconfigured),
+            reason: ServerMessage::new(fault, format!("no {kind} named a primary ({})", reasons.join("; "))),
             failure: if is_refused { Failure::Refused } else { Failure::Away },
-            ..Failed::away(format!("no {kind} named a primary ({})", reasons.join("; ")))
         }
     }
 

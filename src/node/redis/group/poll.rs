@@ -10,6 +10,7 @@ use crate::node::redis::connect::dns::Resolver;
 use crate::node::redis::failure::Failed;
 use crate::node::redis::sanitize::shown;
 use crate::node::topology::{Endpoint, MAX_SEEDS};
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 
 /// A seed's host and port before DNS resolution. Its lookup may continue after the poll ends.
 #[derive(Debug)]
@@ -113,7 +114,9 @@ impl<'a> Poll<'a> {
 async fn resolve(name: &mut Name, asker: Asker<'_>) -> Result<Vec<Server>, Failed> {
     let lookup = name.resolver.resolve(&name.endpoint.host, name.endpoint.port).boxed();
     let mut addresses = match tokio::time::timeout(asker.timeout, lookup).await {
-        Ok(addresses) => addresses.map_err(|error| Failed::refused(shown(&error.to_string())))?,
+        Ok(addresses) => addresses.map_err(|error| {
+            Failed::refused(ServerMessage::new(NodeFault::Unresolved, shown(&error.to_string())))
+        })?,
         Err(_) => return Err(Failed::away(format!("the name was not resolved within {:?}", asker.timeout))),
     };
     // Name servers rotate their records, and all clients should ask the same seeds.

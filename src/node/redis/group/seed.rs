@@ -20,6 +20,7 @@ use crate::node::redis::names;
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::query::{Response, command, is_unknown_command, query_some};
 use crate::node::topology::{Endpoint, Sentinel};
+use crate::protocol::lock::message::NodeFault;
 use crate::protocol::nodes::restart::Id;
 
 /// A seed or a primary.
@@ -234,13 +235,13 @@ fn sentinel_failure(error: &RedisError, login: &Address, sentinel: &Sentinel) ->
     }
     let failed = Failed::of(error, login, true, false);
     let hint = match sentinel.password {
-        _ if !failed.is_rejected() => "",
+        _ if failed.reason.fault() != NodeFault::LoginRefused => "",
         None => "; a Sentinel's own are set with sentinel_user and sentinel_pass",
         Some(_) => {
             "; the Sentinel got sentinel_user and sentinel_pass: correct them, or remove them if it needs none"
         }
     };
-    Failed { reason: format!("{}{hint}", failed.reason).into(), ..failed }
+    Failed { reason: failed.reason.reworded(format!("{}{hint}", failed.reason)), ..failed }
 }
 
 /// The target of a `MOVED` error from the server `from`.

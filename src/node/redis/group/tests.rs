@@ -17,6 +17,7 @@ use crate::node::redis::settings::Settings;
 use crate::node::redis::tests::{Received, bulk, connected, count, serve, settings};
 use crate::node::topology::Endpoint;
 use crate::protocol::fixtures::ms;
+use crate::protocol::lock::message::NodeFault;
 use crate::protocol::nodes::group::discovery::Choice;
 use crate::protocol::nodes::reconnect::Failure;
 use crate::protocol::nodes::restart::Id;
@@ -226,7 +227,7 @@ async fn a_failed_search_tells_a_wrong_group_name_from_an_outage() {
     let unknown = [("SENTINEL", "$-1"), ("INFO", "+master0:name=other")];
     group.seeds.iter().for_each(|seed| seed.replies(AT_ONCE, &unknown));
     let failed = group.search().await.unwrap_err();
-    assert_eq!((failed.is_misconfigured, failed.failure), (true, Failure::Refused));
+    assert_eq!((failed.reason.fault().is_misconfigured(), failed.failure), (true, Failure::Refused));
     assert!(failed.reason.contains("no group named locks, only other"), "{}", failed.reason);
 
     group.name([1, 2, 0]);
@@ -235,7 +236,7 @@ async fn a_failed_search_tells_a_wrong_group_name_from_an_outage() {
     group.seeds.iter().for_each(|seed| seed.replies(NEVER, &[]));
     group.settings.connect_timeout = Some(ms(10));
     let failed = group.search().await.unwrap_err();
-    assert_eq!((failed.is_misconfigured, failed.failure), (false, Failure::Away));
+    assert_eq!((failed.reason.fault().is_misconfigured(), failed.failure), (false, Failure::Away));
 }
 
 #[tokio::test]
@@ -398,4 +399,20 @@ async fn only_the_primarys_own_replicas_are_asked_and_believed_about_their_uptim
         assert_eq!(found, Vec::from_iter(is_believed.then_some(ms(8_000))), "{address} {links} {info}");
         assert_eq!(count(&replica.received, "") > 0, is_asked, "{address} {links}");
     }
+}
+
+/// "Nobody listens" shortens cleanups (rule 4), but the primary may still run and execute an unanswered set.
+#[tokio::test]
+async fn a_sentinel_that_is_down_does_not_show_that_its_primary_is() {
+    // A connection's own port has no listener, and no other test can take it.
+    let seed = Scripted::start().await;
+    let socket = std::net::TcpStream::connect(("127.0.0.1", seed.port)).unwrap();
+    let closed = socket.local_addr().unwrap();
+    let settings =
+        Settings { connect_timeout: Some(NEVER), ..settings(&format!("redis+sentinel://{closed}/locks")) };
+    let locator = Locator::new(settings.address.topology().discovery.clone().unwrap());
+
+    let failed = locator.primary(&settings, &settings.address).await.unwrap_err();
+
+    assert_eq!(failed.reason.fault(), NodeFault::NoSeedListens, "{}", failed.reason);
 }

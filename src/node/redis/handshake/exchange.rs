@@ -28,9 +28,8 @@ use crate::node::redis::probe::reading::{self, Probe};
 use crate::node::redis::probe::{counter, marker, old_connections};
 use crate::node::redis::query::{Response, command, is_forbidden, query, query_all, query_some};
 use crate::node::redis::settings::Settings;
-use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::nodes::restart::{Adoption, Role};
-use crate::registry::ConnectFault;
 
 /// If only some nodes have a marker, wait this long before writing a missing one. Another client may be in the middle
 /// of writing them all.
@@ -220,7 +219,7 @@ async fn check_role(
             "this is a Sentinel, which stores no locks: use one redis+sentinel://host:port/NAME address"
                 .into(),
         )
-        .with_fault(ConnectFault::Sentinel),
+        .with_fault(NodeFault::Sentinel),
         // With Sentinel or cluster discovery, the new primary will soon be found, so retry quickly. A fixed address may
         // keep leading to the replica, so back off.
         Some(Role::Replica) if topology.discovery.is_some() => Failed::away("the server is a replica".into()),

@@ -27,9 +27,9 @@ use super::probe::health::Health;
 use super::query::is_unknown_command;
 use super::settings::Settings;
 use crate::config::LONGEST_CONNECT;
+use crate::protocol::lock::message::NodeFault;
 use crate::protocol::nodes::reconnect::Failure;
 use crate::protocol::nodes::restart::Id;
-use crate::registry::ConnectFault;
 
 /// The maximum number of servers that one attempt tries, following `MOVED` errors or a newly
 /// announced primary.
@@ -97,7 +97,7 @@ impl Connector {
             address = self.credentials.address(settings) => address.map_err(Failed::refused)?,
             () = &mut deadline => {
                 let reason = format!("no connection within {overall:?} (the credentials provider has not returned)");
-                return Err(Failed::away(reason).with_fault(ConnectFault::Timeout));
+                return Err(Failed::away(reason).with_fault(NodeFault::Timeout));
             }
         };
         let attempt = async {
@@ -211,7 +211,7 @@ impl Connector {
                  with published container ports: set {settings}, or give the primary as {scheme}://HOST:PORT?confirm={confirm})"
             );
         }
-        Failed { reason: reason.into(), ..failed }
+        Failed { reason: failed.reason.reworded(reason), ..failed }
     }
 
     /// Connects to one server. A failure comes with the server's error, if there was one.
@@ -252,15 +252,15 @@ impl Connector {
 
     fn timed_out(&self, settings: &Settings, limit: Duration) -> Failed {
         let (fault, hint) = if self.dialer.resolver.is_pending() {
-            (ConnectFault::Timeout, " (the name lookup has not returned)")
+            (NodeFault::LookupTimeout, " (the name lookup has not returned)")
         } else if settings.address.is_tls() && !self.has_connected && self.dialer.is_accepted {
             // A plain-text server reads a TLS hello as an incomplete command, and never replies.
             (
-                ConnectFault::TlsTimeout,
+                NodeFault::TlsTimeout,
                 " (does this port speak TLS? servers have one of their own for it, tls-port)",
             )
         } else {
-            (ConnectFault::Timeout, "")
+            (NodeFault::Timeout, "")
         };
         // Back off if the server accepted the connection. It may be overloaded, and immediate
         // retries from all clients would keep it so.

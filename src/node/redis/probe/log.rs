@@ -7,8 +7,7 @@ use super::info::Info;
 use super::reading::{MarkerValue, Probe};
 use crate::metrics;
 use crate::node::redis::permissions::lost_feature;
-use crate::protocol::lock::message::ServerMessage;
-use crate::protocol::lock::obstacle::Kind;
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Eligibility, Episode, Evidence};
 use crate::registry::ServerInfo;
@@ -149,7 +148,7 @@ impl Log {
                 tracing::info!(%node, %address, %why, "this node refuses writes again");
             }
             // Unlike the other refusals, these last until an operator acts.
-            (Some(why), false) if matches!(Kind::of_message(why), Some(Kind::Full | Kind::DiskFailure)) => {
+            (Some(why), false) if matches!(why.fault(), NodeFault::Full | NodeFault::DiskFailure) => {
                 tracing::warn!(safety = true, %node, %address, %why, "{REFUSES_WRITES}");
             }
             (Some(why), false) => {

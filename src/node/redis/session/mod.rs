@@ -33,14 +33,11 @@ use super::probe::schedule::{Finding, Prober};
 use super::server_error;
 use super::settings::Settings;
 use crate::node::Inbox;
-use crate::protocol::lock::message::{ConnectionId, Operation, ServerMessage};
+use crate::protocol::lock::message::{ConnectionId, NodeFault, Operation, ServerMessage};
 use crate::protocol::nodes::rank::NodeName;
 
 /// How long a dropped client keeps serving accepted calls, such as the releases of its last guards.
 pub(crate) const LINGER: Duration = Duration::from_millis(500);
-
-/// Why a node is down whose connection has ended with its client.
-pub(crate) const CLIENT_CLOSED: &str = "client closed";
 
 /// The maximum number of calls to take in one poll, before reading replies and yielding to other
 /// tasks.
@@ -391,7 +388,7 @@ impl<'a> Session<'a> {
         };
         let reason = match &ended {
             Ended::Closed(reason) | Ended::Unconfirmed(reason) | Ended::GivenUp(reason) => reason.clone(),
-            Ended::ClientGone => CLIENT_CLOSED.into(),
+            Ended::ClientGone => ServerMessage::new(NodeFault::ClientClosed, "client closed"),
         };
         // Update admission first, so that no new call is assigned to this connection while its
         // calls are being failed.

@@ -60,7 +60,7 @@ async fn reauthenticate(
             Ok(Ok(next)) if next.credentials() == current.credentials() => continue,
             Ok(Ok(next)) => match query(connection, command!("AUTH", next.credentials())).await {
                 Ok(Ok(_)) => return next,
-                Ok(Err(error)) | Err(error) => current.redact(&server_error::describe(&error, &next)),
+                Ok(Err(error)) | Err(error) => current.redact(&server_error::describe(&error, &next)).into(),
             },
             Ok(Err(why)) => why,
             Err(_) => "the provider has not returned".into(),

@@ -4,6 +4,7 @@
 //! to the operation that was sent.
 
 mod auxiliary;
+mod fault;
 mod names;
 mod operation;
 mod reply;
@@ -14,6 +15,7 @@ pub use auxiliary::{
     Auxiliary, Data, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, READERS, Scanned, TOMBSTONE, auxiliary_key,
     has_tag, key_of_auxiliary, write_auxiliary_key,
 };
+pub use fault::{Denial, NodeFault, ServerMessage};
 pub use names::*;
 pub use operation::{Operation, ReaderAction};
-pub use reply::{Found, Holder, HolderValue, NotSent, Position, Reply, ServerMessage, Uncounted, Unknown};
+pub use reply::{Found, Holder, HolderValue, NotSent, Position, Reply, Uncounted, Unknown};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::{Instant, NodeId};
 
-use super::{Data, Owner, READERS, TOMBSTONE};
+use super::{Data, NodeFault, Owner, READERS, ServerMessage, TOMBSTONE};
 
 /// How one operation ended on one node. In a round this is the node's vote (rule 5).
 ///
@@ -62,6 +62,19 @@ pub enum Reply {
 }
 
 impl Reply {
+    /// The kind of the server's or the network's error, if there was one.
+    pub fn fault(&self) -> Option<NodeFault> {
+        match self {
+            Self::Refused(message)
+            | Self::Forbidden(message)
+            | Self::NotSent(NotSent::Down(message))
+            | Self::Unknown(Unknown::ConnectionLost(message) | Unknown::Error(message)) => {
+                Some(message.fault())
+            }
+            _ => None,
+        }
+    }
+
     /// Whether the reply came from the server, as opposed to being a placeholder for a missing one.
     pub fn is_an_answer(&self) -> bool {
         !matches!(self, Self::NotSent(_) | Self::Unknown(_))
@@ -176,10 +189,6 @@ pub struct Found {
     /// The number of waiters in the key's queue.
     pub waiting: u32,
 }
-
-/// A server or network error, sanitized for display: one line of bounded length, without secrets. It may contain the
-/// key and the owner, which servers quote in some errors.
-pub type ServerMessage = Arc<str>;
 
 /// The holder of a key on one node, with as much detail as the reply gave.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]

@@ -3,10 +3,9 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
-use std::sync::Arc;
 
 use redquorum::protocol::load::admission::Ticket;
-use redquorum::protocol::lock::message::Key;
+use redquorum::protocol::lock::message::{Key, ServerMessage};
 use redquorum::protocol::lock::{Instant, NodeId};
 
 use super::clock::{Clock, MILLI, TrueTime, draw_clock};
@@ -163,9 +162,9 @@ const QUEUE_ALLOWANCE: TrueTime = 6_000 * MILLI;
 /// The error messages for replies, allocated once.
 #[derive(Debug)]
 pub struct Words {
-    pub lost: Arc<str>,
-    pub refused: Arc<str>,
-    pub failed: Arc<str>,
+    pub lost: ServerMessage,
+    pub refused: ServerMessage,
+    pub failed: ServerMessage,
 }
 
 /// The whole world of a history.

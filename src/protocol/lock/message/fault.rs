@@ -1,0 +1,110 @@
+//! Why a node is down or has refused a command: a kind for code, and a text for people.
+//!
+//! The kind is set where the failure happens. Nothing may be inferred from the text, which also holds the user's host
+//! names and keys, and is truncated and redacted.
+
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+
+/// The kind of a node's error. Not a public interface.
+///
+/// If several nodes or seeds fail differently, the first of their faults in this order is reported.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum NodeFault {
+    /// The server is a Sentinel.
+    Sentinel,
+    /// The address cannot work as written, for another reason.
+    Misconfigured,
+    LoginRefused,
+    /// The server has reached `maxmemory`.
+    Full,
+    /// The server cannot write its snapshot or its append-only file.
+    DiskFailure,
+    SlotMigrating,
+    ClusterDown,
+    /// `min-replicas-to-write` is not met.
+    WritesNeedReplicas,
+    ReadOnly,
+    Loading,
+    Unresolved,
+    LookupTimeout,
+    NobodyListens,
+    /// Nothing listens at the address of a Sentinel or cluster seed. Its primary may still run (rule 4).
+    NoSeedListens,
+    /// The address has no TLS, and the server hangs up, as a TLS port or a proxy without its server does.
+    HangsUp,
+    /// The address has no TLS, and the reply is not that of a Redis server.
+    MayNeedTls,
+    /// The server accepted the connection, but the TLS handshake or the login timed out. The port may have no TLS.
+    TlsTimeout,
+    /// A connection attempt timed out in any other way.
+    Timeout,
+    UnknownCommand,
+    Denied(Denial),
+    /// The connection has ended with its client.
+    ClientClosed,
+    Other,
+}
+
+/// What an ACL forbids. Not a public interface.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub enum Denial {
+    Command,
+    /// A command that a script calls, and that the server does not name.
+    InScript,
+    Key,
+    Channel,
+    Other,
+}
+
+impl NodeFault {
+    /// Whether the address can never work as written, so that a starting client need not wait for it.
+    pub fn is_misconfigured(self) -> bool {
+        matches!(self, Self::Sentinel | Self::Misconfigured)
+    }
+}
+
+/// A server or network error. Its text is sanitized for display: one line of bounded length, without secrets. It may
+/// contain the key and the owner, which servers quote in some errors.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct ServerMessage {
+    fault: NodeFault,
+    text: Arc<str>,
+}
+
+impl ServerMessage {
+    pub fn new(fault: NodeFault, text: impl Into<Arc<str>>) -> Self {
+        Self { fault, text: text.into() }
+    }
+
+    pub fn fault(&self) -> NodeFault {
+        self.fault
+    }
+
+    /// The same fault with another text, which usually adds context to this one.
+    pub fn reworded(&self, text: impl Into<Arc<str>>) -> Self {
+        Self::new(self.fault, text)
+    }
+}
+
+/// An error that no code needs to tell from others.
+impl<T: Into<Arc<str>>> From<T> for ServerMessage {
+    fn from(text: T) -> Self {
+        Self::new(NodeFault::Other, text)
+    }
+}
+
+impl Deref for ServerMessage {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.text
+    }
+}
+
+impl fmt::Display for ServerMessage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.text.fmt(f)
+    }
+}
