@@ -85,7 +85,9 @@ fn bench_shows_that_waiters_without_a_queue_are_overtaken() {
     let contended = &value["contended"];
     assert!(number(&contended["fairness"]) < 0.9, "{contended:#}");
     assert!(number(&contended["max_overtakes"]) >= 10.0, "{contended:#}");
-    assert!(!scratch.read("h").contains("Waiters are served in turn"));
+    let page = scratch.read("h");
+    assert!(page.contains(&format!("overtaken by at most {} others.", contended["max_overtakes"])), "{page}");
+    assert!(!page.contains("Waiters are served in turn"));
 }
 
 /// If every lock needs the slow node, that phase stops after a few seconds and reports how many locks it
@@ -195,7 +197,10 @@ fn fixed_rate_latency_includes_the_stall_of_a_frozen_majority() {
     }
 
     let rate = &load_result(&bench.end(), 0)["rates"][0];
-    assert!(number(&rate["latency"]["p99_ms"]) >= 300.0 && number(&rate["held_back"]) > 50.0, "{rate:#}");
+    // A busy machine may start fewer than 100 requests before the schedule ends. Their 99th percentile is their maximum,
+    // and is reported only as that.
+    let p99 = if number(&rate["latency"]["count"]) < 100.0 { "max_ms" } else { "p99_ms" };
+    assert!(number(&rate["latency"][p99]) >= 300.0 && number(&rate["held_back"]) > 50.0, "{rate:#}");
     assert!(number(&rate["latency"]["p90_ms"]) >= 200.0, "{rate:#}");
     let failures = rate["failures"].as_object().expect("failures").values();
     assert_eq!(number(&rate["latency"]["count"]) + failures.map(number).sum::<f64>(), 600.0);

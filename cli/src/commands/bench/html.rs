@@ -80,7 +80,7 @@ pub fn page(measured: &Measured) -> String {
     let count = nodes.len();
     let needed = count / 2 + 1;
     let mut body = format!(
-        "<h1>Locks on {}</h1><p>The quorum is {needed}. {asked} locks in each part, measured on {}.</p>",
+        "<h1>Locks on {}</h1><p>The quorum is {needed}. Each part has {asked} locks, measured on {}.</p>",
         format::count(count, "node"),
         timestamp().split('T').next().unwrap_or_default()
     );
@@ -153,7 +153,7 @@ pub fn page(measured: &Measured) -> String {
             "Acquisitions per contender",
             &format!(
                 "The shares are even if waiters are served in turn. A request was overtaken by at most {}.",
-                contended.max_overtakes
+                format::count(contended.max_overtakes, "other")
             ),
             &both(|size| shares(&contended.shares, size)),
         );

@@ -252,7 +252,7 @@ fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
     output.line(format!(
         "fairness {:.3} (1 is even); a request was overtaken by at most {}",
         contended.fairness(),
-        contended.max_overtakes
+        count(contended.max_overtakes, "other")
     ))?;
     shortfalls(measured).iter().try_for_each(|text| show_wrapped(output, Tone::Bad, text))?;
     if measured.slowed.is_none() {
