@@ -223,18 +223,29 @@ fn locks(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow:
 }
 
 fn events(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool) {
+    let block = if is_framed { framed("events, UTC") } else { Block::new() };
+    let width = usize::from(block.inner(at).width);
     let line = |event: &super::model::Event| {
-        Line::from(vec![
-            Span::styled(format!("{}  ", event.clock()), style(Tone::Faint)),
-            Span::styled(event.line(), style(event.tone)),
-        ])
+        let clock = format!("{}  ", event.clock());
+        let text = fit(event.line(), width.saturating_sub(clock.len()));
+        Line::from(vec![Span::styled(clock, style(Tone::Faint)), Span::styled(text, style(event.tone))])
     };
     let lines: Vec<_> = match model.events.is_empty() {
         true => vec![Line::styled("nothing has changed yet", style(Tone::Faint))],
         false => model.events.iter().map(line).collect(),
     };
-    let lines = Paragraph::new(lines);
-    frame.render_widget(if is_framed { lines.block(framed("events, UTC")) } else { lines }, at);
+    frame.render_widget(Paragraph::new(lines).block(block), at);
+}
+
+/// Shortens `text` to `columns` with an ellipsis, if it is wider.
+fn fit(mut text: String, columns: usize) -> String {
+    let mut length = columns;
+    // Some characters take two columns.
+    while Span::raw(&text).width() > columns {
+        text = truncate_end(&text, length);
+        length = length.saturating_sub(1);
+    }
+    text
 }
 
 #[cfg(test)]
@@ -243,6 +254,7 @@ mod tests {
     use ratatui::backend::TestBackend;
 
     use super::*;
+    use crate::commands::watch::model::{Event, Subject};
 
     /// Renders fifteen locks and no nodes at the given size and scroll offset.
     fn screen(width: u16, height: u16, above: usize) -> Vec<String> {
@@ -257,10 +269,27 @@ mod tests {
             nodes: 3,
         };
         let model = Model { locks: (1..=15).map(lock).collect(), above, ..Model::default() };
+        render(&model, width, height)
+    }
+
+    fn render(model: &Model, width: u16, height: u16) -> Vec<String> {
         let mut terminal = Terminal::new(TestBackend::new(width, height)).expect("a terminal");
-        terminal.draw(|frame| draw(frame, &model, Duration::ZERO)).expect("a picture");
+        terminal.draw(|frame| draw(frame, model, Duration::ZERO)).expect("a picture");
         let cells = terminal.backend().buffer().content();
         cells.chunks(usize::from(width)).map(|row| row.iter().map(|cell| cell.symbol()).collect()).collect()
+    }
+
+    #[test]
+    fn an_event_that_is_cut_ends_in_an_ellipsis() {
+        for (key, is_cut) in [("k".to_owned(), false), ("k".repeat(100), true), ("鍵".repeat(40), true)] {
+            let at = "2030-01-01T12:00:00Z".to_owned();
+            let event = Event { at, tone: Tone::Plain, of: Subject::Lock(key), text: "is free".to_owned() };
+            let model = Model { events: [event].into(), ..Model::default() };
+            for width in [30, 80] {
+                let screen = render(&model, width, 10).concat();
+                assert_eq!((screen.contains('…'), screen.contains("is free")), (is_cut, !is_cut), "{screen}");
+            }
+        }
     }
 
     #[test]
