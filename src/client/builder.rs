@@ -35,6 +35,8 @@ pub struct RedlockBuilder {
     pub(super) nodes: Vec<Result<NodeAddress, BuildError>>,
     /// The next node list, during a reconfiguration.
     pub(super) next: Vec<Result<NodeAddress, BuildError>>,
+    /// The first error in a setting, which `build` reports.
+    pub(super) error: Option<BuildError>,
     pub(super) config: Config,
     pub(super) client_name: Option<String>,
     pub(super) uses_current_runtime: bool,
@@ -76,6 +78,7 @@ impl RedlockBuilder {
         Self {
             nodes: Vec::new(),
             next: Vec::new(),
+            error: None,
             config: Config::default(),
             client_name: None,
             uses_current_runtime: false,

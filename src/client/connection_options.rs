@@ -66,7 +66,7 @@ impl RedlockBuilder {
     #[cfg(feature = "tls-isolated-no-provider")]
     fn report_at_build(mut self, parsed: Result<(), String>) -> Self {
         if let Err(reason) = parsed {
-            self.nodes.push(Err(crate::client::error::BuildError::MalformedCertificate { reason }));
+            self.error.get_or_insert(crate::client::error::BuildError::MalformedCertificate { reason });
         }
         self
     }

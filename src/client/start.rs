@@ -35,6 +35,9 @@ pub(crate) struct Validated {
 
 impl RedlockBuilder {
     pub(crate) fn validate(self) -> Result<Validated, BuildError> {
+        if let Some(error) = self.error {
+            return Err(error);
+        }
         let lists = Lists::new(collect_list("node", self.nodes)?, collect_list("next node", self.next)?)?;
         self.config.check(lists.quorum)?;
         lists.check_prefix(&self.config.prefix)?;
