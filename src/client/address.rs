@@ -1,8 +1,10 @@
 //! Node addresses as the public API takes them.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use crate::client::error::BuildError;
+use crate::client::uneven_list::warn_if_uneven;
 use crate::node::{Address, url};
 
 /// A type that converts into a node address: a URL, `host:port`, or a `Client` or `ConnectionInfo` of the `redis`
@@ -79,11 +81,29 @@ impl IntoNode for redis::Client {
 /// The addresses in a list, with an error at the position of each bad one.
 pub(super) fn entries_of(list: &str) -> Vec<Result<NodeAddress, BuildError>> {
     match url::split_list(list) {
-        Ok(entries) => entries.iter().map(|entry| entry.into_node()).collect(),
+        Ok(entries) => {
+            let nodes: Vec<_> = entries.iter().map(|entry| entry.into_node()).collect();
+            check_settings(&entries, &nodes);
+            nodes
+        }
         // The entries before it are unknown, and only keep the position.
         Err((index, error)) => {
             (0..index).map(|_| "localhost".into_node()).chain([Err(error.into())]).collect()
         }
+    }
+}
+
+/// Compares each URL of a list with the `host:port` entries that follow it.
+fn check_settings(entries: &[Cow<'_, str>], nodes: &[Result<NodeAddress, BuildError>]) {
+    // In a malformed list, a host may be a piece of a password.
+    if nodes.iter().any(Result::is_err) {
+        return;
+    }
+    let is_tcp = |info: &redis::ConnectionInfo| !matches!(info.addr(), redis::ConnectionAddr::Unix(_));
+    let mut nodes = nodes.iter().flatten();
+    for run in entries.chunk_by(|_, next| url::scheme(next).is_none()) {
+        let infos = nodes.by_ref().take(run.len()).filter_map(NodeAddress::connection_info);
+        warn_if_uneven(&infos.filter(is_tcp).collect::<Vec<_>>());
     }
 }
 

@@ -35,6 +35,7 @@ pub(crate) mod start;
 pub(crate) mod status;
 mod target;
 mod topology;
+mod uneven_list;
 
 use std::fmt;
 use std::sync::Arc;

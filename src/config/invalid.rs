@@ -65,9 +65,9 @@ pub enum InvalidRequest {
     },
     /// The TTL is longer than the client allows.
     #[error(
-        "the TTL {ttl:?} is above the maximum {maximum:?}: for long work keep the TTL short and use `keep_alive`; raising \
-         `max_ttl` on the builder also lengthens the restart delay. In tests only, `without_restart_delay` lifts the default \
-         maximum"
+        "the TTL {ttl:?} is above the maximum {maximum:?}: the default TTL serves work of any length, because `run` and \
+         `keep_alive` renew the lock. For a longer one, raise the builder's `ttl` or `max_ttl`, which also lengthens the \
+         restart delay. In tests only, `without_restart_delay` lifts the default maximum"
     )]
     TtlTooLong {
         /// The TTL given.

@@ -28,6 +28,7 @@ const MAX_LENGTH: usize = 16 << 10;
 
 const EXPECTED: &str = "expected host:port or redis://[user:password@]host[:port][/database]";
 const CREDENTIALS: &str = "write credentials as redis://user:password@host";
+const NO_COMMENTS: &str = "a node list cannot have comments: remove the # and its text";
 const SEPARATORS: &str = "in a password, write a comma as %2C and a space as %20";
 
 /// Splits a list at commas and white space. Quotes, brackets and empty entries are dropped, and the seeds of a group stay together.
@@ -47,6 +48,9 @@ pub(crate) fn split_list(list: &str) -> Result<Vec<Cow<'_, str>>, (usize, Addres
     let mut last_url: Option<(usize, bool)> = None;
     for entry in entries.map(unquote).filter(|entry| !entry.is_empty()) {
         check_length(entry).map_err(|error| (addresses.len(), error))?;
+        if is_comment(entry) {
+            return Err((addresses.len(), malformed(NO_COMMENTS)));
+        }
         if scheme(entry).is_some() {
             last_url = Some((addresses.len(), entry.contains("pass=")));
         } else if let Some((start, has_password)) = last_url {
@@ -76,6 +80,11 @@ pub(crate) fn split_list(list: &str) -> Result<Vec<Cow<'_, str>>, (usize, Addres
     Ok(addresses)
 }
 
+/// Whether an entry begins a comment, as opposed to being the rest of a password that a separator has cut.
+fn is_comment(entry: &str) -> bool {
+    entry.starts_with('#') && (entry.contains("://") || !entry.contains('@'))
+}
+
 fn check_length(address: &str) -> Result<(), AddressError> {
     if address.len() > MAX_LENGTH {
         return Err(malformed(format!("an address can have at most {MAX_LENGTH} bytes")));
@@ -98,6 +107,9 @@ fn split_seeds(after_scheme: &str) -> (String, Vec<&str>) {
 pub(crate) fn parse(address: &str) -> Result<(ConnectionInfo, Topology), AddressError> {
     let address = unquote(trim(address));
     check_length(address)?;
+    if is_comment(address) {
+        return Err(malformed(NO_COMMENTS));
+    }
     let mut mode = None;
     let mut seeds = Vec::new();
     let url = match scheme(address) {
@@ -227,7 +239,7 @@ fn is_ip(host: &str) -> bool {
 
 /// Splits an address into its scheme and the rest after the colon. Returns `None` for `redis:6379`, which is a host and
 /// a port.
-fn scheme(address: &str) -> Option<(&str, &str)> {
+pub(crate) fn scheme(address: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = address.split_once(':')?;
     let is_scheme = scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-".contains(c));
     (is_scheme && rest.starts_with('/')).then_some((scheme, rest))
@@ -303,11 +315,7 @@ fn is_ignored(name: &str, value: &str, info: &ConnectionInfo) -> Result<bool, Ad
         "db" | "database" | "defaultdatabase" | "dbindex" => match value.parse::<u16>() {
             Ok(db) if i64::from(db) == info.redis_settings().db() => return Ok(false),
             _ if is_socket => malformed("write the database of a socket as ?db=NUMBER"),
-            Ok(db) => malformed(format!(
-                "the query does not select a database: write /{db} after the port. Earlier releases ignore the option \
-                 and use database {}, so stop such clients first",
-                info.redis_settings().db()
-            )),
+            Ok(db) => malformed(format!("the query does not select a database: write /{db} after the port")),
             Err(_) => malformed("write the database as /NUMBER after the port"),
         },
         "ssl" | "tls" | "usessl" | "usetls" | "secure" if is_on == is_tls => return Ok(false),

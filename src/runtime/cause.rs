@@ -34,7 +34,11 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> St
             "is in a cluster that is down: with cluster-require-full-coverage yes, any failed shard causes that"
         }
         (Kind::WritesNeedReplicas, ..) => "has fewer replicas than its min-replicas-to-write",
-        (Kind::Demoted, ..) => "has become a replica, as after a failover",
+        // Sentinels or cluster seeds have named this server as the primary.
+        (Kind::Demoted, ..) if group.primary.is_some() => "has become a replica, as after a failover",
+        (Kind::Demoted, ..) => {
+            "is a replica: unless a failover is under way, use an address that leads to the primary alone"
+        }
         (Kind::KeyMissing, ..) if has_restarted => "has lost the key in a restart",
         (
             Kind::KeyMissing,

@@ -85,6 +85,9 @@ fn ambiguous_addresses_are_refused_with_position_and_cause() {
         ("unix:///s?pass=Zebra,Quartz:1", "%2C"),
         ("password=Zebra", "user:password@host"),
         ("Zebra", "host:port"),
+        ("# Zebra", "comments"),
+        ("#redis://:Zebra@b", "comments"),
+        ("redis://:Zebra #Quartz@b", "%20"),
         ("b:1;c:2", "commas"),
         ("b:Zebra", "the port"),
         ("::1:6379", "brackets"),
@@ -99,6 +102,30 @@ fn ambiguous_addresses_are_refused_with_position_and_cause() {
             "{error}"
         );
     }
+}
+
+#[test]
+fn a_list_in_the_form_of_a_sentinel_address_warns_of_the_nodes_that_differ() {
+    let (logs, _listening) = harness::LogCapture::start();
+    for list in [
+        "redis://a:1,b:2",
+        "a:1/1,b:2/2",
+        "rediss://:Zebra@a/2,redis://b",
+        "rediss+sentinel://:Zebra@a,b/m/2",
+        "unix:///s?db=1,b:2",
+    ] {
+        parsed(list).unwrap();
+        assert_eq!(logs.text(), "", "{list}");
+    }
+
+    assert_eq!(parsed("rediss://:Zebra@a:1,b:2,c:3/2").as_deref(), Ok("tls://a:1 b:2 c:3/2"));
+
+    let text = logs.text();
+    assert!(
+        text.contains("no TLS for b:2, c:3; no password for b:2, c:3; no database for a:1, b:2"),
+        "{text}"
+    );
+    assert!(text.contains(",rediss://:PASSWORD@HOST2:PORT/DATABASE") && !text.contains("Zebra"), "{text}");
 }
 
 #[test]

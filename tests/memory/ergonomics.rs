@@ -46,6 +46,7 @@ async fn a_computed_ttl_is_rounded_down() -> Result<(), Error> {
     guard.extend(ttl).await?;
 
     let advice = redlock.lock("long").ttl(2 * ttl).await.unwrap_err().to_string();
+    assert!(advice.contains("work of any length") && advice.contains("builder's `ttl`"), "{advice}");
     assert!(advice.find("keep_alive").unwrap() < advice.find("max_ttl").unwrap(), "{advice}");
     Ok(guard.release().await?)
 }
@@ -198,6 +199,23 @@ async fn max_in_flight_comes_from_the_settings_and_must_be_positive() {
     for limit in [0, u32::MAX] {
         let error = format!("{:#}", build(limit).await.unwrap_err());
         assert!(error.contains(&format!("max_in_flight is {limit}: it must be from 1 to")), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prefix_with_stray_characters_is_used_with_a_warning() {
+    for (prefix, warnings) in
+        [("app:", 0), ("it's mine:", 0), ("\"app:\"", 1), ("app: ", 1), ("app:\r", 1), ("\u{feff}app:", 1)]
+    {
+        let (logs, _listening) = harness::LogCapture::start();
+        let cluster = MemoryCluster::new(1);
+        let settings: Settings = serde_json::from_value(json!({ "prefix": prefix })).unwrap();
+
+        let redlock = settings.builder().nodes(cluster.nodes()).build().await.unwrap();
+
+        assert!(*redlock.acquire("k").await.unwrap().key() == *format!("{prefix}k"));
+        assert_eq!(logs.text().matches("the prefix has").count(), warnings, "{prefix:?}");
+        assert!(!logs.text().contains(['\r', '\u{feff}']));
     }
 }
 

@@ -23,7 +23,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::exit::{self, Failure};
-use crate::output::log::{IGNORED_OPTIONS, SAFETY};
+use crate::output::log::{DIFFERENCES, IGNORED_OPTIONS, SAFETY};
 use crate::output::{Output, json};
 use crate::runtime::{multi_threaded, single_threaded};
 
@@ -123,9 +123,9 @@ impl Command {
             // These commands omit the safety warnings. Most create several clients, which would each repeat them, and
             // they would corrupt the screen of `watch`.
             Self::Nodes(_) | Self::Doctor(_) | Self::Bench(_) | Self::Watch(_) | Self::Demo { .. } => {
-                &[IGNORED_OPTIONS]
+                &[IGNORED_OPTIONS, DIFFERENCES]
             }
-            _ => &[SAFETY, IGNORED_OPTIONS],
+            _ => &[SAFETY, IGNORED_OPTIONS, DIFFERENCES],
         }
     }
 

@@ -109,6 +109,8 @@ fn parse(text: &str) -> Result<Entries, String> {
         let is_typeset = line.contains(['\u{a0}', '\u{200b}', '“', '”', '‘', '’', '`']);
         let hint = if is_typeset {
             "; it has a no-break space, curly quotes or backticks, as in text pasted from a page"
+        } else if has_unquoted_address(line) {
+            "; write an address or other text in quotes, as in nodes = [\"host1:6379\", \"host2:6379\"]"
         } else {
             ""
         };
@@ -130,6 +132,13 @@ fn parse(text: &str) -> Result<Entries, String> {
         }
     }
     Ok(entries)
+}
+
+/// Whether a line has a URL, `host:port` or an IPv4 address outside its strings and its comment.
+fn has_unquoted_address(line: &str) -> bool {
+    let unquoted: String = line.split(['"', '\'']).step_by(2).collect();
+    let mut words = unquoted.split('#').next().unwrap_or_default().split([' ', '=', ',', '[', ']']);
+    words.any(|word| word.trim_matches(':').contains(':') || word.parse::<std::net::Ipv4Addr>().is_ok())
 }
 
 #[cfg(unix)]

@@ -19,6 +19,8 @@ use crate::output::stderr;
 pub const SAFETY: &str = "safety";
 /// The tracing field that marks the library's warning about address options that have no effect.
 pub const IGNORED_OPTIONS: &str = "ignored_options";
+/// The tracing field that marks the library's warning about a list that gives only some nodes a setting.
+pub const DIFFERENCES: &str = "differences";
 
 /// The tracing field that marks the library's warning about a restart delay that is too short. That warning is shown
 /// only by commands that take locks.

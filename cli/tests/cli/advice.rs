@@ -85,3 +85,35 @@ fn quartz_days_in_a_schedule_are_refused_with_an_alternative() {
     }
     assert!(!is_advised("0 0 32 JUL WED") && !is_advised("0 0 * * WED-9"));
 }
+
+#[test]
+fn an_address_that_leads_to_a_replica_is_not_reported_as_a_failover() {
+    let (primary, replica) = (ServerSet::start(1), ServerSet::start(1));
+    replica.command(&["REPLICAOF", "127.0.0.1", &primary[0].port().to_string()]);
+
+    let message = err(&call(&replica, "run --nonblock job -- true", 69));
+
+    assert!(message.contains("n1 is a replica") && message.contains("the primary alone"), "{message}");
+}
+
+#[test]
+fn mistakes_in_the_nodes_of_a_file_are_named() {
+    let scratch = Scratch::new();
+    for (nodes, cause) in [
+        ("10.0.0.1:6379", "in quotes"),
+        ("[redis://:Zebra@a]", "in quotes"),
+        ("[\n\"a:1\",\n10.0.0.2:6379,\n]", "in quotes"),
+        ("[\"a:1\", 10.0.0.2]", "in quotes"),
+        ("'''\na:1 # the first\nb:2'''", "comment"),
+        ("'''\nredis://a\n#redis://:Zebra@b'''", "comment"),
+    ] {
+        fs::write(scratch.path("file"), format!("nodes = {nodes}")).expect("write a file");
+        let mut command = cli_without_nodes(&["--config", "file", "config"]);
+        command.current_dir(scratch.dir());
+
+        let output = run_to_end(command);
+
+        assert!(code(&output) == 78 && err(&output).contains(cause), "{nodes}: {output:?}");
+        assert!(!err(&output).contains("Zebra"), "{output:?}");
+    }
+}

@@ -242,6 +242,7 @@ fn a_period_id_that_names_a_month_is_retained_for_three_months() {
 fn the_eviction_warning_names_job_records() {
     let cluster = ServerSet::start(1);
     cluster.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    cluster.command(&["CONFIG", "SET", "maxmemory", "1gb"]);
     assert!(err(&call(&cluster, "run --once 1 job -- true", 0)).contains("job records"));
 }
 

@@ -170,3 +170,24 @@ fn a_job_warns_of_a_period_that_has_not_begun() {
     }
     assert_eq!(run(&["-q", "--once", "2999-02-01"]), "", "a job may be named after the day that it prepares");
 }
+
+#[test]
+fn a_node_without_a_memory_limit_gets_no_eviction_warning() {
+    let cluster =
+        ServerSet::start_with(1, |_| Server::builder().args(["--maxmemory-policy", "volatile-lru"]));
+
+    let output = run_to_end(cli(&cluster, &["run", "job", "--", "true"]));
+
+    assert!(code(&output) == 0 && !err(&output).contains("evict"), "{output:?}");
+}
+
+#[test]
+fn a_list_that_gives_only_some_nodes_a_setting_gets_one_warning() {
+    let cluster = ServerSet::start(2);
+    let list = format!("127.0.0.1:{},127.0.0.1:{}/2", cluster[0].port(), cluster[1].port());
+    for command in ["config", "nodes"] {
+        let output = run_to_end(cli_without_nodes(&["--no-restart-delay", "--nodes", &list, command]));
+
+        assert!(code(&output) == 0 && err(&output).matches("no database for").count() == 1, "{output:?}");
+    }
+}

@@ -165,7 +165,7 @@ fn not_connected(
     if trouble.outlasted_startup {
         let known = trouble.faults.iter().filter_map(|fault| Some((fault, startup_cause(*fault)?))).min();
         let cause = known.map(|(_, cause)| format!("{cause}; ")).unwrap_or_default();
-        write!(f, " ({cause}to start before the nodes are ready, build with `lazy()`)")?;
+        write!(f, " ({cause}to start before the nodes are ready, use `Redlock::builder()` with `lazy()`)")?;
     }
     if f.alternate() { write!(f, ": {trouble}") } else { Ok(()) }
 }

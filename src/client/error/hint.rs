@@ -77,7 +77,7 @@ fn restart_delay(failed: &Failed, shared: &Shared) -> Option<String> {
         .quorum
         .all()
         .filter(|node| table.last_eligibility(*node).objection(failed.round.started()).is_some());
-    young.map(|node| table.server_info(node)).find_map(|server_info| match (server_info.delayed_by?, server_info.eviction) {
+    young.map(|node| table.server_info(node)).find_map(|server_info| match (server_info.delayed_by?, server_info.active_eviction()) {
         _ if server_info.uptime.is_none() => Some(
             "the nodes report no uptime, so every new connection waits out the delay: allow INFO (ACL +info), or, if the \
              service has no uptime to report, keep one client connected or wait longer than the delay"

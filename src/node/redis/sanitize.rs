@@ -38,7 +38,7 @@ fn escape_and_truncate(text: &str, max_len: usize) -> Arc<str> {
 }
 
 /// Whether the character is a line end or terminal control code, is invisible, or changes the text direction.
-fn is_harmful(character: char) -> bool {
+pub(crate) fn is_harmful(character: char) -> bool {
     let hidden = ['\u{200b}'..='\u{200f}', '\u{2028}'..='\u{202e}', '\u{2060}'..='\u{206f}'];
     character.is_control()
         || character == '\u{feff}'

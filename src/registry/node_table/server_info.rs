@@ -20,6 +20,8 @@ pub(crate) struct ServerInfo {
     pub(crate) fsync: Option<Arc<str>>,
     /// `maxmemory-policy`.
     pub(crate) eviction: Option<Arc<str>>,
+    /// `maxmemory`, where 0 is no limit.
+    pub(crate) max_memory: Option<u64>,
     pub(crate) marker: Option<Arc<[u8]>>,
     /// The node time in microseconds since which, by its marker, it has lost nothing.
     pub(crate) marker_date: Option<u64>,
@@ -36,6 +38,11 @@ pub(crate) struct ServerInfo {
 }
 
 impl ServerInfo {
+    /// The policy by which the server may evict keys. `None` if it evicts nothing, or does not tell.
+    pub(crate) fn active_eviction(&self) -> Option<Arc<str>> {
+        self.eviction.clone().filter(|policy| &**policy != "noeviction" && self.max_memory != Some(0))
+    }
+
     /// Whether a scan that reads keys changes which of them the server evicts.
     pub(crate) fn is_disturbed_by_scans(&self) -> bool {
         let evicts_by_use = |policy: &str| policy.ends_with("-lru") || policy.ends_with("-lfu");

@@ -35,6 +35,10 @@ async fn build_gives_up_after_ten_seconds_and_names_the_cause_and_lazy() {
     for (built, cause) in [(errors.0, "nothing listens"), (errors.1, "a proxy")] {
         let error = built.expect_err("no node");
         assert!(matches!(error, BuildError::NotConnected { .. }), "{error:#}");
-        assert!(error.to_string().contains(cause) && error.to_string().contains("`lazy()`"), "{error:#}");
+        assert!(
+            error.to_string().contains(cause)
+                && error.to_string().contains("`Redlock::builder()` with `lazy()`"),
+            "{error:#}"
+        );
     }
 }

@@ -302,6 +302,7 @@ impl Health {
                 append_only: info.append_only,
                 fsync: info.fsync.clone(),
                 eviction: info.eviction.clone(),
+                max_memory: info.max_memory,
                 scripts: self.server_info.scripts,
                 has_no_touch: self.server_info.has_no_touch,
                 delayed_by: self.server_info.delayed_by,

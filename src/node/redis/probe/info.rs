@@ -34,6 +34,7 @@ pub(crate) struct Info {
     pub(crate) former: Option<Arc<str>>,
     pub(crate) append_only: Option<bool>,
     pub(crate) eviction: Option<Arc<str>>,
+    pub(crate) max_memory: Option<u64>,
     pub(crate) fsync: Option<Arc<str>>,
     /// Whether the append-only file is also synced during a rewrite.
     syncs_in_rewrite: bool,
@@ -78,6 +79,7 @@ impl Info {
                 "master_replid" => self.replication = Some(word(value)),
                 "master_replid2" if is_id(value) => self.former = Some(word(value)),
                 "aof_enabled" => self.append_only = Some(value == "1"),
+                "maxmemory" => self.max_memory = value.parse().ok(),
                 "maxmemory_policy" => self.eviction = Some(word(value)),
                 "sync_full" => self.full_syncs = value.parse().ok(),
                 "sync_partial_ok" => self.partial_syncs = value.parse().ok(),

@@ -189,7 +189,7 @@ impl Log {
     ) {
         let node = self.node;
         let address = &self.address;
-        let evicts = server_info.eviction.clone().filter(|policy| &**policy != "noeviction");
+        let evicts = server_info.active_eviction();
         if let (true, Some(policy)) = (evicts != self.evicts, &evicts) {
             tracing::warn!(safety = true, %node, %address, %policy, "this node may evict held locks and job records: set maxmemory-policy noeviction");
         }

@@ -385,6 +385,17 @@ fn a_missing_permission_is_logged_once_and_not_for_each_use() {
 }
 
 #[test]
+fn eviction_is_logged_only_once_there_is_a_memory_limit() {
+    let (warnings, _listening) = Warnings::listen();
+    let mut health = delayed();
+    for (limit, count) in [(0, 0), (1_000_000, 1)] {
+        let info = format!("maxmemory:{limit}\nmaxmemory_policy:volatile-lru");
+        health.handle_probe(&with_info(probe("a", "master", "x:0"), &info));
+        assert_eq!(warnings.count("may evict"), count, "{limit}");
+    }
+}
+
+#[test]
 fn each_eviction_policy_is_logged_once() {
     let (warnings, _listening) = Warnings::listen();
     let mut health = delayed();
