@@ -7,7 +7,7 @@ pub const THIRD: &str = "09c2398";
 pub const CURRENT: &str = "current";
 
 pub struct Release {
-    /// Its heading in the changelog.
+    /// Its version number; before 0.1.1, its revision.
     pub name: &'static str,
     pub revision: &'static str,
     /// How many of its examples must run with the current library.
@@ -41,10 +41,9 @@ pub fn both_ways_since(first: &str) -> impl Iterator<Item = [&'static str; 2]> +
 /// The changelog's first heading may be the version under development.
 #[test]
 #[ignore = "make compat"]
-fn every_earlier_release_in_the_changelog_has_a_row() {
+fn the_previous_release_has_a_row() {
     let changelog = std::fs::read_to_string(harness::top().join("CHANGELOG.md")).expect("the changelog");
-    let mut earlier: Vec<_> = changelog.lines().filter_map(|line| line.strip_prefix("## ")).skip(1).collect();
-    earlier.reverse();
+    let previous = changelog.lines().filter_map(|line| line.strip_prefix("## ")).nth(1).expect("a release");
 
-    assert!(!earlier.is_empty() && since(FIRST).starts_with(&earlier), "{earlier:?}");
+    assert!(all().any(|release| release.name == previous), "add {previous} to releases.txt");
 }
