@@ -125,12 +125,12 @@ mod task;
 pub mod testing;
 
 #[cfg(feature = "runtime")]
-#[doc(hidden)]
-pub use client::diagnostics::{Denial, NodeFault, SeedReport, ServerMessage};
-#[cfg(feature = "runtime")]
 pub use client::error::Error;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use client::setup::diagnostics::{Denial, NodeFault, SeedReport, ServerMessage};
 #[cfg(feature = "serde")]
-pub use client::settings::Settings;
+pub use client::setup::settings::Settings;
 #[cfg(feature = "runtime")]
 pub use client::{
     AcquireError, BuildError, ChangeError, ExtendError, GroupStatus, Health, Inspection, IntoNode,
@@ -153,7 +153,7 @@ pub use protocol::lock::message::Key;
 #[cfg(feature = "runtime")]
 pub use protocol::primitives::holder::LockState;
 #[cfg(feature = "runtime")]
-pub use runtime::loss::Lost;
+pub use runtime::epoch::watched::Lost;
 
 /// Runs the manual's code blocks as doctests.
 #[cfg(all(doctest, feature = "runtime"))]

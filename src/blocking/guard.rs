@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use super::runtime::Runtime;
 use crate::client::error::{ExtendError, ReleaseError};
-use crate::client::guards::{Guard, first_loss};
+use crate::client::lock::guard_trait::{Guard, first_loss};
 use crate::client::parts::LockParts;
-use crate::client::report::Report;
+use crate::client::report::replies::Report;
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::message::Key;
-use crate::runtime::loss::Lost;
+use crate::runtime::epoch::watched::Lost;
 
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock. The guard
 /// cannot stop your code when the lock ends: check [`LockGuard::is_valid`] before each step that matters.

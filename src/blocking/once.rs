@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::runtime::Runtime;
 use super::{LockGuard, LockRequest, Redlock};
 use crate::client::error::{AcquireError, Error, QueryError, WithLockError};
+use crate::client::lock::work::{judge, released};
 use crate::client::primitives::once::{Nested, error_message, error_type, merge_errors};
-use crate::client::with_lock::{judge, released};
 use crate::client::{JobRun, Once};
 use crate::protocol::lock::fencing::FencingToken;
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::guard::LockGuard;
 use super::runtime::Runtime;
 use crate::client::error::{AcquireError, ResumeError, WithLockError};
-use crate::client::guards::Guard;
-use crate::client::with_lock::{judge, loss_cause, released};
+use crate::client::lock::guard_trait::Guard;
+use crate::client::lock::work::{judge, loss_cause, released};
 
 /// A request for a lock. Set its options, then end it with [`acquire`](Self::acquire), [`run`](Self::run) or
 /// [`with`](Self::with).

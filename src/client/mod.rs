@@ -1,77 +1,63 @@
-//! The public API: the client, its requests, guards, reports and errors.
+//! The public API. Its modules may name [`Redlock`], and otherwise import only from those below them:
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | [`setup`] | Builds a client |
+//! | [`primitives`], [`resume`], [`with_lock`] | Further kinds of lock, and further ways to hold one |
+//! | [`lock`], [`inspect`] | `run`, requests and guards; the locks of others |
+//! | [`nodes`] | Addresses, connections, and changes of the nodes |
+//! | [`error`] | The error types |
+//! | [`report`], [`parts`] | Plain values that callers get |
 
 // Rustdoc lists methods in the order of their modules. The blank lines keep rustfmt from sorting these.
-pub(crate) mod builder;
-mod connection_options;
-mod fallible;
+pub(crate) mod setup;
 
-mod completion;
-pub(crate) mod guard;
-pub(crate) mod request;
-
+pub(crate) mod lock;
 pub(crate) mod primitives;
 pub(crate) mod resume;
-pub(crate) mod with_lock;
+mod with_lock;
 
-pub(crate) mod address;
-mod connect;
-pub(crate) mod diagnostics;
-mod epochs;
 pub(crate) mod error;
-mod format;
-pub(crate) mod guards;
-mod holder;
 mod inspect;
-mod job_retries;
-mod listing;
-mod lists;
-mod options;
+mod nodes;
 pub(crate) mod parts;
 pub(crate) mod report;
-mod revoke;
-#[cfg(feature = "serde")]
-pub(crate) mod settings;
-pub(crate) mod start;
-pub(crate) mod status;
-mod target;
-mod topology;
-mod uneven_list;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::runtime::query::admitted_eventually;
-use crate::runtime::shared::Shared;
+use crate::runtime::epoch::Shared;
+use crate::runtime::query::admission::admitted_eventually;
 
-use self::epochs::Epochs;
-use self::lists::Lists;
+use self::nodes::epochs::Epochs;
+use self::nodes::node_lists::Lists;
 
-pub use address::{IntoNode, NodeAddress};
-pub use builder::RedlockBuilder;
 pub use error::{
     AcquireError, BuildError, ChangeError, ExtendError, InvalidRequest, NodeTroubles, ReleaseError,
     ResumeError, WithLockError,
 };
 pub use error::{LeaderError, ListError, QueryError, RevokeError};
-pub use guard::LockGuard;
-pub use guards::Guard;
-pub use holder::HolderInfo;
-pub use listing::{ListRequest, Listing};
+pub use inspect::listing::{ListRequest, Listing};
+pub use inspect::revoke::Revoked;
+pub use lock::guard::LockGuard;
+pub use lock::guard_trait::Guard;
+pub use lock::request::LockRequest;
+pub use nodes::address::{IntoNode, NodeAddress};
 pub use parts::LockParts;
 pub use primitives::election::{Election, Leader, LeaderStream, Leadership};
-pub use primitives::history::{JobResult, JobRun};
 pub use primitives::multi::MultiLockGuard;
 pub use primitives::once::{Once, OnceGuard, OnceRequest, OnceStart};
 pub use primitives::rw_lock::{ReadGuard, RwLock};
 pub use primitives::semaphore::{Semaphore, SemaphorePermit};
-pub use report::{Inspection, NodeInspection, NodeReport, NodeState, Outcome, Report};
-pub use request::LockRequest;
-pub use resume::ResumeRequest;
-pub use revoke::Revoked;
-pub use status::{
+pub use report::holder::HolderInfo;
+pub use report::job_run::{JobResult, JobRun};
+pub use report::replies::{Inspection, NodeInspection, NodeReport, NodeState, Outcome, Report};
+pub use report::status::{
     GroupStatus, Health, NodeList, NodeStatus, NodeVote, Persistence, ReplicaStatus, Role, Scripts,
 };
+pub use resume::ResumeRequest;
+pub use setup::builder::RedlockBuilder;
 
 /// A client that takes locks on a majority of independent nodes.
 ///
@@ -124,7 +110,7 @@ impl Redlock {
     pub async fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, InvalidRequest> {
         let shared = self.connected().await;
         let key = shared.config.key(key.as_ref())?;
-        Ok(admitted_eventually(&shared, 2, || inspect::inspection(&shared, &key)).await)
+        Ok(admitted_eventually(&shared, 2, || inspect::key::inspection(&shared, &key)).await)
     }
 
     /// Whether a majority of the nodes is connected and eligible to vote. Always `false` after [`close`](Self::close).
@@ -138,7 +124,7 @@ impl Redlock {
     /// # }
     /// ```
     pub fn has_quorum(&self) -> bool {
-        status::has_quorum(&self.shared())
+        report::status::has_quorum(&self.shared())
     }
 
     /// The status of each node, in configured order: its connection, whether its vote counts, and server info such as
@@ -160,7 +146,7 @@ impl Redlock {
     /// # }
     /// ```
     pub fn nodes(&self) -> Vec<NodeStatus> {
-        status::of(&self.shared())
+        report::status::of(&self.shared())
     }
 
     /// The name under which this client appears in the servers' `CLIENT LIST`: `NAME@LIST[+NEXT][/PREFIX]`.
@@ -231,7 +217,7 @@ impl Redlock {
         next: impl IntoIterator<Item = N>,
     ) -> Result<(), ChangeError> {
         let nodes = NodeAddress::parse_each(nodes);
-        let next = address::collect_list("next node", next.into_iter().map(IntoNode::into_node));
+        let next = nodes::address::collect_list("next node", next.into_iter().map(IntoNode::into_node));
         let lists = Lists::new(nodes?, next?)?;
         self.epochs.change(&lists).await
     }

@@ -11,7 +11,7 @@ use crate::protocol::lock::fencing::{END, FencingToken};
 use crate::protocol::lock::lease::{Lease, Resumed};
 use crate::protocol::lock::message::{Key, Owner};
 use crate::protocol::lock::{Instant, Ttl};
-use crate::runtime::shared::Shared;
+use crate::runtime::epoch::Shared;
 
 /// A held lock as plain data, for transfer to another process. [`LockGuard::into_parts`](crate::LockGuard::into_parts)
 /// creates it, and [`Redlock::resume`](crate::Redlock::resume) turns it back into a guard.

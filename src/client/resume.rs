@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use crate::client::Redlock;
 use crate::client::error::ResumeError;
-use crate::client::guard::LockGuard;
-use crate::client::options::Options;
+use crate::client::lock::guard::LockGuard;
+use crate::client::lock::options::Options;
 use crate::client::parts::LockParts;
-use crate::client::report::Report;
+use crate::client::report::replies::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::lock::fencing::{Carry, FencingToken};
-use crate::runtime::loss::Lost;
-use crate::runtime::resume::{self, NotResumed};
+use crate::runtime::epoch::watched::Lost;
+use crate::runtime::lease::resume::{self, NotResumed};
 
 /// # Passing the lock to another process
 impl LockGuard {

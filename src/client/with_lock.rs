@@ -1,15 +1,9 @@
-//! Running work under a lock that is acquired before it, renewed during it and released after it.
+//! Work under a lock whose result stays apart from the lock's error.
 
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::pin::Pin;
 
-use crate::client::error::{ReleaseError, WithLockError};
-use crate::client::guard::LockGuard;
-use crate::client::guards::{Guard, first_loss};
-use crate::client::{LockRequest, Redlock};
-use crate::protocol::lock::Instant;
-use crate::runtime::loss::Lost;
+use crate::client::lock::work::{finish, watched};
+use crate::client::{Guard, LockGuard, LockRequest, Redlock, WithLockError};
 
 /// # Keeping the work's result apart
 impl Redlock {
@@ -164,79 +158,4 @@ impl<G: Guard> LockRequest<G> {
         })
         .await
     }
-}
-
-/// Polls the work as long as the lock is held.
-pub(super) async fn watched<T>(
-    guard: &impl Guard,
-    work: impl Future<Output = T>,
-) -> Result<T, WithLockError<T>> {
-    let mut work = pin!(work);
-    let mut lost = pin!(guard.lost());
-    let clock = &guard.locks()[0].shared().clock;
-    let mut valid_until = Instant::default();
-    poll_fn(|cx| {
-        // Also check the clock: after a suspend, this task may be polled before any timer has fired.
-        let reason = match lost.as_mut().poll(cx) {
-            Poll::Ready(reason) => Some(reason),
-            // With several keys, only the earliest deadline is compared. `lost` reports any other end.
-            Poll::Pending if guard.locks().len() > 1 && clock.now() < valid_until => None,
-            Poll::Pending => {
-                valid_until = clock.now().after(guard.remaining());
-                first_loss(guard).map(|(_, reason)| reason)
-            }
-        };
-        if let Some(reason) = reason {
-            return Poll::Ready(Err(lost_to(guard, reason, None)));
-        }
-        work.as_mut().poll(cx).map(|output| judge(guard, output))
-    })
-    .await
-}
-
-/// Checks the lock once more after the work has finished. Its last step may have outlasted the lock while blocking the
-/// renewal and all timers.
-pub(crate) fn judge<T>(guard: &impl Guard, output: T) -> Result<T, WithLockError<T>> {
-    match first_loss(guard) {
-        Some((_, reason)) => Err(lost_to(guard, reason, Some(output))),
-        None => Ok(output),
-    }
-}
-
-/// Why a lost key of this guard was not renewed.
-pub(crate) fn loss_cause(guard: &impl Guard) -> Option<String> {
-    guard.locks().iter().filter(|lock| !lock.is_valid()).find_map(LockGuard::extension_failure)
-}
-
-fn lost_to<T>(guard: &impl Guard, reason: Lost, output: Option<T>) -> WithLockError<T> {
-    let key = first_loss(guard).map_or(guard.locks()[0].key(), |(key, _)| key).clone();
-    WithLockError::Lost { key, reason, output }
-}
-
-/// Releases the lock after the work, and combines both results.
-pub(super) async fn finish<T>(
-    guard: impl Guard,
-    ended: Result<T, WithLockError<T>>,
-) -> Result<T, WithLockError<T>> {
-    let output = ended?;
-    released(guard.release().await, output)
-}
-
-/// Combines the work's output with the result of the release. The release may be the first to reveal that the nodes
-/// lost the lock after its last extension, which is an error. Other failures are only logged.
-pub(crate) fn released<T>(release: Result<(), ReleaseError>, output: T) -> Result<T, WithLockError<T>> {
-    let Err(error) = release else { return Ok(output) };
-    let (key, reason) = match error {
-        ReleaseError::TakenOver { key, .. } => (key, Lost::TakenOver),
-        ReleaseError::Expired { key, .. } => (key, Lost::Forgotten),
-        ReleaseError::Closed { .. } | ReleaseError::Unconfirmed { .. } => {
-            tracing::warn!(
-                error = format!("{error:#}"),
-                "the work under a lock is done, but the lock was not released as it should"
-            );
-            return Ok(output);
-        }
-    };
-    tracing::warn!(%key, why = %reason, "lock lost before its work had ended");
-    Err(WithLockError::Lost { key, reason, output: Some(output) })
 }

@@ -1,28 +1,18 @@
-//! The runtime: tasks and futures that carry messages and timers between the protocol and the nodes.
+//! The runtime: tasks and futures that carry messages and timers between the protocol and the nodes. It must not know the
+//! public API. Each folder imports only from those below it:
+//!
+//! | Folder | Job |
+//! | --- | --- |
+//! | [`tasks`] | Starts an epoch and its background tasks |
+//! | [`request`] | Drives a request until it has its leases |
+//! | [`lease`] | Drives a lease, from its first call to its release |
+//! | [`query`] | Sends the calls that belong to no lease |
+//! | [`epoch`] | Has what all of those share |
+//! | [`executor`] | Has the thread or runtime on which the tasks run |
 
-pub(crate) mod acquire;
-pub(crate) mod backlog;
-pub(crate) mod broadcast;
-pub(crate) mod cause;
-mod data_loss;
-pub(crate) mod driver;
+pub(crate) mod epoch;
 pub(crate) mod executor;
-pub(crate) mod gate;
-pub(crate) mod host;
-pub(crate) mod inspect;
-pub(crate) mod janitor;
-pub(crate) mod job;
-mod last_releases;
-mod leftovers;
-pub(crate) mod loss;
-mod overdue;
-pub(crate) mod places;
+pub(crate) mod lease;
 pub(crate) mod query;
-mod random;
-pub(crate) mod release;
-pub(crate) mod renewal;
-pub(crate) mod resume;
-mod running;
-pub(crate) mod shared;
-pub(crate) mod start;
-mod timer;
+pub(crate) mod request;
+pub(crate) mod tasks;

@@ -6,6 +6,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::regex;
+
 /// The layers, the lowest first. Layers in one row do not import from each other.
 const LAYERS: &[&[&str]] = &[
     &["protocol", "sync", "task"],
@@ -17,9 +19,6 @@ const LAYERS: &[&[&str]] = &[
     &["blocking", "testing"],
     &["deprecated"],
 ];
-
-/// The folders of the protocol, the lowest first.
-const PROTOCOL: &[&str] = &["lock", "nodes", "primitives", "load", "waiting", "request"];
 
 /// Files and folders that are tests as a whole, by their names.
 const TESTS: &[&str] = &["tests.rs", "tests", "fixtures.rs"];
@@ -46,6 +45,10 @@ fn files(folder: &Path, layer: Option<&str>) -> Vec<(PathBuf, String)> {
     found
 }
 
+fn is_separator(c: char) -> bool {
+    !c.is_alphanumeric() && c != '_'
+}
+
 /// The names right after `root` in the code of a file, with their lines.
 fn imports<'a>(text: &'a str, root: &str) -> Vec<(usize, &'a str)> {
     let mut found = Vec::new();
@@ -57,8 +60,16 @@ fn imports<'a>(text: &'a str, root: &str) -> Vec<(usize, &'a str)> {
             lines.find(|(_, line)| *line == "}");
         } else if !line.trim().starts_with("//") {
             for part in line.split(root).skip(1) {
-                let end = part.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(part.len());
-                found.push((number + 1, &part[..end]));
+                let paths = match part.strip_prefix('{') {
+                    Some(group) => group.split(", ").collect(),
+                    None => vec![part],
+                };
+                found.extend(
+                    paths
+                        .iter()
+                        .filter_map(|path| path.split(is_separator).next())
+                        .map(|name| (number + 1, name)),
+                );
             }
         }
     }
@@ -69,30 +80,61 @@ fn is_test(path: &Path, root: &Path) -> bool {
     path.strip_prefix(root).expect("a source").iter().any(|part| TESTS.iter().any(|test| part == *test))
 }
 
-/// Invariant: the lock imports nothing else of the protocol, and each folder only from those below it.
-#[test]
-fn the_protocols_folders_import_only_from_lower_ones() {
-    let root = harness::top().join("src/protocol");
-    let level = |name: &str| PROTOCOL.iter().position(|folder| *folder == name);
+/// Requires that each module in `folder`, whose Rust path is `prefix`, imports only from itself and from lower `rows`. The rows
+/// begin with the lowest. A name that the folder's `mod.rs` re-exports counts for the module that it comes from.
+fn assert_imports_go_down(folder: &str, prefix: &str, rows: &[&str], at_least: usize) {
+    let root = harness::top().join(folder);
+    let front_page = fs::read_to_string(root.join("mod.rs")).expect("a front page");
+    let exports = regex(r"pub use (\w+)::([^;]*);");
+    let module_of = |name: &str| {
+        let export =
+            exports.captures_iter(&front_page).find(|it| it[2].split(is_separator).any(|word| word == name));
+        export.filter(|_| name.starts_with(char::is_uppercase)).map_or(name.to_owned(), |it| it[1].to_owned())
+    };
+    let level = |name: &str| rows.iter().position(|row| row.split(' ').any(|module| module == name));
     let (mut judged, mut upward) = (0, Vec::new());
-    for (path, folder) in files(&root, None) {
-        if folder == "mod" || is_test(&path, &root) {
+    for (path, module) in files(&root, None) {
+        if module == "mod" || is_test(&path, &root) {
             continue;
         }
-        let own = level(&folder).unwrap_or_else(|| panic!("{} is in no known folder", path.display()));
+        let own = level(&module).unwrap_or_else(|| panic!("{} is in no row", path.display()));
         let text = fs::read_to_string(&path).expect("a source");
         let depth = path.iter().count() - root.iter().count() - usize::from(path.ends_with("mod.rs"));
-        for (line, name) in
-            [imports(&text, "crate::protocol::"), imports(&text, &"super::".repeat(depth))].concat()
-        {
+        for (line, name) in [imports(&text, prefix), imports(&text, &"super::".repeat(depth))].concat() {
             judged += 1;
-            if level(name).is_none_or(|other| other > own) {
-                upward.push(format!("{}:{line}: {folder} imports {name}", path.display()));
+            let other = module_of(name);
+            // Most of the client's modules add methods to `Redlock`.
+            if other != module && name != "Redlock" && level(&other).is_none_or(|other| other >= own) {
+                upward.push(format!("{}:{line}: {module} imports {name}", path.display()));
             }
         }
     }
-    assert!(judged > 200, "only {judged} imports found");
+    assert!(judged > at_least, "only {judged} imports found");
     assert!(upward.is_empty(), "{}", upward.join("\n"));
+}
+
+#[test]
+fn the_protocols_folders_import_only_from_lower_ones() {
+    let rows = ["lock", "nodes", "primitives", "load", "waiting", "request"];
+    assert_imports_go_down("src/protocol", "crate::protocol::", &rows, 200);
+}
+
+#[test]
+fn the_runtimes_folders_import_only_from_lower_ones() {
+    let rows = ["executor", "epoch", "query", "lease", "request", "tasks"];
+    assert_imports_go_down("src/runtime", "crate::runtime::", &rows, 30);
+}
+
+#[test]
+fn the_clients_folders_import_only_from_lower_ones() {
+    let rows = ["report parts", "error", "nodes", "lock inspect", "primitives resume with_lock", "setup"];
+    assert_imports_go_down("src/client", "crate::client::", &rows, 80);
+}
+
+#[test]
+fn the_modules_of_the_run_command_import_only_from_lower_ones() {
+    let rows = ["process calendar", "args", "job", "lock scheduled messages", "supervisor", "lifecycle"];
+    assert_imports_go_down("cli/src/commands/run", "crate::commands::run::", &rows, 30);
 }
 
 /// Invariant: imports go downwards only.
@@ -134,9 +176,9 @@ fn every_module_belongs_to_a_layer() {
 fn the_import_parser_finds_imports_and_ignores_other_text() {
     let text = "//! [`crate::client`]\nuse crate::node::{self, Node};\nlet x = crate::metrics::a(crate::Lost);\n\
                 // crate::blocking\n#[cfg(feature = \"testing\")]\nuse crate::registry::X;\n#[cfg(test)]\nmod tests {\n\
-                use crate::client::Y;\n}\n#[cfg(test)]\nmod tests;\nuse crate::runtime::Z;\n";
+                use crate::client::Y;\n}\n#[cfg(test)]\nmod tests;\nuse crate::{runtime::Z, task};\n";
     assert_eq!(
         imports(text, "crate::"),
-        [(2, "node"), (3, "metrics"), (3, "Lost"), (6, "registry"), (13, "runtime")]
+        [(2, "node"), (3, "metrics"), (3, "Lost"), (6, "registry"), (13, "runtime"), (13, "task")]
     );
 }

@@ -11,7 +11,7 @@ use crate::protocol::lock::lease::{Asking, Lease, Options, Params};
 use crate::protocol::lock::message::{ConnectionId, Key, Owner, Reply};
 use crate::protocol::lock::{Drift, Instant, NodeId, Quorum, Ttl};
 use crate::protocol::nodes::restart::Eligibility;
-use crate::runtime::loss::{Lost, Watched};
+use crate::runtime::watched::{Lost, Watched};
 
 fn at(seconds: u64) -> Instant {
     Instant::from_nanos(seconds * 1_000_000_000)

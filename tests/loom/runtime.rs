@@ -1,4 +1,4 @@
 //! The shipped code that tells how long a holder may act.
 
-#[path = "../../src/runtime/loss.rs"]
-pub(crate) mod loss;
+#[path = "../../src/runtime/epoch/watched.rs"]
+pub(crate) mod watched;

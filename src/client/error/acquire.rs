@@ -5,16 +5,16 @@ use std::fmt;
 use std::time::Duration;
 
 use super::{NodeTroubles, RUNTIME_ENDED, with_answers};
-use crate::client::format::rounded;
-use crate::client::primitives::history::JobRun;
-use crate::client::report::Report;
+use crate::client::report::format::rounded;
+use crate::client::report::job_run::JobRun;
+use crate::client::report::replies::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::lease::{Failure, Params};
 use crate::protocol::lock::message::Key;
 use crate::protocol::waiting::strategy::{End, Failed};
-use crate::runtime::host::NotAcquired;
-use crate::runtime::shared::Shared;
+use crate::runtime::epoch::Shared;
+use crate::runtime::request::host::NotAcquired;
 
 /// Why a lock was not acquired. The attempt's keys are deleted before the error is returned; nodes that do not reply in
 /// time are cleaned up in the background.

@@ -12,7 +12,7 @@ use super::resume::ResumeError;
 use super::with_lock::WithLockError;
 use crate::config::InvalidRequest;
 use crate::protocol::lock::message::Key;
-use crate::runtime::loss::Lost;
+use crate::runtime::epoch::watched::Lost;
 
 /// Any error of this crate. All others convert into it with `?`.
 ///

@@ -6,7 +6,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use super::with_answers;
-use crate::client::report::Report;
+use crate::client::report::replies::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::lock::message::Key;
 

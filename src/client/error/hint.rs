@@ -9,8 +9,8 @@ use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
 use crate::protocol::nodes::restart::{Eligibility, Evidence};
 use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::waiting::strategy::Failed;
-use crate::runtime::cause;
-use crate::runtime::shared::{DATA_HINT, Shared};
+use crate::runtime::epoch::{DATA_HINT, Shared};
+use crate::runtime::lease::cause;
 
 /// A clause for the error's message, without addresses.
 pub(super) fn of(failed: &Failed, params: &Params, shared: &Shared) -> Option<String> {

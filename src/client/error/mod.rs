@@ -1,4 +1,4 @@
-//! The error types, one per operation.
+//! The error types, one per operation. This folder knows how to word a failure. It must not know requests or guards.
 //!
 //! An error that involved the nodes contains a [`Report`] of their replies. `{}` prints one sentence
 //! without addresses, and `{:#}` adds the report. No error shows a password.
@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::client::report::Report;
+use crate::client::report::replies::Report;
 use crate::node::Node;
 use crate::protocol::lock::message::{NodeFault, NotSent, Reply};
 use crate::protocol::lock::{NodeId, NodeSet};

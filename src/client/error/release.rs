@@ -5,7 +5,7 @@ use std::fmt;
 use thiserror::Error;
 
 use super::with_answers;
-use crate::client::report::Report;
+use crate::client::report::replies::Report;
 use crate::protocol::lock::message::Key;
 
 /// The lock had ended before its release, or the nodes have not confirmed the release. Neither needs a retry.

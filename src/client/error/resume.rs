@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::{RUNTIME_ENDED, with_answers};
 use crate::client::parts::LockParts;
-use crate::client::report::Report;
+use crate::client::report::replies::Report;
 use crate::config::InvalidRequest;
 use crate::protocol::lock::message::Key;
 

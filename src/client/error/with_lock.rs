@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use crate::client::error::AcquireError;
 use crate::protocol::lock::message::Key;
-use crate::runtime::loss::Lost;
+use crate::runtime::epoch::watched::Lost;
 
 /// The lock was not acquired, or was lost before the work finished. `T` is the work's output.
 ///

@@ -9,14 +9,14 @@ use std::time::Duration;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
 
 use crate::client::error::{LeaderError, NodeTroubles, ReleaseError};
-use crate::client::guards::impl_guard;
-use crate::client::inspect::holder_info;
-use crate::client::target::Kind;
+use crate::client::inspect::key::holder_info;
+use crate::client::lock::guard_trait::impl_guard;
+use crate::client::lock::target::Kind;
 use crate::client::{LockGuard, LockRequest, Redlock};
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::primitives::holder::Occupancy;
-use crate::runtime::inspect::inspect_voters;
-use crate::runtime::query::admitted;
+use crate::runtime::query::admission::admitted;
+use crate::runtime::query::inspect::inspect_voters;
 
 /// Attempts to read the leader. A new leader publishes its name up to two round trips after acquiring the key.
 const MAX_LEADER_READS: u32 = 4;

@@ -1,7 +1,10 @@
 //! The primitives beside the plain lock. All share [`LockRequest`](crate::LockRequest) and build on its guard.
+//!
+//! This folder knows their public types. It must not know how their keys are acquired, which the protocol decides.
 
 pub(crate) mod election;
 pub(crate) mod history;
+mod job_retries;
 pub(crate) mod multi;
 pub(crate) mod once;
 pub(crate) mod rw_lock;

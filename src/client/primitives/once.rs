@@ -5,22 +5,23 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::history::JobRun;
+use super::job_retries;
 use crate::client::error::{AcquireError, Error, InvalidRequest, NodeTroubles, WithLockError};
-use crate::client::guards::impl_guard;
-use crate::client::target::Kind;
-use crate::client::with_lock::{finish, watched};
-use crate::client::{LockGuard, LockRequest, job_retries};
+use crate::client::lock::guard_trait::impl_guard;
+use crate::client::lock::target::Kind;
+use crate::client::lock::work::{finish, watched};
+use crate::client::report::job_run::JobRun;
+use crate::client::{LockGuard, LockRequest};
 use crate::protocol::lock::Ttl;
 use crate::protocol::lock::fencing::{FencingToken, Retention};
 use crate::protocol::lock::message::{Auxiliary, Key};
 use crate::protocol::primitives::once::{End, Job, MAX_PERIOD, Params, Step, record_key, success};
 use crate::protocol::waiting::job_retries::{end_of_wait, remaining_wait};
 use crate::protocol::waiting::strategy::Wait;
-use crate::runtime::broadcast::Broadcast;
-use crate::runtime::job::{begin, context, exchange, has_volatile_records};
-use crate::runtime::query::admitted_eventually;
-use crate::runtime::shared::Shared;
+use crate::runtime::epoch::Shared;
+use crate::runtime::query::admission::admitted_eventually;
+use crate::runtime::query::broadcast::Broadcast;
+use crate::runtime::query::job::{begin, context, exchange, has_volatile_records};
 
 /// The outcome of [`OnceRequest::run`] and [`LockRequest::once`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@
 //! On a busy lock most readers overtake a writer while the turn passes to it, but each writer gets its turn. A writer whose
 //! wait ends returns one round trip late, because it first lets in the readers that it held back.
 
-use crate::client::guards::impl_guard;
-use crate::client::target::Kind;
+use crate::client::lock::guard_trait::impl_guard;
+use crate::client::lock::target::Kind;
 use crate::client::{LockGuard, LockRequest, Redlock};
 
 /// # Readers and writers

@@ -1,7 +1,7 @@
 //! A semaphore of numbered slots.
 
-use crate::client::guards::impl_guard;
-use crate::client::target::Kind;
+use crate::client::lock::guard_trait::impl_guard;
+use crate::client::lock::target::Kind;
 use crate::client::{LockGuard, LockRequest, Redlock};
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::primitives::slots;

@@ -2,6 +2,8 @@
 //!
 //! The thread is the default, because one blocked worker can leave all timers and sockets of a Tokio runtime unpolled while
 //! the other workers sleep (tokio-rs/tokio#4730). Renewal would then stop. The caller's futures always run where it polls them.
+//!
+//! This folder knows threads, runtimes and how a program ends. It must not know locks or nodes.
 
 mod callers_runtime;
 mod exit;

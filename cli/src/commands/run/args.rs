@@ -9,9 +9,9 @@ use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::crontab::Crontab;
-use super::period::{Every, Period, Retention, parse_id, parse_retention};
-use super::zone::{local_zone, parse_zone};
+use super::calendar::crontab::Crontab;
+use super::calendar::period::{Every, Period, Retention, parse_id, parse_retention};
+use super::calendar::zone::{local_zone, parse_zone};
 use crate::client::identity::{identity, parse_reason};
 use crate::client::nested::Access;
 use crate::config::duration::{WaitArgs, parse_duration};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use super::args::Args;
-use super::deadlines::Deadlines;
-use super::period::Period;
+use super::calendar::period::Period;
+use super::process::deadlines::Deadlines;
 use crate::config::Config;
 use crate::output::{Output, Verbosity};
 

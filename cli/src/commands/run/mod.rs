@@ -1,38 +1,30 @@
-//! `redquorum run`: a command under a lock. It needs Unix process groups.
+//! `redquorum run`: a command under a lock. It needs Unix process groups. Each module imports only from those below it:
+//!
+//! | Module | Job |
+//! | --- | --- |
+//! | `lifecycle` | The steps, from connecting to the release |
+//! | `supervisor` | Watches the command and its lock |
+//! | `lock`, `scheduled`, `messages` | The lock, the record of a period, and what `run` says about them |
+//! | `job` | The settings of one run |
+//! | `args` | The flags |
+//! | `process`, `calendar` | The command's processes; the period of a run |
 
 mod args;
-mod crontab;
-#[cfg(unix)]
-mod deadlines;
-#[cfg(unix)]
-mod group;
+mod calendar;
 #[cfg(unix)]
 mod job;
-#[cfg(unix)]
-mod launch;
 #[cfg(unix)]
 mod lifecycle;
 #[cfg(unix)]
 mod lock;
 #[cfg(unix)]
-mod metrics;
+mod messages;
 #[cfg(unix)]
-mod mismatch;
-#[cfg(unix)]
-mod neighbours;
-mod period;
-mod schedule;
+mod process;
 #[cfg(unix)]
 mod scheduled;
 #[cfg(unix)]
-mod signals;
-#[cfg(unix)]
 mod supervisor;
-#[cfg(unix)]
-mod terminal;
-#[cfg(unix)]
-mod watchdog;
-mod zone;
 
 pub use args::Args;
 #[cfg(unix)]

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use nix::sys::signal::Signal;
 use redquorum::{JobRun, LockRequest, OnceGuard, OnceRequest, Redlock};
 
+use super::calendar::period::{Period, retention_from_gaps};
 use super::job::Job;
-use super::period::{Period, retention_from_gaps};
 use crate::client::history;
 use crate::exit;
 use crate::output::json::Event;

@@ -1,0 +1,48 @@
+//! The Prometheus text file that `run --metrics` writes.
+
+use std::path::Path;
+use std::sync::mpsc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::commands::run::job::Job;
+use crate::exit::{self, Failure};
+use crate::output::file::{AtomicFile, MODE_PUBLIC};
+use crate::output::json::Event;
+use crate::output::metrics::Metrics;
+
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Writes the outcome of the run to `path`. Gives up after [`WRITE_TIMEOUT`], so that a hung disk cannot
+/// block the exit.
+pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, took: Duration) {
+    let code = result.as_ref().map_or_else(|failure| failure.code, |code| *code);
+    // Check the failure's kind too, because the command or `--held-code` may produce the same exit code as a lost lock.
+    let is_lost = result.as_ref().is_err_and(|failure| code == exit::LOST && failure.kind != "held");
+    let waited = job.waited.get();
+    let labels = [("key", job.args.key.clone())];
+    let mut metrics = Metrics::default();
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let held = waited.map_or(Duration::ZERO, |waited| took.saturating_sub(waited));
+    let wait = waited.unwrap_or(took);
+    for (name, help, value) in [
+        ("end_time_seconds", "When the last run ended, since 1970", now.as_secs_f64()),
+        ("exit_code", "The exit code of the last run", f64::from(code)),
+        ("acquired", "Whether the last run got the lock", f64::from(u8::from(waited.is_some()))),
+        ("lost", "Whether the last run lost the lock", f64::from(u8::from(is_lost))),
+        ("wait_seconds", "How long the last run waited for the lock", wait.as_secs_f64()),
+        ("held_seconds", "How long the last run held the lock", held.as_secs_f64()),
+    ] {
+        metrics.add(&format!("redquorum_run_{name}"), help, [(&labels[..], value)]);
+    }
+    let path = path.to_owned();
+    let (done, written) = mpsc::channel();
+    let write = move || {
+        let draft = AtomicFile::new(&path, MODE_PUBLIC);
+        done.send(draft.and_then(|draft| draft.finish(metrics.text.as_bytes())))
+    };
+    // If no thread can be spawned, the file is not written.
+    let _ = std::thread::Builder::new().spawn(write);
+    if let Ok(Err(failure)) = written.recv_timeout(WRITE_TIMEOUT) {
+        job.event(Event::Unmeasured, &failure.what);
+    }
+}

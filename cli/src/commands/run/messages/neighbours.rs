@@ -1,0 +1,61 @@
+//! Messages of `run` about other users of the same key.
+
+use futures::future::join_all;
+use redquorum::Redlock;
+
+use crate::client::lock_view::{LockView, State};
+use crate::client::nodes::remaining_restart_delay;
+use crate::client::permits::{Permits, namesake_warning};
+use crate::commands::run::job::Job;
+use crate::output::format::time;
+use crate::output::json::Event;
+
+impl Job<'_> {
+    /// Reports who holds the lock that this run is waiting for.
+    pub async fn announce_wait(&self, redlock: &Redlock) {
+        let delay = match remaining_restart_delay(redlock) {
+            Some(left) if !redlock.has_quorum() => format!("; the restart delay ends within {}", time(left)),
+            _ => String::new(),
+        };
+        if self.args.permits.is_some() {
+            let Ok(permits) = Permits::fetch(redlock, &self.args.key).await else { return };
+            let first = permits.held.first().map(|permit| &permit.lock);
+            let state = first.map_or(State::Unknown, LockView::state).name();
+            let holder = first.and_then(LockView::value).map(str::to_owned);
+            let text = format!("waiting for a permit of \"{}\": {}{delay}", self.args.key, permits.summary());
+            return self.event(Event::Waiting { state, holder, waiting: permits.waiting() }, &text);
+        }
+        let views = join_all(self.args.keys().map(|key| LockView::fetch(redlock, key))).await;
+        // With several keys, this process may already hold some of them. The key that it is waiting for is the one with
+        // a non-empty queue.
+        let views = self.args.keys().zip(views).filter_map(|(key, view)| Some((key, view.ok()?)));
+        let Some((key, found)) =
+            views.max_by_key(|(_, view)| (view.waiting() > 0, view.state() != State::Free))
+        else {
+            return;
+        };
+        let state = found.state().name();
+        let holder = found.value().map(str::to_owned);
+        let text = match found.details().metadata == Some(self.args.identity()) {
+            true if self.period.is_some() => {
+                format!(
+                    "job \"{key}\" has the lock, and is waiting for its start to be recorded: a node or replica is missing"
+                )
+            }
+            _ => format!("waiting for lock \"{key}\": {}{delay}", found.summary()),
+        };
+        self.event(Event::Waiting { state, holder, waiting: found.waiting() }, &text);
+    }
+
+    /// Warns the holder of a permit if its name is also held as a plain lock. The reverse check is left to `status`,
+    /// because it would cost every run a cache miss for each possible slot.
+    pub async fn warn_of_namesake(&self, redlock: &Redlock) {
+        let key = &self.args.key;
+        if self.args.permits.is_none() || (self.args.quiet && !self.output.json) {
+            return;
+        }
+        if LockView::fetch(redlock, key).await.is_ok_and(|lock| lock.state() == State::Held) {
+            self.event(Event::Warning, &namesake_warning(key));
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The signals that `run` receives, merged into one stream.
+//!
+//! Signals that were ignored at startup (`nohup`, a background job) stay ignored.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use nix::sys::signal::Signal;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use crate::exit::Failure;
+use crate::signals::startup;
+
+/// The signals that are forwarded to the command.
+const FORWARDED: [Signal; 9] = [
+    Signal::SIGHUP,
+    Signal::SIGINT,
+    Signal::SIGQUIT,
+    Signal::SIGTERM,
+    Signal::SIGUSR1,
+    Signal::SIGUSR2,
+    Signal::SIGTSTP,
+    Signal::SIGCONT,
+    Signal::SIGWINCH,
+];
+
+/// A stream of SIGCHLD and the forwarded signals.
+pub struct Signals {
+    incoming: mpsc::UnboundedReceiver<Signal>,
+    /// The number of the last termination signal. The signal handler stores it directly, because the stream of signals
+    /// may deliver the command's SIGCHLD first.
+    stop: Arc<AtomicUsize>,
+}
+
+impl Signals {
+    /// Installs the signal handlers. Repeats of a signal that is still pending are coalesced.
+    pub fn listen() -> Result<Self, Failure> {
+        let (sender, incoming) = mpsc::unbounded_channel();
+        let ignored = startup::ignored();
+        startup::catch_sigxfsz(&ignored)?;
+        let handled = FORWARDED.into_iter().filter(|signal| !ignored.contains(*signal));
+        let stop = Arc::<AtomicUsize>::default();
+        for kind in handled.chain([Signal::SIGCHLD]) {
+            if startup::TERMINATION_SIGNALS.contains(&kind) {
+                signal_hook::flag::register_usize(kind as i32, stop.clone(), kind as usize)?;
+            }
+            let mut stream = signal(SignalKind::from_raw(kind as i32))?;
+            let sender = sender.clone();
+            tokio::spawn(async move { while stream.recv().await.is_some() && sender.send(kind).is_ok() {} });
+        }
+        startup::unblock();
+        Ok(Self { incoming, stop })
+    }
+
+    /// The last termination signal received, even if [`Self::next`] has not returned it yet.
+    pub fn stop_requested(&self) -> Option<Signal> {
+        Signal::try_from(i32::try_from(self.stop.load(Ordering::SeqCst)).ok()?).ok()
+    }
+
+    /// Waits for the next signal.
+    ///
+    /// # Cancellation safety
+    ///
+    /// No signal is lost if the future is dropped.
+    pub async fn next(&mut self) -> Signal {
+        match self.incoming.recv().await {
+            Some(signal) => signal,
+            // The signal streams never end while the runtime is running.
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Waits for a termination signal while no command is running. SIGTSTP suspends this process, and other
+    /// signals are discarded.
+    pub async fn next_termination(&mut self) -> Signal {
+        loop {
+            let signal = self.next().await;
+            if startup::TERMINATION_SIGNALS.contains(&signal) {
+                return signal;
+            }
+            if signal == Signal::SIGTSTP {
+                crate::commands::run::process::terminal::suspend_self(false);
+            }
+        }
+    }
+}
+
+/// Parses a signal name or number: `TERM`, `SIGTERM` or `15`.
+pub fn parse(text: &str) -> Result<Signal, Failure> {
+    let upper = text.to_uppercase();
+    let name = if upper.starts_with("SIG") { upper } else { format!("SIG{upper}") };
+    let signal = text.parse().ok().and_then(|number: i32| Signal::try_from(number).ok());
+    let signal = signal.or_else(|| name.parse().ok());
+    signal.ok_or_else(|| {
+        Failure::usage(format!("\"{text}\" is not a signal"))
+            .next("use a name such as TERM, INT or HUP, or a number")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_signal_names_and_numbers() {
+        for text in ["TERM", "term", "SIGTERM", "15"] {
+            assert_eq!(parse(text).unwrap(), Signal::SIGTERM);
+        }
+        assert!(parse("TERMINATE").is_err() && parse("0").is_err() && parse("").is_err());
+    }
+}

@@ -1,0 +1,146 @@
+//! Inspecting a lock: its key on every node, and then what is stored beside it.
+
+use std::sync::Arc;
+
+use futures::future::{join, join_all};
+
+use crate::client::Redlock;
+use crate::client::error::{NodeTroubles, QueryError};
+use crate::client::report::holder::HolderInfo;
+use crate::client::report::replies::Inspection;
+use crate::protocol::lock::message::{
+    Auxiliary, Data, GATE_SUFFIX, HOLDER_SUFFIX, HolderValue, Key, Reply, Unknown, auxiliary_key,
+};
+use crate::protocol::primitives::holder::{Occupancy, is_writer_waiting, value_in};
+use crate::protocol::primitives::nodes_where;
+use crate::protocol::primitives::slots::{MAX_PERMITS, Semaphore};
+use crate::runtime::epoch::Shared;
+use crate::runtime::query::admission::admitted;
+use crate::runtime::query::broadcast::Broadcast;
+use crate::runtime::query::inspect;
+
+/// A probe names every possible slot, so it is as long as this many attempts.
+const PROBE_COST: u32 = 32;
+
+/// # Inspecting semaphores
+impl Redlock {
+    /// The slots of the semaphore `name` that any node has, with their numbers. Each one's [`state`](Inspection::state)
+    /// says whether that permit is in use, and each reports the waiters of the whole semaphore.
+    ///
+    /// Nodes that cannot probe all slots at once, for example without scripts, are asked for each of the 256 possible
+    /// slots. Dropping the future changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// [`QueryError`] if too few nodes reply, the client is closed, or the name is invalid.
+    pub async fn inspect_permits(
+        &self,
+        name: impl AsRef<[u8]>,
+    ) -> Result<Vec<(usize, Inspection)>, QueryError> {
+        let shared = &*self.connected().await;
+        let key = shared.config.key(name.as_ref())?;
+        if shared.closes() || shared.is_shut_down() {
+            return Err(QueryError::Closed);
+        }
+        let found = admitted(shared, PROBE_COST, || permits(shared, &key)).await;
+        found.map_err(|replies| no_quorum(shared, &key, &replies))?
+    }
+}
+
+fn no_quorum(shared: &Shared, key: &Key, replies: &[Reply]) -> QueryError {
+    QueryError::NoQuorum { key: key.clone(), nodes: NodeTroubles::of(replies, &shared.nodes) }
+}
+
+/// Inspects the slots of the semaphore `key` that are in use.
+async fn permits(shared: &Shared, key: &Key) -> Result<Vec<(usize, Inspection)>, QueryError> {
+    let slots = Semaphore::new(key, MAX_PERMITS)
+        .into_iter()
+        .flat_map(|all| all.slots().map(move |slot| all.slot(slot)));
+    let slots: Arc<[Key]> = slots.collect();
+    let is_quorum =
+        |replies: &[Reply], test: fn(&Reply) -> bool| shared.quorum.is_reached_by(nodes_where(replies, test));
+    let is_probed = |replies: &[Reply]| is_quorum(replies, |reply| matches!(reply, Reply::Data(_)));
+    let probe = Broadcast::send(shared, shared.quorum.all(), key, Auxiliary::Probe(slots.clone()));
+    let probed = probe.until(is_probed).await;
+    let mut taken = Vec::new();
+    if is_probed(&probed) {
+        let shows = |reply: &Reply, slot: usize| matches!(reply, Reply::Data(Data::Taken(taken)) if taken.get(slot) == Some(&true));
+        taken.extend((0..slots.len()).filter(|slot| probed.iter().any(|reply| shows(reply, *slot))));
+    } else if probed.iter().any(|reply| {
+        !matches!(reply, Reply::NotSent(_) | Reply::Data(_) | Reply::Unknown(Unknown::Timeout(_)))
+    }) {
+        // Some node has refused the probe. Slots are drawn at random, so every one has to be read.
+        let each = join_all(slots.iter().map(|slot| inspect::inspect(shared, slot))).await;
+        for (slot, replies) in each.iter().enumerate() {
+            if replies.iter().any(|reply| value_in(reply).is_some()) {
+                taken.push(slot);
+            } else if !is_quorum(replies, |reply| matches!(reply, Reply::Found(_))) {
+                return Err(no_quorum(shared, key, replies));
+            }
+        }
+    } else {
+        return Err(no_quorum(shared, key, &probed));
+    }
+    let inspect = async |slot: usize| (slot, inspection(shared, &slots[slot]).await);
+    let mut found = join_all(taken.into_iter().map(inspect)).await;
+    found.retain(|(_, slot)| !slot.is_gone());
+    Ok(found)
+}
+
+/// Inspects a lock. One that is held takes a second round trip.
+pub(crate) async fn inspection(shared: &Shared, key: &Key) -> Inspection {
+    // Some of a key's waiters queue elsewhere: those of a slot with its semaphore, and others at the gate.
+    let other_queue = match Semaphore::of_slot(key) {
+        Some((queue, _)) => queue,
+        None => auxiliary_key(key, &shared.config.prefix, GATE_SUFFIX),
+    };
+    let (mut replies, others) =
+        join(inspect::inspect(shared, key), inspect::inspect(shared, &other_queue)).await;
+    let is_writer_waiting = is_writer_waiting(shared.quorum, &replies, &others);
+    let has_queue = replies.iter().any(|reply| matches!(reply, Reply::Found(found) if found.waiting > 0));
+    for pair in replies.iter_mut().zip(others) {
+        if let (Reply::Found(lock), Reply::Found(other)) = pair {
+            lock.waiting = lock.waiting.saturating_add(other.waiting);
+        }
+    }
+    let mut inspection = Inspection::new(key, replies.clone(), shared);
+    inspection.is_writer_waiting = is_writer_waiting;
+    inspection.is_writer_unqueued = is_writer_waiting && !has_queue;
+    match Occupancy::of(shared.quorum, &replies) {
+        Occupancy::Held(value) if value.is_shared() => {
+            inspection.readers = Some(readers(shared, key, &replies).await)
+        }
+        Occupancy::Held(value) => inspection.info = holder_info(shared, key, &value, &replies).await,
+        Occupancy::Vacant | Occupancy::Unknown => {}
+    }
+    inspection
+}
+
+/// Reads the metadata record of the holder `value` from the nodes whose `replies` show that holder.
+pub(crate) async fn holder_info(
+    shared: &Shared,
+    key: &Key,
+    value: &HolderValue,
+    replies: &[Reply],
+) -> Option<HolderInfo> {
+    let find = |records: &[Reply]| {
+        records.iter().find_map(|reply| match reply {
+            Reply::Data(Data::Record(stored)) => HolderInfo::decode(stored, value),
+            _ => None,
+        })
+    };
+    let nodes = nodes_where(replies, |reply| value_in(reply) == Some(value));
+    let record = auxiliary_key(key, &shared.config.prefix, HOLDER_SUFFIX);
+    find(
+        &Broadcast::send(shared, nodes, &record, Auxiliary::ReadRecord)
+            .until(|records| find(records).is_some())
+            .await,
+    )
+}
+
+async fn readers(shared: &Shared, key: &Key, replies: &[Reply]) -> u32 {
+    let nodes = nodes_where(replies, |reply| value_in(reply).is_some_and(HolderValue::is_shared));
+    let counts = Broadcast::send(shared, nodes, key, Auxiliary::CountReaders).all().await;
+    let count = |reply| if let Reply::Data(Data::Readers(count)) = reply { count } else { 0 };
+    counts.into_iter().map(count).max().unwrap_or_default()
+}

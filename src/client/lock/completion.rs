@@ -1,0 +1,160 @@
+//! Work under a lock that runs in a task of its own, so that neither its caller nor a loss can cut it off.
+
+use std::panic::resume_unwind;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::task::JoinError;
+use tracing::Instrument;
+
+use super::guard_trait::Guard;
+use super::work::{judge, loss_cause, released};
+use crate::client::LockRequest;
+use crate::client::error::Error;
+use crate::protocol::lock::message::Key;
+use crate::runtime::executor::thread::applications_runtime;
+
+/// # Work that must finish
+impl<G: Guard> LockRequest<G> {
+    /// Like [`run`](Self::run), but work that has started runs to its end, even if this future is dropped. Use it in a
+    /// request handler that writes.
+    ///
+    /// A web server drops a handler when its caller hangs up. `run` then releases the lock at once, although a write may still
+    /// be on its way to the database. This call spawns the work on the caller's Tokio runtime, in the caller's `tracing` span,
+    /// and renews the lock until the work has ended.
+    ///
+    /// ```no_run
+    /// # struct Pool;
+    /// # async fn credit(_: Pool, _: u64) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(redlock: redquorum::Redlock, pool: Pool, amount: u64) -> std::io::Result<()> {
+    /// // `credit` reads, writes and commits. A commit after this call would not be under the lock.
+    /// redlock.lock("account:7").run_to_completion(async move |_guard| credit(pool, amount).await).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// As with [`tokio::spawn`], the work must own what it uses, and does not see the caller's task-local values.
+    ///
+    /// # The guard
+    ///
+    /// The lock is held whether or not the work keeps its guard. A clone of the guard, such as one that moves into
+    /// `spawn_blocking`, keeps the lock until it is dropped. The call does not wait for a clone that outlives the work.
+    ///
+    /// # If the lock is lost
+    ///
+    /// The work goes on, possibly beside the next holder. Let it check [`is_valid`](Guard::is_valid) wherever it can stop
+    /// safely, and use a [fencing token](Self::fenced) if a late write would do harm.
+    ///
+    /// So [`max_hold`](Self::max_hold) ends the lock, but neither the work nor this call. Work that can hang needs timeouts of
+    /// its own.
+    ///
+    /// # Shutdown
+    ///
+    /// Call [`close`](crate::Redlock::close) before the runtime ends. It waits for work whose caller has left, which a web
+    /// server's graceful shutdown does not. Work that outlasts the deadline of `close` loses its lock, and goes on for as long as
+    /// the runtime does. A closing client grants no more locks, so take all that the work needs before it starts.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Acquire`], or [`Error::NoRuntime`] outside a Tokio runtime: the work did not start.
+    /// - [`Error::Lost`]: the lock ended before the work did, whatever the work returned.
+    /// - [`Error::Interrupted`]: the runtime shut down, and dropped the work.
+    /// - Otherwise the work's own error, which may be that of an [inner lock](crate::Redlock::run).
+    ///
+    /// # Panics
+    ///
+    /// If the work panics. The client then releases the lock.
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future while it waits cancels the request, and the work never starts. Dropping it later only discards the
+    /// result. If that is a failure, the client logs a warning. It omits the text of the work's error, which may contain secrets.
+    pub async fn run_to_completion<T, E, F>(
+        self,
+        work: impl FnOnce(Arc<G>) -> F + Send + 'static,
+    ) -> Result<T, E>
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+        T: Send + 'static,
+        E: From<Error> + Send + 'static,
+    {
+        let runtime = applications_runtime().ok_or(Error::NoRuntime)?;
+        let guard = self.keep_alive().await.map_err(Error::from)?;
+
+        let key = guard.locks()[0].key().clone();
+        let slot = Arc::new(ResultSlot { key, state: Mutex::new(Completion::Unfinished) });
+        let task = {
+            let slot = slot.clone();
+            async move {
+                let result = complete_and_release(guard, work).await;
+                slot.replace(Completion::Finished(result));
+            }
+        };
+        let joined = crate::task::spawn(&runtime, Box::pin(task.in_current_span())).await;
+
+        let completion = slot.replace(Completion::Delivered);
+        if let Err(Ok(panic)) = joined.map_err(JoinError::try_into_panic) {
+            resume_unwind(panic);
+        }
+        match completion {
+            Completion::Finished(result) => result?,
+            _ => Err(Error::Interrupted { key: slot.key.clone() }.into()),
+        }
+    }
+}
+
+/// Runs the work whatever becomes of the lock meanwhile. The error is a loss.
+///
+/// The work gets an `Arc`, because stable Rust cannot require a future that borrows its argument to be `Send`. An owned guard
+/// would be dropped at once by a closure that ignores it.
+async fn complete_and_release<G: Guard, F: Future>(
+    guard: G,
+    work: impl FnOnce(Arc<G>) -> F,
+) -> Result<F::Output, Error> {
+    // A busy runtime may start the task after the lock has ended.
+    check_held(&guard)?;
+    let guard = Arc::new(guard);
+    let output = work(guard.clone()).await;
+    check_held(&*guard)?;
+
+    // Otherwise the last clone releases the lock when it is dropped.
+    let Some(guard) = Arc::into_inner(guard) else { return Ok(output) };
+    Ok(released(guard.release().await, output)?)
+}
+
+fn check_held(guard: &impl Guard) -> Result<(), Error> {
+    judge(guard, ()).map_err(|loss| Error::from(loss).caused_by(loss_cause(guard)))
+}
+
+/// Passes the result from the task to its caller, and logs a failure that the caller never took.
+///
+/// Whichever of the two ends last drops it. A channel would miss a caller that leaves just after the result was sent.
+struct ResultSlot<T, E> {
+    key: Key,
+    state: Mutex<Completion<T, E>>,
+}
+
+enum Completion<T, E> {
+    Unfinished,
+    /// The work's result, or the loss of its lock.
+    Finished(Result<Result<T, E>, Error>),
+    /// The caller knows how the task ended.
+    Delivered,
+}
+
+impl<T, E> ResultSlot<T, E> {
+    fn replace(&self, next: Completion<T, E>) -> Completion<T, E> {
+        std::mem::replace(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner), next)
+    }
+}
+
+impl<T, E> Drop for ResultSlot<T, E> {
+    fn drop(&mut self) {
+        let why = match self.replace(Completion::Delivered) {
+            Completion::Delivered | Completion::Finished(Ok(Ok(_))) => return,
+            Completion::Finished(Ok(Err(_))) => "it returned an error".to_owned(),
+            Completion::Finished(Err(loss)) => loss.to_string(),
+            Completion::Unfinished => "it panicked, or its runtime shut down".to_owned(),
+        };
+        tracing::warn!(key = %self.key, %why, "work under a lock failed after its caller had left");
+    }
+}

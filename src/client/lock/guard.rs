@@ -1,0 +1,383 @@
+//! The caller's handle on a held lock.
+
+use std::fmt;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tracing::Instrument;
+
+use crate::client::error::{ExtendError, ReleaseError};
+use crate::client::nodes::epochs::Epoch;
+use crate::client::report::replies::Report;
+use crate::protocol::lock::Ttl;
+use crate::protocol::lock::fencing::FencingToken;
+use crate::protocol::lock::lease::{Event, NotExtended, Released};
+use crate::protocol::lock::message::{Key, Owner, Reply};
+use crate::protocol::lock::release::FollowUp;
+use crate::protocol::lock::renewal;
+use crate::protocol::lock::round::Round;
+use crate::protocol::request::{Retries, Retry};
+use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::watched::{Lost, Watched};
+use crate::runtime::lease::cause;
+use crate::runtime::lease::driver::Driver;
+use crate::runtime::lease::gate::Gate;
+use crate::runtime::lease::release::{clear_tombstones, repeat};
+use crate::runtime::lease::renewal::LeaseHandle;
+
+/// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock.
+///
+/// Ask for it with [`keep_alive`](crate::LockRequest::keep_alive), or it expires after one TTL.
+///
+/// The guard cannot stop your code when the lock ends. Check [`LockGuard::is_valid`] before each step that matters, or
+/// race the work against [`LockGuard::lost`].
+///
+/// Dropping the guard releases the lock in the background, from any thread and also while unwinding.
+/// [`LockGuard::release`] does the same and reports the outcome. After [`std::mem::forget`], the lock expires with its
+/// TTL or, if it is auto-renewed, lasts until `max_hold` or the end of the client.
+///
+/// ```no_run
+/// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+/// let guard = redlock.lock("report").keep_alive().await?;
+/// for page in 1..=10 {
+///     if !guard.is_valid() {
+///         return Err(guard.lost().await.into());
+///     }
+///     println!("page {page}");
+/// }
+/// guard.release().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "dropping the guard releases the lock at once"]
+pub struct LockGuard {
+    lease: LeaseHandle,
+    /// The gate lock of a read-write lock's writer.
+    pub(crate) gate: Option<Gate>,
+    key: Key,
+    owner: Owner,
+    token: Option<FencingToken>,
+    shared: Arc<Shared>,
+}
+
+impl LockGuard {
+    /// Wraps a held lease. With `renew_to`, the renewal task keeps extending it to that TTL.
+    pub(crate) fn new(epoch: &Epoch, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
+        driver.is_renewed = Some(renew_to.is_some());
+        Self {
+            key: driver.lease().key().clone(),
+            owner: driver.lease().owner(),
+            token: driver.lease().fencing_token(),
+            lease: epoch.renewal.hold(driver, renew_to),
+            gate: None,
+            shared: epoch.shared.clone(),
+        }
+    }
+
+    /// Extracts the lease's driver. `None` cannot happen, since a guard owns its lease until this call.
+    pub(crate) async fn dissolve(self) -> Option<(Arc<Shared>, Driver)> {
+        let driver = self.lease.take().await?;
+        Some((self.shared, driver))
+    }
+
+    pub(crate) fn watched(&self) -> &Arc<Watched> {
+        self.lease.watched()
+    }
+
+    /// Why the lock is lost, or `None` while it is valid.
+    pub(crate) fn lost_now(&self) -> Option<Lost> {
+        self.watched().lost_by(self.shared.clock.now())
+    }
+
+    /// The shared state of the epoch in which this lock was acquired.
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
+    fn extension_report(&self) -> Report {
+        self.report().of_an_extension().with_hint(self.extension_failure())
+    }
+
+    fn round(&self) -> Round {
+        self.lease
+            .with_driver(Driver::round)
+            .unwrap_or_else(|| Round::new(self.shared.quorum, self.shared.clock.now()))
+    }
+
+    async fn extension_round(&mut self, ttl: Ttl) -> Option<Event> {
+        let extending = self.lease.extend(ttl, self.shared.timeouts().longest(), &self.shared.clock);
+        extending.instrument(tracing::debug_span!("extend", key = %self.key)).await
+    }
+}
+
+/// # Working under the lock
+impl LockGuard {
+    /// Whether the lock is still held: [`remaining`](Self::remaining) is above zero. Sends nothing.
+    pub fn is_valid(&self) -> bool {
+        !self.remaining().is_zero()
+    }
+
+    /// Resolves when the holder must stop working, which is:
+    ///
+    /// - 4 ms before the validity ends, because timers may fire late. On Windows they can be 15 ms late, so only
+    ///   [`is_valid`](Self::is_valid) is exact there;
+    /// - when an extension finds that the lock is lost, or the check that follows data loss on a node;
+    /// - before the first byte of a release is sent. It then yields [`Lost::Released`], which is no failure.
+    ///
+    /// After a loss, the remaining keys stay until the guard is released or dropped.
+    ///
+    /// It does not depend on a reply from any node. The future does not borrow the guard, so it can move to another
+    /// task. Dropping it has no effect.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn render() {}
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// tokio::select! {
+    ///     lost = guard.lost() => return Err(lost.into()),
+    ///     () = render() => guard.release().await?,
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn lost(&self) -> impl Future<Output = Lost> + Send + Sync + use<> {
+        self.watched().lost(self.shared.clock.clone())
+    }
+
+    /// The lock's remaining validity, or zero once it is lost. Reads the clock and sends nothing.
+    ///
+    /// The validity is TTL − time since the request was sent − (TTL × drift + 2 ms).
+    ///
+    /// It can serve as the timeout of a read. A write that times out may still take effect, so it needs a
+    /// [fencing token](Self::fencing_token).
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let request = tokio::time::timeout(guard.remaining(), async { "a read from another service" });
+    /// let answer = request.await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn remaining(&self) -> Duration {
+        let validity = self.watched().validity();
+        validity.map_or(Duration::ZERO, |validity| validity.remaining(self.shared.clock.now()))
+    }
+
+    /// The fencing token, if the request asked for one ([`LockRequest::fenced`](crate::LockRequest::fenced)). It is
+    /// greater than that of every earlier fenced holder of this key, and stays the same until the lock ends.
+    ///
+    /// Send it with every write. Let the resource, such as your database, store the greatest token that it has seen,
+    /// and refuse a write with a smaller one.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock("report").fenced().keep_alive().await?;
+    /// if let Some(token) = guard.fencing_token() {
+    ///     println!("UPDATE reports SET body = $1, token = {token} WHERE name = $2 AND token <= {token}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.token
+    }
+
+    /// Releases the lock by deleting this holder's key on every node that may have it. Returns once a quorum has
+    /// confirmed that the key is gone; the other deletions finish in the background.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// if let Err(error) = guard.release().await {
+    ///     eprintln!("the lock had ended, or its release goes on in the background: {error}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely unconfirmed. Neither
+    /// needs a retry.
+    ///
+    /// If the connections close during the release of a valid lock, a missing key counts as released by it. `Ok` then
+    /// does not rule out that somebody deleted the key by hand.
+    ///
+    /// # Cancellation safety
+    ///
+    /// If you drop the future, the release goes on in the background.
+    pub async fn release(mut self) -> Result<(), ReleaseError> {
+        let key = self.key.clone();
+        let gate = self.gate.take();
+        let was_valid = self.is_valid();
+        let Some((shared, mut driver)) = self.dissolve().await else { return Ok(()) };
+        driver.take_answers();
+        if driver.release_postponed().is_some() {
+            return Ok(());
+        }
+        driver.release();
+        drop(gate);
+        let event = driver.event().instrument(tracing::debug_span!("release", %key)).await;
+        let Event::Released(released) = event else { return Ok(()) };
+        if released == Released::Confirmed {
+            return Ok(());
+        }
+        let follow_up = FollowUp::of(released, &driver.round());
+        // Boxed, so that the usual release does not pay for their size.
+        let released = match follow_up {
+            Some(FollowUp::Repeat(nodes)) if Box::pin(repeat(&shared, &driver, nodes, was_valid)).await => {
+                return Ok(());
+            }
+            Some(FollowUp::ClearTombstones) => {
+                let cleared = Box::pin(clear_tombstones(&shared, &key, driver.lease().owner())).await;
+                if cleared.iter().any(Reply::is_granted) { Released::TakenOver } else { released }
+            }
+            Some(FollowUp::Repeat(_)) | None => released,
+        };
+        let report = Report::new(&driver.round(), &shared.nodes).of_a_release();
+        let report = report.with_failover(cause::lost_in_failover(&driver.round(), &shared));
+        Err(match released {
+            Released::TakenOver => ReleaseError::TakenOver { key, report },
+            Released::Gone => ReleaseError::Expired { key, report },
+            _ if shared.is_shut_down() => ReleaseError::Closed { key, report },
+            Released::Confirmed | Released::Unconfirmed => ReleaseError::Unconfirmed { key, report },
+        })
+    }
+}
+
+/// # Extending by hand
+impl LockGuard {
+    /// Extends the lock to `ttl` from now. Prefer [`keep_alive`](crate::LockRequest::keep_alive), unless only progress should
+    /// keep the lock. The validity never becomes shorter.
+    ///
+    /// A quorum of nodes must have this holder's key, which the client restores on nodes that lack it.
+    /// On an auto-renewed lock, the next renewal uses the original TTL again.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # use std::time::Duration;
+    /// use redquorum::ExtendError;
+    ///
+    /// let mut guard = redlock.acquire("report").await?;
+    /// match guard.extend(Duration::from_secs(10)).await {
+    ///     Ok(()) => println!("for another {:?}", guard.remaining()),
+    ///     Err(ExtendError::Unconfirmed { remaining, .. }) => println!("still for {remaining:?}, try again"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// - [`ExtendError::Unconfirmed`]: the lock keeps its old validity; try again. This error takes at least 50 ms, so
+    ///   a retry loop does not spin.
+    /// - [`ExtendError::Lost`] and [`ExtendError::Expired`]: stop the work. The lock cannot be revived.
+    /// - [`ExtendError::Closed`] and [`ExtendError::Invalid`]: nothing was sent, and the lock keeps its old validity.
+    ///
+    /// # Cancellation safety
+    ///
+    /// If you drop the future, the lock keeps its old validity. Nodes may still keep the key for the longer time.
+    pub async fn extend(&mut self, ttl: Duration) -> Result<(), ExtendError> {
+        let ttl = self.shared.config.ttl(ttl)?;
+        // Checked here because the node tasks may not have noticed the shutdown yet.
+        if self.shared.is_shut_down() && self.lost_now().is_none() {
+            return Err(ExtendError::Closed { key: self.key.clone(), remaining: self.remaining() });
+        }
+        let began = self.shared.clock.now();
+        let mut event = self.extension_round(ttl).await;
+        let mut retries = Retries::default();
+        while event == Some(Event::NotExtended(NotExtended::Unconfirmed)) {
+            let Shared { quorum, clock, .. } = &*self.shared;
+            match retries.after_extension(
+                &self.round(),
+                *quorum,
+                self.shared.timeouts(),
+                &*self.shared,
+                clock.now(),
+            ) {
+                Retry::Now => event = self.extension_round(ttl).await,
+                Retry::CheckAt(time) => clock.sleep_until(time).await,
+                Retry::No => break,
+            }
+        }
+        let key = self.key.clone();
+        match self.watched().view().extension_result(event, self.shared.clock.now()) {
+            Ok(()) => Ok(()),
+            Err(NotExtended::Unconfirmed) => {
+                let now = self.shared.clock.now();
+                let pause = renewal::pause_after_failure(began, now, self.remaining());
+                self.shared.clock.pause(pause).await;
+                Err(ExtendError::Unconfirmed {
+                    key,
+                    remaining: self.remaining(),
+                    report: self.extension_report(),
+                })
+            }
+            Err(NotExtended::Lost) => Err(ExtendError::Lost { key, report: self.extension_report() }),
+            Err(NotExtended::Expired) => Err(ExtendError::Expired { key }),
+        }
+    }
+}
+
+/// # Diagnostics
+impl LockGuard {
+    /// The key on the servers, prefix included.
+    pub fn key(&self) -> &Key {
+        &self.key
+    }
+
+    /// The random value that identifies this holder on the nodes, as 32 hex digits. It equals
+    /// [`NodeState::value`](crate::NodeState::value) on the nodes that have the lock.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let seen = redlock.inspect("report").await?;
+    /// let carries = |node: &&redquorum::NodeInspection| {
+    ///     node.state.as_ref().is_ok_and(|state| state.value == guard.value())
+    /// };
+    /// println!("{} nodes carry this lock", seen.nodes().iter().filter(carries).count());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn value(&self) -> Option<String> {
+        Some(self.owner.whole())
+    }
+
+    /// Each node's reply to the acquire or to the last extension. A round ends at a quorum, so slower nodes may still
+    /// show as [`Outcome::Pending`](crate::Outcome::Pending).
+    pub fn report(&self) -> Report {
+        let round = self.round();
+        let mut report = Report::new(&round, &self.shared.nodes);
+        report.is_lost_in_failover = cause::lost_in_failover(&round, &self.shared).is_some();
+        report
+    }
+
+    /// Why the latest extension failed or is overdue, such as a failover or a missing replica. `None` if it succeeded. The
+    /// text is for people, and has no addresses.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let lost = guard.lost().await;
+    /// println!("{lost}: {}", guard.extension_failure().unwrap_or_default());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn extension_failure(&self) -> Option<String> {
+        self.lease.with_driver(Driver::extension_failure)?
+    }
+}
+
+impl fmt::Debug for LockGuard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LockGuard")
+            .field("key", &self.key)
+            .field("owner", &Some(self.owner))
+            .field("remaining", &self.remaining())
+            .finish()
+    }
+}

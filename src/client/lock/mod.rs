@@ -1,0 +1,14 @@
+//! Taking and holding a lock: [`run`] awaits a [`request`], whose [`target`] becomes a [`guard`], under which the [`work`] runs.
+//!
+//! This folder knows what all primitives share. It must not know their public types, or how the client was built.
+
+// Rustdoc lists methods in the order of their modules. The blank lines keep rustfmt from sorting these.
+mod run;
+
+mod completion;
+pub(crate) mod guard;
+pub(crate) mod guard_trait;
+pub(crate) mod options;
+pub(crate) mod request;
+pub(crate) mod target;
+pub(crate) mod work;

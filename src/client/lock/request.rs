@@ -1,0 +1,320 @@
+//! A request for a lock, and its options.
+
+use std::fmt;
+use std::future::IntoFuture;
+use std::pin::Pin;
+use std::time::Duration;
+
+use super::guard::LockGuard;
+use super::guard_trait::Guard;
+use super::options::Options;
+use super::target::{Acquired, Kind, Target};
+use crate::client::Redlock;
+use crate::client::error::AcquireError;
+use crate::protocol::waiting::strategy::Wait;
+
+/// # Options and guards
+impl Redlock {
+    /// Starts a request for the lock `key`. Set its options, then end it with [`run`](LockRequest::run),
+    /// [`run_to_completion`](LockRequest::run_to_completion) or [`try_run`](LockRequest::try_run). For a guard, add
+    /// [`keep_alive`](LockRequest::keep_alive) and `.await` it.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # use std::time::Duration;
+    /// let guard = redlock.lock("report").wait(Duration::from_secs(3)).keep_alive().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
+        LockRequest::of(self.clone(), key.as_ref().into(), Kind::Plain, |acquired| acquired.first)
+    }
+
+    /// For work that ends well within the TTL: waits for the lock `key`, and returns a guard that is **not renewed** by default.
+    ///
+    /// This is short for `redlock.lock(key).await`, and waits for up to 30 s by default. Otherwise prefer [`Redlock::run`], or
+    /// a guard with [`keep_alive`](LockRequest::keep_alive).
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError::TimedOut`], with the last cause, when the wait ends. Some errors end the wait early:
+    /// [`AcquireError::NodesTooYoung`] if the restart delay is longer than the wait, [`AcquireError::TokensExhausted`]
+    /// for a fenced request, [`AcquireError::Closed`], [`AcquireError::RuntimeEnded`], [`AcquireError::Invalid`] and
+    /// [`AcquireError::NoRandomness`].
+    ///
+    /// # Cancellation safety
+    ///
+    /// If the future is dropped, the client deletes in the background whatever keys it may have set. Its queue position
+    /// is lost, so the next acquire joins at the back.
+    ///
+    /// To keep the position in a `select!` loop, create the future once:
+    ///
+    /// ```no_run
+    /// # async fn tick() {}
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::AcquireError> {
+    /// let mut acquire = std::pin::pin!(redlock.lock("orders").keep_alive().into_future());
+    /// let guard = loop {
+    ///     tokio::select! {
+    ///         guard = &mut acquire => break guard?,
+    ///         () = tick() => {}
+    ///     }
+    /// };
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Keep polling a future that you have not dropped. Otherwise it may hold the lock for a TTL without your
+    /// knowledge.
+    ///
+    /// # Fairness
+    ///
+    /// Waiters get the lock in order of arrival, across processes, with [a few exceptions](crate::docs::guide#waiting):
+    /// for example, a newcomer can win between a release and the next waiter's claim. With
+    /// [`RedlockBuilder::without_wait_queue`] there is no order.
+    ///
+    /// [`RedlockBuilder::without_wait_queue`]: crate::RedlockBuilder::without_wait_queue
+    pub async fn acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
+        self.lock(key).await
+    }
+
+    /// Like [`acquire`](Self::acquire), but never waits for a holder. Prefer [`try_run`](Self::try_run) unless you need the guard.
+    ///
+    /// It acquires the lock `key` unless somebody holds it, is about to, or waits for it.
+    ///
+    /// That usually takes one round trip. If clients try at the same moment, one of them wins, usually after two or three,
+    /// and at most about twelve. A client that last saw waiters for the key asks their queue first, which takes one more.
+    ///
+    /// A try, or a very short wait, can take about half a second if a release has left its key on the node that keeps the queue.
+    /// Such a key looks like that of a waiter who is just taking the lock, so the client asks again until it can tell.
+    ///
+    /// If clients try at the same moment, and the work is shorter than a few round trips, the losers can find the lock free
+    /// again and run in turn. Set [`hold_at_least`](LockRequest::hold_at_least) if only one of them should run.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// match redlock.try_acquire("nightly-report").await {
+    ///     Ok(guard) => println!("my turn, for {:?}", guard.remaining()),
+    ///     Err(error) if error.is_contention() => println!("held by another client, which may yet fail"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError::Held`], [`AcquireError::NoQuorum`], [`AcquireError::NodesTooYoung`] or
+    /// [`AcquireError::TooSlow`], each with every node's reply; [`AcquireError::Closed`];
+    /// [`AcquireError::RuntimeEnded`]; [`AcquireError::Invalid`]; [`AcquireError::NoRandomness`].
+    ///
+    /// # Cancellation safety
+    ///
+    /// As with [`Redlock::acquire`].
+    ///
+    /// # Fairness
+    ///
+    /// A client that does not know of the key's waiters yet can win between a release and the next waiter's claim. It learns
+    /// of them from its own release, so a loop of these calls starves nobody.
+    pub async fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
+        self.lock(key).without_waiting().await
+    }
+}
+
+/// A request for a lock. Set its options, then end it with [`run`](Self::run), [`run_to_completion`](Self::run_to_completion) or
+/// [`try_run`](Self::try_run). For a guard, add [`keep_alive`](Self::keep_alive) and `.await` it.
+///
+/// Multi-key locks, semaphores, read-write locks and elections use the same request. `G` is the guard that it yields.
+///
+/// ```no_run
+/// # async fn publish() -> std::io::Result<()> { Ok(()) }
+/// # async fn example(redlock: redquorum::Redlock) -> std::io::Result<()> {
+/// use std::time::Duration;
+///
+/// redlock.lock("report").wait(Duration::from_millis(500)).run(async |_guard| publish().await).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+///
+/// As with [`Redlock::acquire`].
+///
+/// # Cancellation safety
+///
+/// As with [`Redlock::acquire`]: dropping the future abandons the request and deletes its keys.
+///
+/// # Fairness
+///
+/// As with [`Redlock::acquire`].
+#[must_use = "a request does nothing until it is awaited"]
+pub struct LockRequest<G = LockGuard> {
+    pub(crate) redlock: Redlock,
+    pub(crate) target: Target,
+    into_guard: fn(Acquired) -> G,
+}
+
+impl<G> LockRequest<G> {
+    /// A request with the client's settings.
+    pub(crate) fn of(redlock: Redlock, name: Box<[u8]>, kind: Kind, into_guard: fn(Acquired) -> G) -> Self {
+        let options = Options::of(redlock.epochs.config());
+        Self { redlock, target: Target { name, kind, options, metadata: None }, into_guard }
+    }
+
+    /// Makes a single attempt, unless the caller has set a wait on this request.
+    pub(crate) fn without_default_wait(mut self) -> Self {
+        self.target.options.wait.get_or_insert(Wait::No);
+        self
+    }
+}
+
+/// # Waiting
+impl<G> LockRequest<G> {
+    /// How long to wait for the lock. Zero means one attempt. The last attempt starts within the limit and may end
+    /// after it.
+    pub fn wait(mut self, limit: Duration) -> Self {
+        self.target.options.wait = Some(Wait::AtMost(limit));
+        self
+    }
+
+    /// Waits for the lock without limit.
+    pub fn wait_forever(mut self) -> Self {
+        self.target.options.wait = Some(Wait::Unlimited);
+        self
+    }
+
+    /// Makes a single attempt, for a guard, or if a held lock is an error. To skip work, prefer [`try_run`](Self::try_run).
+    ///
+    /// A failure is reported directly, such as
+    /// [`AcquireError::Held`], not as [`AcquireError::TimedOut`].
+    pub fn without_waiting(mut self) -> Self {
+        self.target.options.wait = Some(Wait::No);
+        self
+    }
+}
+
+/// # Holding
+impl<G> LockRequest<G> {
+    /// Renews the lock in the background, about every third of its TTL, until the guard is released or dropped, the
+    /// lock is lost, or the client is closed. A failed renewal is retried while the lock is valid.
+    ///
+    /// Work that hangs keeps its lock until the process ends, unless you set [`max_hold`](Self::max_hold) here or on
+    /// the client.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # use std::time::Duration;
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// tokio::select! {
+    ///     lost = guard.lost() => eprintln!("the work is stopped: {lost}"),
+    ///     () = tokio::time::sleep(Duration::from_secs(3600)) => println!("done"),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn keep_alive(mut self) -> Self {
+        self.target.options.keep_alive();
+        self
+    }
+
+    /// Renews the lock as [`keep_alive`](Self::keep_alive) does, but for at most this long, counted from the start of
+    /// the successful attempt. Then the lock is released, and the guard reports
+    /// [`Lost::MaxHoldReached`](crate::Lost::MaxHoldReached). The limit must exceed the client's
+    /// [`min_validity`](crate::RedlockBuilder::min_validity).
+    ///
+    /// At the limit, [`run`](Self::run) drops its work, but that of [`run_to_completion`](Self::run_to_completion) goes on.
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.target.options.keep_at_most(max_hold);
+        self
+    }
+
+    /// Keeps the lock for at least this long after it was acquired, even if the guard ends earlier. The duration may
+    /// not exceed the TTL minus the drift allowance, or `max_hold`.
+    ///
+    /// An earlier release returns `Ok` immediately, and the client deletes the keys when the time is up. If the client
+    /// is dropped first, or `close` has an earlier deadline, they expire with their TTL. An earlier `into_parts` fails.
+    ///
+    /// Waiters get the lock afterwards, so end a scheduled job with [`try_run`](Self::try_run). For
+    /// longer times, use [`once_per`](LockRequest::once_per).
+    pub fn hold_at_least(mut self, duration: Duration) -> Self {
+        self.target.options.min_hold = duration;
+        self
+    }
+
+    /// The TTL of this lock, rounded down to milliseconds. Default: the client's [`ttl`](crate::RedlockBuilder::ttl).
+    ///
+    /// It must exceed the drift allowance and may not exceed the client's [`max_ttl`](crate::RedlockBuilder::max_ttl).
+    /// A shorter TTL frees the lock sooner after a crash; a longer one survives longer pauses.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.target.options.ttl = Some(ttl);
+        self
+    }
+
+    /// Turns renewal off for this lock, on a client built with [`keep_alive`](crate::RedlockBuilder::keep_alive).
+    pub fn without_keep_alive(mut self) -> Self {
+        self.target.options.do_not_keep();
+        self
+    }
+}
+
+/// # Fencing and labels
+impl<G> LockRequest<G> {
+    /// Asks for a fencing token with the lock ([`LockGuard::fencing_token`](crate::LockGuard::fencing_token)): a number
+    /// greater than that of every earlier fenced holder of this key.
+    ///
+    /// A paused holder may write after its lock has ended. If your database stores the greatest token that it has seen,
+    /// it can refuse such a late write by its smaller token. See [`docs::fencing`](crate::docs::fencing).
+    ///
+    /// A fenced acquire pipelines a counter update with its `SET`, so it usually still takes one round trip. It takes a
+    /// second one if the nodes' counters disagree, as after a node was down. Each node keeps the counter for
+    /// [`fencing_retention`](crate::RedlockBuilder::fencing_retention).
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let guard = redlock.lock("report").fenced().keep_alive().await?;
+    /// let token = guard.fencing_token(); // goes with every write
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn fenced(mut self) -> Self {
+        self.target.options.fenced = true;
+        self
+    }
+
+    /// Publishes a description of the holder, of at most 512 bytes, for
+    /// [`Inspection::holder_info`](crate::Inspection::holder_info).
+    ///
+    /// It costs one more background command per node after the acquire and after each extension. It has no effect on
+    /// who holds the lock, and is not included in [`LockParts`](crate::LockParts).
+    pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
+        self.target.metadata = Some(metadata.into().into());
+        self
+    }
+
+    /// Adds the label `kind` to this lock's metrics, such as `"invoice"` for all invoice locks. The string is `'static`
+    /// because each value creates new time series. Has no effect without the `metrics` feature.
+    pub fn metrics_kind(mut self, kind: &'static str) -> Self {
+        self.target.options.metrics_kind = Some(kind);
+        self
+    }
+}
+
+impl<G: Guard> IntoFuture for LockRequest<G> {
+    type Output = Result<G, AcquireError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.target.acquire(&self.redlock.epochs).await.map(self.into_guard) })
+    }
+}
+
+impl<G> Clone for LockRequest<G> {
+    fn clone(&self) -> Self {
+        Self { redlock: self.redlock.clone(), target: self.target.clone(), into_guard: self.into_guard }
+    }
+}
+
+impl<G> fmt::Debug for LockRequest<G> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LockRequest").field("redlock", &self.redlock).field("target", &self.target).finish()
+    }
+}

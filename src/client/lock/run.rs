@@ -1,0 +1,166 @@
+//! Work under a lock that returns a `Result`.
+
+use super::guard_trait::Guard;
+use super::work::{finish, loss_cause, watched};
+use crate::client::error::Error;
+use crate::client::{LockGuard, LockRequest, Redlock};
+
+/// # Running work under a lock
+impl Redlock {
+    /// Acquires the lock `key`, renews it while `work` runs, and releases it. This is the usual way to use a lock; for
+    /// options, start with [`lock`](Self::lock).
+    ///
+    /// **The work may stop at any `await`:** it is dropped if the lock is lost, or if this future is, as when a web server's
+    /// caller hangs up. For a request handler that writes, use [`run_to_completion`](LockRequest::run_to_completion). With either,
+    /// commit inside the work, or the next holder may read the old data.
+    ///
+    /// The lock's errors are returned in the work's error type. That type can be `anyhow::Error`, `Box<dyn Error>`, `io::Error`,
+    /// or your own with `#[from] redquorum::Error`. For another crate's type, such as axum's `StatusCode`, use
+    /// [`with_lock`](Self::with_lock). If the closure uses `?` and ends in `Ok(…)`, state its return type: Rust cannot infer a type
+    /// between two `?`.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn download() -> std::io::Result<String> { Ok(String::new()) }
+    /// let lines = redlock
+    ///     .run("report", async |_guard| -> std::io::Result<_> {
+    ///         Ok(download().await?.lines().count())
+    ///     })
+    ///     .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Work that blocks
+    ///
+    /// Renewal goes on while the work blocks its thread. It also goes on while the work is stuck, unless
+    /// [`max_hold`](LockRequest::max_hold) sets a limit.
+    ///
+    /// Do not use `spawn_blocking` inside `run`, or `tokio::fs`, which is built on it. If the future is dropped, the lock is
+    /// released while the thread goes on. Use [`run_to_completion`](LockRequest::run_to_completion), or give the thread the guard:
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # use std::time::Duration;
+    /// # fn render(_page: u32) {}
+    /// let guard = redlock.lock("report").keep_alive().max_hold(Duration::from_secs(600)).await?;
+    /// let is_complete = tokio::task::spawn_blocking(move || {
+    ///     for page in 1..=100 {
+    ///         if !guard.is_valid() {
+    ///             return false;
+    ///         }
+    ///         render(page);
+    ///     }
+    ///     // Dropping the guard releases the lock.
+    ///     guard.is_valid()
+    /// })
+    /// .await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Acquire`] if the work did not start. [`Error::Lost`] if the lock ended before the work did, whatever
+    /// the work returned. Otherwise the work's own error, after the lock was released.
+    ///
+    /// If the work takes another lock, that lock's error passes through as the work's own. An [`Error::Acquire`] then does not
+    /// mean that nothing was done. To have all locks before the work starts, use [`lock_all`](Self::lock_all).
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future drops the work and releases the lock in the background.
+    pub async fn run<T, E: From<Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        work: impl AsyncFnOnce(&LockGuard) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.lock(key).run(work).await
+    }
+
+    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It does not wait for the holder.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn rebuild() -> std::io::Result<()> { Ok(()) }
+    /// if redlock.try_run("lock:cache", async |_guard| rebuild().await).await?.is_none() {
+    ///     println!("skipped: the next call tries again");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// **A skip does not mean that the work gets done.** The holder may fail, or may be dead, since a killed process keeps its
+    /// lock for up to one TTL. So do not acknowledge a skipped message: leave it in its queue, or wait with [`run`](Self::run).
+    ///
+    /// A lock needs a key of its own. If `rebuild` stored its data under the lock's key, every later call would be skipped.
+    ///
+    /// The lock also counts as held if somebody is about to get it, or waits for it: see [`try_acquire`](Self::try_acquire).
+    ///
+    /// # Errors
+    ///
+    /// As with [`run`](Self::run). Only [contention](crate::AcquireError::is_contention) for this lock yields `Ok(None)`. An
+    /// outage, the restart delay of new servers, a lost lock and every error of the work stay errors.
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future drops the work and releases the lock in the background.
+    #[doc(alias = "try_lock")]
+    pub async fn try_run<T, E: From<Error>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        work: impl AsyncFnOnce(&LockGuard) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        self.lock(key).try_run(work).await
+    }
+}
+
+/// # Running work
+impl<G: Guard> LockRequest<G> {
+    /// Acquires the lock, renews it while the fallible `work` runs, and releases it. See [`Redlock::run`].
+    ///
+    /// # Errors
+    ///
+    /// As with [`Redlock::run`].
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future drops the work and releases the lock in the background.
+    pub async fn run<T, E: From<Error>>(self, work: impl AsyncFnOnce(&G) -> Result<T, E>) -> Result<T, E> {
+        let guard = self.keep_alive().await.map_err(Error::from)?;
+        // Boxed, so that a call takes no memory for its work while it waits.
+        Box::pin(run_and_release(guard, work)).await
+    }
+
+    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. See [`Redlock::try_run`].
+    ///
+    /// It waits for the holder only if this request sets a [`wait`](Self::wait). The client's wait does not apply.
+    ///
+    /// # Errors
+    ///
+    /// As with [`Redlock::try_run`].
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future drops the work and releases the lock in the background.
+    pub async fn try_run<T, E: From<Error>>(
+        self,
+        work: impl AsyncFnOnce(&G) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        let guard = match self.without_default_wait().keep_alive().await {
+            Ok(guard) => guard,
+            Err(error) if error.is_contention() => return Ok(None),
+            Err(error) => return Err(Error::from(error).into()),
+        };
+        Box::pin(run_and_release(guard, work)).await.map(Some)
+    }
+}
+
+async fn run_and_release<G: Guard, T, E: From<Error>>(
+    guard: G,
+    work: impl AsyncFnOnce(&G) -> Result<T, E>,
+) -> Result<T, E> {
+    let ended = watched(&guard, work(&guard)).await;
+    let cause = loss_cause(&guard);
+    finish(guard, ended).await.map_err(|error| Error::from(error).caused_by(cause))?
+}

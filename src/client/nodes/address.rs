@@ -1,0 +1,210 @@
+//! Node addresses as the public API takes them.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use super::uneven_list::warn_if_uneven;
+use crate::client::error::BuildError;
+use crate::node::{Address, url};
+
+/// A type that converts into a node address: a URL, `host:port`, or a `Client` or `ConnectionInfo` of the `redis`
+/// crate.
+pub trait IntoNode {
+    /// Parses and validates the address.
+    ///
+    /// # Errors
+    ///
+    /// [`BuildError::MalformedUrl`], also for more than 16,384 bytes; [`BuildError::TlsNotCompiled`].
+    fn into_node(self) -> Result<NodeAddress, BuildError>;
+}
+
+/// A validated node address. `Debug` and `Display` never show its password.
+#[derive(Clone, Debug)]
+pub struct NodeAddress(Address);
+
+impl IntoNode for &str {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        Ok(NodeAddress(Address::parse(self)?))
+    }
+}
+
+impl IntoNode for String {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        self.as_str().into_node()
+    }
+}
+
+impl IntoNode for &String {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        self.as_str().into_node()
+    }
+}
+
+/// Lets `nodes` take a borrowed list: `nodes(&["redis://…", "redis://…"])`.
+impl IntoNode for &&str {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        (*self).into_node()
+    }
+}
+
+impl IntoNode for redis::ConnectionInfo {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        Ok(NodeAddress(Address::new(self)?))
+    }
+}
+
+impl IntoNode for NodeAddress {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        Ok(self)
+    }
+}
+
+impl IntoNode for &NodeAddress {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        Ok(self.clone())
+    }
+}
+
+/// Uses the `redis` client's address, credentials and certificates, but opens a separate connection.
+impl IntoNode for &redis::Client {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        self.get_connection_info().clone().into_node()
+    }
+}
+
+impl IntoNode for redis::Client {
+    fn into_node(self) -> Result<NodeAddress, BuildError> {
+        (&self).into_node()
+    }
+}
+
+/// The addresses in a list, with an error at the position of each bad one.
+pub(crate) fn entries_of(list: &str) -> Vec<Result<NodeAddress, BuildError>> {
+    match url::split_list(list) {
+        Ok(entries) => {
+            let nodes: Vec<_> = entries.iter().map(|entry| entry.into_node()).collect();
+            check_settings(&entries, &nodes);
+            nodes
+        }
+        // The entries before it are unknown, and only keep the position.
+        Err((index, error)) => {
+            (0..index).map(|_| "localhost".into_node()).chain([Err(error.into())]).collect()
+        }
+    }
+}
+
+/// Compares each URL of a list with the `host:port` entries that follow it.
+fn check_settings(entries: &[Cow<'_, str>], nodes: &[Result<NodeAddress, BuildError>]) {
+    // In a malformed list, a host may be a piece of a password.
+    if nodes.iter().any(Result::is_err) {
+        return;
+    }
+    let is_tcp = |info: &redis::ConnectionInfo| !matches!(info.addr(), redis::ConnectionAddr::Unix(_));
+    let mut nodes = nodes.iter().flatten();
+    for run in entries.chunk_by(|_, next| url::scheme(next).is_none()) {
+        let infos = nodes.by_ref().take(run.len()).filter_map(NodeAddress::connection_info);
+        warn_if_uneven(&infos.filter(is_tcp).collect::<Vec<_>>());
+    }
+}
+
+/// Host, port and database, without credentials.
+impl fmt::Display for NodeAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.name())
+    }
+}
+
+impl NodeAddress {
+    /// Parses addresses that are separated by commas or white space, as in an environment variable. Quotes, brackets and a
+    /// trailing comma are allowed.
+    ///
+    /// ```
+    /// # use redquorum::{NodeAddress, Redlock};
+    /// let nodes = NodeAddress::parse_list("redis://:secret@10.0.0.1, 10.0.0.2:6379, 10.0.0.3:6379")?;
+    /// assert_eq!(nodes[0].to_string(), "10.0.0.1:6379");
+    /// let builder = Redlock::builder().nodes(nodes);
+    /// # Ok::<(), redquorum::BuildError>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As with [`parse_each`](Self::parse_each).
+    pub fn parse_list(list: &str) -> Result<Vec<Self>, BuildError> {
+        collect_list("node", entries_of(list))
+    }
+
+    /// Parses one address from each item.
+    ///
+    /// # Errors
+    ///
+    /// [`BuildError::MalformedUrl`] with the position of the address, or [`BuildError::TlsNotCompiled`].
+    pub fn parse_each<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Result<Vec<Self>, BuildError> {
+        collect_list("node", nodes.into_iter().map(IntoNode::into_node))
+    }
+
+    /// The `redis` crate's connection settings for this server, including credentials. `None` for an in-memory node.
+    ///
+    /// For a Sentinel or cluster address this is the first seed, with the data servers' credentials.
+    /// [`GroupStatus::primary`](crate::GroupStatus::primary) names the server that holds the locks.
+    pub fn connection_info(&self) -> Option<redis::ConnectionInfo> {
+        match &self.0 {
+            Address::Redis(address) => Some(address.with_protocol(redis::ProtocolVersion::RESP2)),
+            #[cfg(feature = "testing")]
+            Address::Memory(_) => None,
+        }
+    }
+
+    /// Whether the address names a [replicated group](crate::docs::failover): by Sentinel, by cluster, or with a `confirm` above 0.
+    pub fn is_group(&self) -> bool {
+        self.0.topology().is_some_and(|topology| topology.is_group())
+    }
+
+    /// The address as a URL with its seeds and `confirm`, but without credentials. `Display` gives a shorter name, which
+    /// reports and metrics use.
+    ///
+    /// ```
+    /// # use redquorum::IntoNode;
+    /// let group = "redis+sentinel://:secret@a,b/locks".into_node()?;
+    /// assert_eq!(group.redacted_url(), "redis+sentinel://a:26379/locks?addr=b:26379&confirm=1");
+    /// # Ok::<(), redquorum::BuildError>(())
+    /// ```
+    pub fn redacted_url(&self) -> String {
+        match &self.0 {
+            Address::Redis(address) => address.redacted_url(),
+            #[cfg(feature = "testing")]
+            Address::Memory(_) => self.to_string(),
+        }
+    }
+
+    pub(crate) fn address(&self) -> &Address {
+        &self.0
+    }
+
+    pub(super) fn into_address(self) -> Address {
+        self.0
+    }
+
+    #[cfg(feature = "testing")]
+    pub(crate) fn memory(server: std::sync::Arc<crate::node::memory::Server>) -> Self {
+        Self(Address::Memory(server))
+    }
+}
+
+/// All addresses, or the first error with its position in the list.
+pub(crate) fn collect_list(
+    label: &str,
+    nodes: impl IntoIterator<Item = Result<NodeAddress, BuildError>>,
+) -> Result<Vec<NodeAddress>, BuildError> {
+    nodes
+        .into_iter()
+        .enumerate()
+        .map(|(index, node)| node.map_err(|error| at_position(error, label, index)))
+        .collect()
+}
+
+fn at_position(mut error: BuildError, label: &str, index: usize) -> BuildError {
+    if let BuildError::MalformedUrl { reason, .. } = &mut error {
+        *reason = format!("{label} {}: {reason}", index + 1);
+    }
+    error
+}

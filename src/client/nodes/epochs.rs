@@ -1,0 +1,344 @@
+//! A client's epochs. An epoch is the time between two changes of the node lists, and has its own connections, tasks
+//! and locks.
+//!
+//! A lock stays in the epoch in which it was acquired. Only epochs that share a list exclude each other, so a new epoch
+//! may start only after all locks of epochs that share no list with it have ended.
+
+use std::fmt;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+
+use super::connect::{connected, first_attempts};
+use super::node_lists::Lists;
+use crate::client::error::{ChangeError, NodeTroubles};
+use crate::client::report::status::{self, NodeStatus};
+use crate::clock::Clock;
+use crate::config::Config;
+use crate::node::Node;
+use crate::node::redis::LINGER;
+use crate::protocol::lock::Instant;
+use crate::protocol::nodes::restart::PROBE_INTERVAL;
+use crate::registry::NodeTable;
+use crate::runtime::epoch::Shared;
+use crate::runtime::lease::renewal::Renewal;
+use crate::runtime::request::places::SharedPlaces;
+use crate::runtime::tasks::start::{ClientSettings, start};
+
+/// Backoff, from 1 ms to 50 ms, for polling whether locks and cleanups have ended. Polling costs only a client that
+/// closes or changes its nodes, whereas a notification would cost every release.
+struct Pauses(Duration);
+
+impl Pauses {
+    fn new() -> Self {
+        Self(Duration::from_millis(1))
+    }
+
+    async fn next(&mut self, clock: &Clock) {
+        clock.pause(self.0).await;
+        self.0 = (2 * self.0).min(Duration::from_millis(50));
+    }
+}
+
+/// A change of nodes logs a message after waiting this long for locks.
+const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
+
+/// The time between two changes of the nodes.
+pub(crate) struct Epoch {
+    pub(crate) shared: Arc<Shared>,
+    /// The renewal task. It is not part of `Shared`, because the drivers that it owns refer to `Shared`.
+    pub(crate) renewal: Arc<Renewal>,
+    /// Not part of `Shared` either, for the same reason.
+    pub(crate) places: SharedPlaces,
+    lists: Lists,
+}
+
+/// The present epoch of a client, and the earlier ones that have not ended.
+pub(crate) struct Epochs {
+    in_use: RwLock<InUse>,
+    /// Serializes changes.
+    changing: tokio::sync::Mutex<()>,
+    /// When the client was built, if it is lazy.
+    connecting_since: Option<Instant>,
+    /// Declared last, because dropping its executor may wait for the tasks of the epochs.
+    settings: ClientSettings,
+}
+
+struct InUse {
+    present: Arc<Epoch>,
+    /// Replaced epochs. They take no new locks, and end with their last lock and cleanup.
+    earlier: Vec<Arc<Epoch>>,
+}
+
+impl Epoch {
+    /// Starts the tasks of an epoch.
+    fn start(settings: &ClientSettings, lists: Lists, before: Option<&Self>) -> Self {
+        let held = before.map(|before| before.shared.held.clone()).unwrap_or_default();
+        let node_table = match before {
+            Some(before) => before.shared.node_table.next(lists.quorum, &lists.indices_in(&before.lists)),
+            None => NodeTable::new(lists.quorum),
+        };
+        let name = name(&settings.client_name, &lists, &settings.config.prefix);
+        let (shared, renewal) = start(lists.addresses.clone(), node_table, settings, &name, held);
+        Self { shared, renewal, places: SharedPlaces::default(), lists }
+    }
+
+    /// Waits until the epoch has no locks or cleanups left, or until the deadline, and then closes its connections.
+    /// Returns whether nothing was left.
+    async fn end(&self, until: Instant) -> bool {
+        let shared = &self.shared;
+        let mut idle = shared.is_idle(until);
+        let mut pauses = Pauses::new();
+        // Waiting is pointless once the client's tasks have ended with their runtime.
+        while !idle
+            && !shared.has_ended()
+            && !shared.only_silent_nodes_remain(until)
+            && shared.clock.now() < until
+        {
+            pauses.next(&shared.clock).await;
+            idle = shared.is_idle(until);
+        }
+        // Work that stops when it is told drops its guard now, and that release needs the connections. So does one that a late
+        // wake-up causes. The wait is bounded, since other work may go on until its validity ends.
+        let released = async {
+            let mut pauses = Pauses::new();
+            let may_end_idle = self.renewal.close().await || idle;
+            while may_end_idle && !shared.is_idle(until) {
+                pauses.next(&shared.clock).await;
+            }
+            may_end_idle
+        };
+        let idle = tokio::select! {
+            biased;
+            idle = released => idle,
+            () = shared.clock.pause(LINGER) => shared.is_idle(until),
+        };
+        shared.shutdown.cancel();
+        idle && shared.minimum_holds().is_empty()
+    }
+}
+
+/// The connection name, with digests of the lists and the prefix.
+fn name(client_name: &str, lists: &Lists, prefix: &[u8]) -> String {
+    format!("{client_name}@{}", lists.short_names(prefix))
+}
+
+impl Epochs {
+    /// The first epoch of a client.
+    pub(crate) fn new(settings: ClientSettings, lists: Lists) -> Self {
+        crate::metrics::describe();
+        let present = Arc::new(Epoch::start(&settings, lists, None));
+        let in_use = RwLock::new(InUse { present, earlier: Vec::new() });
+        let connecting_since = settings.config.is_lazy.then(|| settings.clock.now());
+        Self { settings, in_use, changing: tokio::sync::Mutex::default(), connecting_since }
+    }
+
+    /// Gives a lazy client's first connection attempts the time of one round. Without this, a call that asks the nodes only
+    /// once would fail right after the client was built.
+    pub(crate) async fn first_connections(&self) {
+        let Some(since) = self.connecting_since else { return };
+        let until = since.after(self.config().timeouts(self.config().ttl).longest());
+        if self.clock().now() < until {
+            Box::pin(first_attempts(&self.present().shared, until)).await;
+        }
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.settings.config
+    }
+
+    /// The name of the connections for new locks.
+    pub(crate) fn client_name(&self) -> String {
+        name(&self.settings.client_name, &self.present().lists, &self.config().prefix)
+    }
+
+    pub(crate) fn runtime(&self) -> &Handle {
+        self.settings.executor.handle()
+    }
+
+    pub(crate) fn clock(&self) -> &Clock {
+        &self.settings.clock
+    }
+
+    /// The epoch that takes new locks.
+    pub(crate) fn present(&self) -> Arc<Epoch> {
+        self.in_use().present.clone()
+    }
+
+    /// Whether `epoch` has been replaced, so that a request it rejected can be repeated in the current one.
+    pub(crate) fn is_after(&self, epoch: &Arc<Epoch>) -> bool {
+        !Arc::ptr_eq(&self.in_use().present, epoch)
+    }
+
+    /// All epochs that have not ended.
+    pub(crate) fn all(&self) -> Vec<Arc<Epoch>> {
+        let in_use = self.in_use();
+        in_use.earlier.iter().chain([&in_use.present]).cloned().collect()
+    }
+
+    /// Closes all epochs. Returns whether nothing was left open.
+    pub(crate) async fn close(&self, deadline: Duration) -> bool {
+        let until = self.settings.clock.now().after(deadline);
+        let epochs = {
+            // Cancel under the lock, so that a concurrent change either precedes this or sees it.
+            let in_use = self.in_use();
+            in_use.present.shared.closing.cancel();
+            in_use.earlier.iter().chain([&in_use.present]).cloned().collect::<Vec<_>>()
+        };
+        let ends = epochs.iter().map(|epoch| epoch.end(until));
+        futures::future::join_all(ends).await.into_iter().all(|idle| idle)
+    }
+
+    /// Switches to `lists`, and returns once no lock depends on earlier lists.
+    pub(crate) async fn change(self: &Arc<Self>, lists: &Lists) -> Result<(), ChangeError> {
+        self.settings.config.check(lists.quorum)?;
+        lists.check_prefix(&self.settings.config.prefix)?;
+        while !self.begin(lists).await? {
+            self.until_free(|epoch| !epoch.lists.has_a_list_of(lists)).await?;
+        }
+        self.until_free(|epoch| !epoch.lists.is_same_as(lists)).await?;
+        let present = self.present();
+        // A concurrent change has replaced these lists, so the caller must not proceed to the next step.
+        if !present.lists.is_same_as(lists) {
+            return Err(ChangeError::ChangedAgain { present: present.lists.to_string() });
+        }
+        Ok(())
+    }
+
+    /// Starts an epoch with these lists, unless the current one has them. Returns false if an earlier epoch still holds
+    /// a lock that the new epoch would not exclude.
+    async fn begin(self: &Arc<Self>, lists: &Lists) -> Result<bool, ChangeError> {
+        // This mutex is not held while waiting for locks, so that a change can be rolled back in that time.
+        let _alone = self.changing.lock().await;
+        let present = self.present();
+        if present.lists.is_same_as(lists) {
+            return Ok(true);
+        }
+        if !present.lists.has_a_list_of(lists) {
+            let [present, given] = [&present.lists, lists].map(ToString::to_string);
+            return Err(ChangeError::StepSkipped { present, given });
+        }
+        if self.has_earlier_locks(|epoch| !epoch.lists.has_a_list_of(lists))? {
+            return Ok(false);
+        }
+        // On failure or cancellation the new epoch is dropped, which shuts it down.
+        let next = Epoch::start(&self.settings, lists.clone(), Some(&present));
+        if let Err(error) = connected(&next.shared, self.config().connect_timeout()).await {
+            still_serves(&present)?;
+            // A runtime that shuts down ends its tasks one by one, so the present epoch's may still exist.
+            let has_ended = next.shared.nodes.iter().any(Node::has_ended);
+            return Err(if has_ended { ChangeError::RuntimeEnded } else { error.into() });
+        }
+        self.until_it_votes(&present, &next.shared).await?;
+        self.replace(next)?;
+        Ok(true)
+    }
+
+    /// Whether any earlier epoch that matches `kind` still has locks.
+    fn has_earlier_locks(&self, kind: impl Fn(&Epoch) -> bool) -> Result<bool, ChangeError> {
+        let in_use = self.in_use();
+        still_serves(&in_use.present)?;
+        Ok(in_use.earlier.iter().any(|epoch| kind(epoch) && epoch.shared.has_locks()))
+    }
+
+    /// Waits until no earlier epoch that matches `kind` has locks.
+    async fn until_free(&self, kind: impl Fn(&Epoch) -> bool) -> Result<(), ChangeError> {
+        let clock = &self.settings.clock;
+        let mut pauses = Pauses::new();
+        let mut tell_at = Some(clock.now().after(LOG_WAIT_AFTER));
+        while self.has_earlier_locks(&kind)? {
+            if tell_at.take_if(|at| *at <= clock.now()).is_some() {
+                tracing::info!(
+                    "a change of nodes waits for locks that this client holds on the earlier nodes"
+                );
+            }
+            pauses.next(clock).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until every node of the next epoch votes, except those that do not vote now either, so that the switch
+    /// neither delays locks nor reduces fault tolerance. A new node needs one restart delay; after that, a quorum
+    /// suffices.
+    async fn until_it_votes(&self, present: &Epoch, next: &Shared) -> Result<(), ChangeError> {
+        let ClientSettings { delay, clock, config, .. } = &self.settings;
+        let delay = delay.map_or(Duration::ZERO, |delay| delay.min_age());
+        // The probe interval also covers the few seconds for which a new group waits in addition.
+        let longest = delay.saturating_add(PROBE_INTERVAL).saturating_add(config.connect_timeout());
+        let until = clock.now().after(longest);
+        let mut pauses = Pauses::new();
+        loop {
+            still_serves(&self.present())?;
+            let before = status::of(&present.shared);
+            let nodes = status::of(next);
+            let enough = status::has_quorum(next);
+            let is_away = |node: &NodeStatus| {
+                before.iter().any(|known| known.address == node.address && !known.may_decide())
+            };
+            if enough && nodes.iter().all(|node| node.may_decide() || is_away(node)) {
+                return Ok(());
+            }
+            if clock.now() >= until {
+                let nodes = nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+                let nodes = NodeTroubles::new(nodes);
+                return if enough { Ok(()) } else { Err(ChangeError::NoVotes { waited: longest, nodes }) };
+            }
+            pauses.next(clock).await;
+        }
+    }
+
+    /// Makes `next` the epoch for new locks. The replaced one ends with its last lock.
+    fn replace(self: &Arc<Self>, next: Epoch) -> Result<(), ChangeError> {
+        tracing::info!(nodes = %next.lists, "the client has other nodes for new locks");
+        let before = {
+            let mut in_use = self.in_use_mut();
+            still_serves(&in_use.present)?;
+            let before = std::mem::replace(&mut in_use.present, Arc::new(next));
+            in_use.earlier.push(before.clone());
+            before
+        };
+        // Only after the swap, so that a rejected request finds the new epoch.
+        before.shared.replace();
+        self.settings.executor.spawn(Self::see_off(Arc::downgrade(self), before));
+        Ok(())
+    }
+
+    /// Ends an epoch after its last lock.
+    async fn see_off(epochs: Weak<Self>, epoch: Arc<Epoch>) {
+        epoch.end(Instant::FAR_FUTURE).await;
+        // Locks that were turned into parts may be valid until then, and must block an incompatible change.
+        epoch.shared.clock.sleep_until(epoch.shared.transferred_until()).await;
+        if let Some(epochs) = epochs.upgrade() {
+            epochs.in_use_mut().earlier.retain(|earlier| !Arc::ptr_eq(earlier, &epoch));
+        }
+    }
+
+    fn in_use(&self) -> RwLockReadGuard<'_, InUse> {
+        self.in_use.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn in_use_mut(&self) -> RwLockWriteGuard<'_, InUse> {
+        self.in_use.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Fails if the client was closed or its runtime has ended.
+fn still_serves(present: &Epoch) -> Result<(), ChangeError> {
+    if present.shared.closing.is_cancelled() {
+        return Err(ChangeError::Closed);
+    }
+    if present.shared.has_ended() { Err(ChangeError::RuntimeEnded) } else { Ok(()) }
+}
+
+impl fmt::Debug for Epochs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let present = self.present();
+        let shared = &present.shared;
+        let nodes: Vec<_> = shared.nodes.iter().map(Node::address).collect();
+        f.debug_struct("Redlock")
+            .field("nodes", &nodes)
+            .field("closed", &shared.closing.is_cancelled())
+            .finish()
+    }
+}

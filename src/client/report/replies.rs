@@ -1,0 +1,697 @@
+//! Reports of a round or an inspection: what each node replied, and when.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::format::rounded;
+use super::holder::HolderInfo;
+use crate::node::Node;
+use crate::protocol::lock::message::{Found, Holder, HolderValue, Key, NodeFault, NotSent, Reply, Uncounted};
+use crate::protocol::lock::round::{Round, Vote};
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
+use crate::protocol::primitives::holder::{LockState, Occupancy, lock_state, value_in};
+use crate::protocol::primitives::revocation::may_be_owner;
+use crate::runtime::epoch::Shared;
+
+/// The verb for a successful reply to an acquire.
+const GRANTED: &str = "granted";
+
+/// Each node's reply in one round of an acquire, extension or release. `Display` prints one line:
+///
+/// ```text
+/// 1 granted, 1 unknown, 1 pending of 3 nodes, 2 needed (n1 127.0.0.1:7101 granted after 0.4ms; n2 127.0.0.1:7102 no answer
+/// within 50.0ms; n3 127.0.0.1:7103 not waited for)
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Report {
+    quorum: Quorum,
+    nodes: Arc<[NodeReport]>,
+    /// The verb for a successful reply: granted, extended or deleted.
+    done: &'static str,
+    /// Whether a guard of this client is the holder.
+    is_own: bool,
+    /// Whether the key is the last slot that a request for a permit tried.
+    pub(crate) is_slot: bool,
+    /// Whether the client was too busy to ask a quorum.
+    pub(crate) is_overload: bool,
+    pub(crate) is_lost_in_failover: bool,
+    /// In an overload, how many milliseconds a quorum took to reply at that time. A wider type would make
+    /// `AcquireError` so large that Clippy warns in its users' code.
+    pub(crate) quorum_delay_ms: Option<u16>,
+    /// The likely cause of a failure and its fix.
+    hint: Option<Arc<str>>,
+}
+
+/// One node's result in a [`Report`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeReport {
+    /// The node's address, without credentials.
+    pub address: Arc<str>,
+    /// The node's reply, or why there was none.
+    pub outcome: Outcome,
+    /// The time from the start of the round until the client read the reply or gave up on it.
+    pub elapsed: Duration,
+    /// Whether the request was not sent for lack of a connection.
+    is_down: bool,
+    fault: Option<NodeFault>,
+    /// Set if the key is held.
+    holder_kind: Option<HolderKind>,
+}
+
+/// What a key's value stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum HolderKind {
+    Client,
+    Readers,
+    Revoked,
+}
+
+impl HolderKind {
+    fn of(value: &HolderValue) -> Self {
+        if value.is_shared() {
+            Self::Readers
+        } else if value.revoked().is_some() {
+            Self::Revoked
+        } else {
+            Self::Client
+        }
+    }
+}
+
+/// The state of one lock on all nodes, from [`Redlock::inspect`](crate::Redlock::inspect). It may have changed since
+/// the nodes replied. `Display` prints one line per node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Inspection {
+    key: Key,
+    quorum: Quorum,
+    nodes: Arc<[NodeInspection]>,
+    state: LockState,
+    /// The value that a majority has.
+    value: Option<String>,
+    is_revoked: bool,
+    looks_like_lock: bool,
+    pub(crate) info: Option<HolderInfo>,
+    pub(crate) readers: Option<u32>,
+    pub(crate) is_writer_waiting: bool,
+    /// Whether that writer is in no queue, and so in no node's count.
+    pub(crate) is_writer_unqueued: bool,
+}
+
+/// One node's result in an [`Inspection`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeInspection {
+    /// The node's address, without credentials.
+    pub address: Arc<str>,
+    /// The lock's state on this node, or why it could not be read.
+    pub state: Result<NodeState, String>,
+}
+
+/// The state of a lock on one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeState {
+    /// The key's value, abbreviated as in [`Outcome::Held`]; `None` if the lock is free.
+    pub holder: Option<String>,
+    /// The key's value with all 32 hex digits, for comparison with [`LockGuard::value`](crate::LockGuard::value).
+    pub value: Option<String>,
+    /// The key's remaining TTL; `None` if the lock is free or never expires.
+    pub remaining: Option<Duration>,
+    /// The number of waiters queued on this node. Usually a single node keeps the whole queue.
+    pub waiting: u32,
+}
+
+impl Inspection {
+    /// Builds an inspection from each node's reply.
+    pub(crate) fn new(key: &Key, told: Vec<Reply>, shared: &Shared) -> Self {
+        let quorum = shared.quorum;
+        let now = shared.clock.now();
+        let state = lock_state(quorum, &told, |node| shared.node_table.last_eligibility(node).objection(now));
+        let held = match Occupancy::of(quorum, &told) {
+            Occupancy::Held(value) => Some(value),
+            Occupancy::Vacant | Occupancy::Unknown => None,
+        };
+        let looks_like_lock = match &held {
+            Some(value) => may_be_owner(value),
+            None => told.iter().filter_map(value_in).all(may_be_owner),
+        };
+        let on_node = |told| match told {
+            Reply::Found(Found { holder, waiting }) => Ok(NodeState {
+                remaining: holder.as_ref().and_then(|holder| holder.remaining),
+                value: holder.as_ref().map(|holder| holder.value.whole()),
+                holder: holder.map(|holder| holder.value.to_string()),
+                waiting,
+            }),
+            other => Err(Outcome::new(&other, Instant::default()).to_string()),
+        };
+        let nodes = told
+            .into_iter()
+            .zip(shared.nodes.iter())
+            .map(|(told, node)| NodeInspection { address: node.address().clone(), state: on_node(told) });
+        Self {
+            key: key.clone(),
+            quorum,
+            nodes: nodes.collect(),
+            state,
+            value: held.as_ref().map(HolderValue::whole),
+            is_revoked: held.is_some_and(|value| value.revoked().is_some()),
+            looks_like_lock,
+            info: None,
+            readers: None,
+            is_writer_waiting: false,
+            is_writer_unqueued: false,
+        }
+    }
+
+    /// An inspection in which no node was asked, because the client is closed.
+    #[cfg(feature = "blocking")]
+    pub(crate) fn of_a_closed_client(key: &Key, shared: &Shared) -> Self {
+        let unasked = shared.nodes.iter().map(|_| Reply::NotSent(NotSent::Closed));
+        Self::new(key, unasked.collect(), shared)
+    }
+
+    /// Whether the lock is held or free, or the replies cannot tell.
+    pub fn state(&self) -> LockState {
+        self.state
+    }
+
+    /// The per-node results, in configured order.
+    pub fn nodes(&self) -> &[NodeInspection] {
+        &self.nodes
+    }
+
+    /// The holder's abbreviated value, if a majority of the nodes has it. It may belong to a holder whose validity has
+    /// just ended. `None` does not mean that the lock is free: ask [`state`](Self::state).
+    ///
+    /// During a reconfiguration a majority of either list suffices, because the holder may know only that list.
+    pub fn holder(&self) -> Option<&str> {
+        let carries = |name: &str| {
+            let nodes = self.nodes.iter().enumerate();
+            nodes
+                .filter(|(_, node)| node.holder() == Some(name))
+                .map(|(index, _)| NodeId::new(index))
+                .collect()
+        };
+        self.nodes.iter().filter_map(NodeInspection::holder).find(|name| self.quorum.may_hold(carries(name)))
+    }
+
+    /// The key on the servers, prefix included.
+    pub fn key(&self) -> &Key {
+        &self.key
+    }
+
+    /// The holder's full value, if a majority of the nodes has it. Pass it to
+    /// [`Redlock::revoke`](crate::Redlock::revoke).
+    pub fn value(&self) -> Option<&str> {
+        self.value.as_deref()
+    }
+
+    /// The holder's description, if it has published one. It is never that of an earlier holder.
+    pub fn holder_info(&self) -> Option<&HolderInfo> {
+        self.info.as_ref()
+    }
+
+    /// The number of readers, if the lock is held for reading.
+    pub fn readers(&self) -> Option<u32> {
+        self.readers
+    }
+
+    /// Whether the holder was revoked. The lock is free when its keys expire.
+    pub fn is_revoked(&self) -> bool {
+        self.is_revoked
+    }
+
+    /// Whether the majority's value, or else every value, may be a lock's owner, of this or another Redlock library. If
+    /// not, the key probably holds an application's data. This is a guess: any random token passes, such as a session's.
+    pub fn looks_like_lock(&self) -> bool {
+        self.looks_like_lock
+    }
+
+    /// Whether a quorum replied, and no node has the key.
+    pub(crate) fn is_gone(&self) -> bool {
+        let replied = self.nodes.iter().enumerate().filter(|(_, node)| node.state.is_ok());
+        self.quorum.is_reached_by(replied.map(|(index, _)| NodeId::new(index)).collect())
+            && self.nodes.iter().all(|node| node.holder().is_none())
+            && !self.is_writer_waiting
+    }
+
+    /// The number of queued waiters, summed over all nodes. It omits the first waiter while the queue's node has
+    /// reserved the key for it, which happens during a hand-over and when the holder has no key on that node. The
+    /// waiters of a killed process count until the holder releases the lock.
+    pub fn waiting(&self) -> u32 {
+        let queued = self.nodes.iter().filter_map(|node| Some(node.state.as_ref().ok()?.waiting));
+        queued.fold(self.is_writer_unqueued.into(), u32::saturating_add)
+    }
+
+    /// Whether a writer holds back new readers while it waits for the present ones. It counts as [`waiting`](Self::waiting).
+    pub fn is_writer_waiting(&self) -> bool {
+        self.is_writer_waiting
+    }
+}
+
+impl NodeInspection {
+    fn holder(&self) -> Option<&str> {
+        self.state.as_ref().ok()?.holder.as_deref()
+    }
+}
+
+impl fmt::Display for Inspection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let holder = match (self.holder(), self.readers, &self.info) {
+            (_, Some(1), _) => "1 reader".to_owned(),
+            (_, Some(readers), _) => format!("{readers} readers"),
+            (Some(holder), _, Some(info)) => format!("{holder} ({info})"),
+            (holder, ..) => holder.unwrap_or("no client").to_owned(),
+        };
+        let state = if self.state == LockState::Unknown {
+            "holder unknown".to_owned()
+        } else {
+            format!("held by {holder}")
+        };
+        writeln!(f, "lock \"{}\": {state}, {} waiting", self.key, self.waiting())?;
+        for (index, NodeInspection { address, state }) in self.nodes.iter().enumerate() {
+            write!(f, "n{} {address}: ", index + 1)?;
+            match state {
+                Err(why) => writeln!(f, "{why}")?,
+                Ok(NodeState { holder, remaining, waiting, .. }) => {
+                    write!(f, "{}", holder.as_deref().unwrap_or("free"))?;
+                    remaining.map_or(Ok(()), |left| write!(f, " for another {}", rounded(left)))?;
+                    writeln!(f, ", {waiting} waiting")?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The outcome of a request on one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// The node set, extended or deleted the key as requested.
+    Granted,
+    /// The key belongs to another holder.
+    Held {
+        /// The holder's value, if the server reported it: the first 16 of 32 hex digits for a redquorum lock, and the
+        /// first 64 bytes of any other value.
+        holder: Option<String>,
+        /// The key's remaining TTL, if the server reported it.
+        remaining: Option<Duration>,
+    },
+    /// The node replied, but does not vote because it is in its restart delay.
+    TooYoung {
+        /// The time from this reply until the node votes again, if known.
+        remaining: Option<Duration>,
+    },
+    /// The node replied, but does not vote; the string gives the reason.
+    NonVoting(String),
+    /// An extension or release found the key missing, or with another holder's value.
+    NotOurs,
+    /// The server refused the command with this error, and executed nothing.
+    Refused(String),
+    /// The request was not sent; the string gives the reason.
+    NotSent(String),
+    /// The request was sent and may or may not have been executed; the string gives the reason.
+    Unknown(String),
+    /// The node had not replied when the other nodes decided the round.
+    Pending,
+}
+
+impl Report {
+    pub(crate) fn with_hint(self, hint: Option<String>) -> Self {
+        Self { hint: hint.map(Into::into), ..self }
+    }
+
+    /// Adds the description of a failover that has lost the key, if there was one.
+    pub(crate) fn with_failover(self, failover: Option<String>) -> Self {
+        Self { is_lost_in_failover: failover.is_some(), ..self }.with_hint(failover)
+    }
+
+    /// Whether an extension or a release failed because a new primary lacks the key, for the CLI.
+    #[doc(hidden)]
+    pub fn is_lost_in_failover(&self) -> bool {
+        self.is_lost_in_failover
+    }
+
+    /// The likely cause of a failed request and the setting that fixes it, if the client can tell. The error message
+    /// includes it.
+    pub fn hint(&self) -> Option<&str> {
+        self.hint.as_deref()
+    }
+
+    pub(crate) fn new(round: &Round, nodes: &[Node]) -> Self {
+        let started = round.started();
+        let nodes = round.votes().zip(nodes).map(|(vote, node)| NodeReport::new(vote, node, started));
+        Self {
+            quorum: round.quorum(),
+            nodes: nodes.collect(),
+            done: GRANTED,
+            is_own: false,
+            is_slot: false,
+            is_overload: false,
+            is_lost_in_failover: false,
+            quorum_delay_ms: None,
+            hint: None,
+        }
+    }
+
+    /// Words the report for an extension.
+    pub(crate) fn of_an_extension(self) -> Self {
+        Self { done: "extended", ..self }
+    }
+
+    /// Words the report for a release.
+    pub(crate) fn of_a_release(self) -> Self {
+        Self { done: "deleted", ..self }
+    }
+
+    /// Records whether a guard of this client is the holder.
+    pub(crate) fn of_own_lock(self, is_own: bool) -> Self {
+        Self { is_own, ..self }
+    }
+
+    /// Whether a guard of this client is the holder.
+    pub(crate) fn is_own(&self) -> bool {
+        self.is_own
+    }
+
+    /// Replaces one node's outcome with the holder that it reported most recently.
+    pub(crate) fn with_holder(&self, node: NodeId, holder: Holder, elapsed: Duration) -> Self {
+        let mut nodes = self.nodes.to_vec();
+        if let Some(report) = nodes.get_mut(node.index()) {
+            report.holder_kind = Some(HolderKind::of(&holder.value));
+            report.fault = None;
+            report.outcome = Outcome::new(&Reply::Held(holder), Instant::default());
+            report.elapsed = elapsed;
+            report.is_down = false;
+        }
+        Self { nodes: nodes.into(), ..self.clone() }
+    }
+
+    /// The holder's abbreviated value: the one that most nodes reported.
+    pub fn holder(&self) -> Option<&str> {
+        let names = || {
+            self.nodes.iter().filter_map(|node| match &node.outcome {
+                Outcome::Held { holder, .. } => holder.as_deref(),
+                _ => None,
+            })
+        };
+        names().max_by_key(|name| names().filter(|other| other == name).count())
+    }
+
+    fn holder_kind(&self) -> Option<HolderKind> {
+        let name = self.holder()?;
+        let names_it = |node: &&NodeReport| matches!(&node.outcome, Outcome::Held { holder: Some(holder), .. } if holder == name);
+        self.nodes.iter().find(names_it)?.holder_kind
+    }
+
+    pub(crate) fn is_held_by_readers(&self) -> bool {
+        self.holder_kind() == Some(HolderKind::Readers)
+    }
+
+    /// Whether the holder was revoked, for the CLI.
+    #[doc(hidden)]
+    pub fn is_revoked(&self) -> bool {
+        self.holder_kind() == Some(HolderKind::Revoked)
+    }
+
+    /// Whether a refusal shows no more than that another client has the lock. The CLI then adds who that is.
+    #[doc(hidden)]
+    pub fn is_plain_refusal(&self) -> bool {
+        !(self.is_split() || self.is_slot || self.is_own || self.is_held_by_readers() || self.hint.is_some())
+    }
+
+    /// The number of nodes that granted, extended or deleted the lock as requested.
+    pub fn granted(&self) -> usize {
+        self.nodes.iter().filter(|node| node.outcome == Outcome::Granted).count()
+    }
+
+    /// The number of grants that make a quorum: a majority of the configured nodes.
+    ///
+    /// During a reconfiguration, it is the size of the smallest set that is a majority of both lists.
+    pub fn needed(&self) -> usize {
+        self.quorum.fewest()
+    }
+
+    /// The per-node results, in configured order.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// let report = redlock.acquire("report").await?.report();
+    /// report.nodes().iter().for_each(|node| println!("{}: {} after {:?}", node.address, node.outcome, node.elapsed));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn nodes(&self) -> &[NodeReport] {
+        &self.nodes
+    }
+
+    /// Whether several clients have split the votes, so that none of them can have a majority.
+    pub(crate) fn is_split(&self) -> bool {
+        let most = self.holder();
+        // The nodes that did not name a holder may all have the same one.
+        let may_have_it = self.who(|outcome| match outcome {
+            Outcome::Held { holder: Some(holder), .. } => Some(holder.as_str()) == most,
+            Outcome::Granted | Outcome::NotOurs => false,
+            _ => true,
+        });
+        self.count(|outcome| matches!(outcome, Outcome::Held { .. })) > 0
+            && !self.quorum.may_hold(may_have_it)
+    }
+
+    /// A clause that names the nodes without a connection, if they alone rule out a quorum.
+    pub(crate) fn unconnected(&self) -> Option<String> {
+        let down = self.nodes.iter().enumerate().filter(|(_, node)| node.is_down);
+        let down: NodeSet = down.map(|(index, _)| NodeId::new(index)).collect();
+        let names: Vec<_> = down.map(|node| node.to_string()).collect();
+        let (last, others) = names.split_last().filter(|_| !self.quorum.is_reached_without(down))?;
+        Some(match others {
+            [] => format!("{last} is not connected"),
+            _ => format!("{} and {last} are not connected", others.join(", ")),
+        })
+    }
+
+    fn who(&self, counts: impl Fn(&Outcome) -> bool) -> NodeSet {
+        let nodes = self.nodes.iter().enumerate().filter(|(_, node)| counts(&node.outcome));
+        nodes.map(|(index, _)| NodeId::new(index)).collect()
+    }
+
+    fn count(&self, counts: impl Fn(&Outcome) -> bool) -> usize {
+        self.who(counts).len()
+    }
+}
+
+impl NodeReport {
+    fn new(vote: Vote<'_>, node: &Node, started: Instant) -> Self {
+        let answered = started.after(vote.elapsed);
+        let outcome = vote.reply.map_or(Outcome::Pending, |reply| Outcome::new(reply, answered));
+        let is_down = matches!(vote.reply, Some(Reply::NotSent(NotSent::Down(_))));
+        let fault = vote.reply.and_then(Reply::fault);
+        let holder_kind = match vote.reply {
+            Some(Reply::Held(holder)) => Some(HolderKind::of(&holder.value)),
+            _ => None,
+        };
+        Self { address: node.address().clone(), outcome, elapsed: vote.elapsed, is_down, fault, holder_kind }
+    }
+
+    /// The kind of the node's error, for the CLI.
+    #[doc(hidden)]
+    pub fn fault(&self) -> Option<NodeFault> {
+        self.fault
+    }
+
+    /// Formats the result, with `done` as the verb for success.
+    fn tell(&self, f: &mut fmt::Formatter<'_>, done: &str) -> fmt::Result {
+        let Self { address, outcome, elapsed, .. } = self;
+        match outcome {
+            Outcome::Granted => write!(f, "{address} {done} after {elapsed:.1?}"),
+            Outcome::TooYoung { .. } | Outcome::NonVoting(_) | Outcome::NotOurs | Outcome::Held { .. } => {
+                write!(f, "{address} {outcome}, answered after {elapsed:.1?}")
+            }
+            Outcome::Refused(_) | Outcome::NotSent(_) | Outcome::Unknown(_) | Outcome::Pending => {
+                write!(f, "{address} {outcome}")
+            }
+        }
+    }
+}
+
+impl Outcome {
+    fn new(reply: &Reply, answered: Instant) -> Self {
+        match reply {
+            Reply::Granted | Reply::Fenced(_) | Reply::Awaited | Reply::HandedOver | Reply::Reserved => {
+                Self::Granted
+            }
+            Reply::Uncounted(Uncounted::TooYoung { until }) => {
+                Self::TooYoung { remaining: (*until != Instant::FAR_FUTURE).then(|| until.since(answered)) }
+            }
+            Reply::Uncounted(why) => Self::NonVoting(why.to_string()),
+            Reply::Held(Holder { value, remaining }) => {
+                let holder = (*value != HolderValue::Unnamed).then(|| value.to_string());
+                Self::Held { holder, remaining: *remaining }
+            }
+            Reply::Absent | Reply::NotOurs => Self::NotOurs,
+            // No round asks for these.
+            Reply::Queued(_)
+            | Reply::Offered { .. }
+            | Reply::SlotQueuesInUse
+            | Reply::QueueFull
+            | Reply::Found(_)
+            | Reply::Data(_) => Self::Pending,
+            Reply::CounterExhausted => Self::Refused("the fencing counter is at its end, or is none".into()),
+            Reply::Refused(message) | Reply::Forbidden(message) => Self::Refused(message.to_string()),
+            Reply::NotSent(reason) => Self::NotSent(reason.to_string()),
+            Reply::Unknown(reason) => Self::Unknown(reason.to_string()),
+        }
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.granted(), self.done)?;
+        let kinds = [
+            ("held", self.count(|outcome| matches!(outcome, Outcome::Held { .. }))),
+            ("too young", self.count(|outcome| matches!(outcome, Outcome::TooYoung { .. }))),
+            ("not voting", self.count(|outcome| matches!(outcome, Outcome::NonVoting(_)))),
+            ("not ours", self.count(|outcome| matches!(outcome, Outcome::NotOurs))),
+            ("refused", self.count(|outcome| matches!(outcome, Outcome::Refused(_)))),
+            ("not asked", self.count(|outcome| matches!(outcome, Outcome::NotSent(_)))),
+            ("unknown", self.count(|outcome| matches!(outcome, Outcome::Unknown(_)))),
+            ("pending", self.count(|outcome| matches!(outcome, Outcome::Pending))),
+        ];
+        for (kind, count) in kinds.into_iter().filter(|(_, count)| *count > 0) {
+            write!(f, ", {count} {kind}")?;
+        }
+        write!(f, " of {} nodes, {} needed (", self.nodes.len(), self.quorum)?;
+        for (index, node) in self.nodes.iter().enumerate() {
+            let separator = if index == 0 { "" } else { "; " };
+            write!(f, "{separator}n{} ", index + 1)?;
+            node.tell(f, self.done)?;
+        }
+        f.write_str(")")
+    }
+}
+
+/// A report is the `source` of its error, so that libraries which print error chains show each node's reply.
+impl std::error::Error for Report {}
+
+impl fmt::Display for NodeReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.tell(f, GRANTED)
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Granted => f.write_str(GRANTED),
+            Self::Held { holder, remaining } => {
+                write!(f, "held by {}", holder.as_deref().unwrap_or("another client"))?;
+                remaining.map_or(Ok(()), |left| write!(f, " ({left:.1?} left)"))
+            }
+            Self::TooYoung { remaining: Some(left) } => {
+                write!(f, "may have forgotten a lock (too young for {left:.1?} more)")
+            }
+            Self::TooYoung { remaining: None } => f.write_str("may have forgotten a lock (too young)"),
+            Self::NonVoting(why) => write!(f, "does not vote ({why})"),
+            Self::NotOurs => f.write_str("not ours"),
+            Self::Refused(message) => write!(f, "refused: {message}"),
+            Self::NotSent(reason) => f.write_str(reason),
+            Self::Unknown(reason) => f.write_str(reason),
+            Self::Pending => f.write_str("not waited for"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Votes are split only if no client can have a majority, whatever the remaining nodes reply.
+    #[test]
+    fn votes_are_split_if_no_client_can_have_a_majority() {
+        let held =
+            |holder: Option<&str>| Outcome::Held { holder: holder.map(str::to_owned), remaining: None };
+        let granted = Outcome::Granted;
+        let a = held(Some("a"));
+        let b = held(Some("b"));
+        let unnamed = held(None);
+        let pending = Outcome::Pending;
+        for (outcomes, split) in [
+            ([&granted, &granted, &a, &a, &b], true),
+            ([&granted, &a, &a, &a, &granted], false),
+            ([&granted, &granted, &a, &a, &pending], false),
+            ([&granted, &granted, &a, &a, &unnamed], false),
+            ([&granted, &granted, &a, &b, &unnamed], true),
+            ([&granted, &granted, &granted, &granted, &granted], false),
+            ([&pending, &pending, &pending, &pending, &pending], false),
+        ] {
+            let node = |outcome: &&Outcome| NodeReport {
+                address: "node".into(),
+                outcome: (*outcome).clone(),
+                elapsed: Duration::ZERO,
+                is_down: false,
+                fault: None,
+                holder_kind: None,
+            };
+            let report = of_nodes(outcomes.iter().map(node).collect());
+
+            assert_eq!(report.is_split(), split, "{report}");
+        }
+    }
+
+    fn of_nodes(nodes: Vec<NodeReport>) -> Report {
+        let quorum = Quorum::of(nodes.len()).unwrap();
+        Report {
+            quorum,
+            nodes: nodes.into(),
+            done: "granted",
+            is_own: false,
+            is_slot: false,
+            is_overload: false,
+            is_lost_in_failover: false,
+            quorum_delay_ms: None,
+            hint: None,
+        }
+    }
+
+    /// A report uses the verb of its operation.
+    #[test]
+    fn a_report_uses_the_verb_of_its_operation() {
+        let node = NodeReport {
+            address: "node".into(),
+            outcome: Outcome::Granted,
+            elapsed: Duration::from_millis(2),
+            is_down: false,
+            fault: None,
+            holder_kind: None,
+        };
+        let of = of_nodes(vec![node]);
+        for (report, word) in [
+            (of.clone(), "granted"),
+            (of.clone().of_an_extension(), "extended"),
+            (of.of_a_release(), "deleted"),
+        ] {
+            assert_eq!(
+                report.to_string(),
+                format!("1 {word} of 1 nodes, 1 needed (n1 node {word} after 2.0ms)")
+            );
+        }
+    }
+
+    /// A report distinguishes the holder's remaining TTL from the node's reply time.
+    #[test]
+    fn a_report_distinguishes_the_remaining_ttl_from_the_reply_time() {
+        let held = Outcome::Held { holder: None, remaining: Some(Duration::from_secs(9)) };
+        let node = NodeReport {
+            address: "node".into(),
+            outcome: held,
+            elapsed: Duration::from_millis(2),
+            is_down: false,
+            fault: None,
+            holder_kind: None,
+        };
+        assert_eq!(node.to_string(), "node held by another client (9.0s left), answered after 2.0ms");
+    }
+}

@@ -1,0 +1,562 @@
+//! The client's builder, which collects and validates nodes and settings.
+
+use std::time::Duration;
+
+use crate::client::Redlock;
+use crate::client::error::BuildError;
+use crate::client::nodes::address::{IntoNode, NodeAddress, entries_of};
+use crate::clock::Clock;
+use crate::config::{Config, Delay};
+use crate::protocol::lock::Drift;
+use crate::protocol::waiting::strategy::Wait;
+
+/// Builds a [`Redlock`]. Only the nodes must be given; every other setting has a default.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), redquorum::BuildError> {
+/// use std::time::Duration;
+///
+/// use redquorum::Redlock;
+///
+/// let redlock = Redlock::builder()
+///     .nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"])
+///     .ttl(Duration::from_secs(5))
+///     .wait(Duration::from_secs(2))
+///     .build()
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// [`docs::defaults`](crate::docs::defaults) has all settings in one table.
+#[derive(Clone, Debug)]
+#[must_use = "a builder does nothing until `build` is called"]
+pub struct RedlockBuilder {
+    pub(crate) nodes: Vec<Result<NodeAddress, BuildError>>,
+    /// The next node list, during a reconfiguration.
+    pub(crate) next: Vec<Result<NodeAddress, BuildError>>,
+    /// The first error in a setting, which `build` reports.
+    pub(crate) error: Option<BuildError>,
+    pub(crate) config: Config,
+    pub(crate) client_name: Option<String>,
+    pub(super) uses_current_runtime: bool,
+    /// `None` for the system clock.
+    pub(crate) clock: Option<Clock>,
+}
+
+/// # Connecting
+impl Redlock {
+    /// Connects with default settings to a list of nodes, separated by commas or white space.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), redquorum::Error> {
+    /// let redlock = redquorum::Redlock::connect("redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As with [`RedlockBuilder::build`].
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future closes the connections.
+    pub async fn connect(nodes: impl AsRef<str>) -> Result<Self, BuildError> {
+        let nodes = NodeAddress::parse_list(nodes.as_ref())?;
+        Self::builder().nodes(nodes).build().await
+    }
+
+    /// Starts building a client. Use it for other settings than the defaults, or to pass a `redis::Client`.
+    pub fn builder() -> RedlockBuilder {
+        RedlockBuilder::new()
+    }
+}
+
+impl RedlockBuilder {
+    pub(crate) fn new() -> Self {
+        Self {
+            nodes: Vec::new(),
+            next: Vec::new(),
+            error: None,
+            config: Config::default(),
+            client_name: None,
+            uses_current_runtime: false,
+            clock: None,
+        }
+    }
+
+    /// Prepares for in-memory nodes on this clock.
+    #[cfg(feature = "testing")]
+    pub(crate) fn in_memory(mut self, clock: Clock) -> Self {
+        self.clock = Some(clock);
+        self.config.delay = Delay::OffInMemory;
+        self
+    }
+
+    /// Offsets this client's wall clock, for tests of fencing tokens. Not part of the stable API.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn wall_clock_off(mut self, micros: i64) -> Self {
+        self.config.wall_clock_off = micros;
+        self
+    }
+
+    /// Batches sets however often their keys are held, for tests of refused batches. Not part of the stable API.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn always_batch_sets(mut self) -> Self {
+        self.config.connection.free_sets_before_batching = 0;
+        self
+    }
+}
+
+/// # Nodes and building
+impl RedlockBuilder {
+    /// Adds a node. The address is one of
+    ///
+    /// - `redis://[user:password@]host[:port][/db]`,
+    /// - `rediss://…` for TLS (feature `tls`, or `tls-isolated` if your application uses the `redis` crate with native-tls),
+    /// - `redis+unix:///path/to/socket?db=0`,
+    /// - `host:port`,
+    /// - `redis+sentinel://host[:26379]/name`, `redis+cluster://host[:port]`, or any of the above with `?confirm=1`, for a
+    ///   [replicated group](crate::docs::failover),
+    /// - a `Client` or `ConnectionInfo` of the `redis` crate.
+    ///
+    /// An invalid address is reported by [`build`](Self::build).
+    pub fn node(mut self, node: impl IntoNode) -> Self {
+        self.nodes.push(node.into_node());
+        self
+    }
+
+    /// Adds several [nodes](Self::node). All clients of a lock must use the same set; [`next_nodes`](Self::next_nodes)
+    /// explains how to change it.
+    ///
+    /// ```
+    /// # use redquorum::Redlock;
+    /// let builder = Redlock::builder().nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]);
+    /// ```
+    pub fn nodes<N: IntoNode>(mut self, nodes: impl IntoIterator<Item = N>) -> Self {
+        self.nodes.extend(nodes.into_iter().map(IntoNode::into_node));
+        self
+    }
+
+    /// Adds [`nodes`](Self::nodes) from text, in which commas or white space separate the addresses.
+    ///
+    /// ```no_run
+    /// # fn example() -> Result<(), std::env::VarError> {
+    /// let builder = redquorum::Redlock::builder().node_list(std::env::var("NODES")?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn node_list(mut self, list: impl AsRef<str>) -> Self {
+        self.nodes.extend(entries_of(list.as_ref()));
+        self
+    }
+
+    /// A prefix for every key that this client uses on the servers. Clients with different prefixes share no locks.
+    /// Default: none.
+    ///
+    /// ```
+    /// # use redquorum::Redlock;
+    /// // `lock("invoice:4711")` is the key `billing:invoice:4711` on the servers.
+    /// let builder = Redlock::builder().prefix("billing:");
+    /// ```
+    pub fn prefix(mut self, prefix: impl AsRef<[u8]>) -> Self {
+        self.config.prefix = prefix.as_ref().into();
+        self
+    }
+
+    /// Validates the settings, connects to the nodes, and returns the client once a quorum is connected.
+    ///
+    /// ```no_run
+    /// # async fn example() {
+    /// use redquorum::{BuildError, Redlock};
+    ///
+    /// match Redlock::builder().nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]).build().await {
+    ///     Ok(redlock) => println!("{redlock:?}"),
+    ///     Err(BuildError::NotConnected { trouble, .. }) => eprintln!("check the nodes: {trouble}"),
+    ///     Err(error) => eprintln!("check the settings: {error}"),
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`BuildError::NotConnected`] if too few nodes are reachable. [`BuildError::OtherLists`] if this client has
+    /// missed a reconfiguration. [`BuildError::NoThread`] if the operating system refuses the client's thread. The
+    /// other errors name an invalid setting.
+    ///
+    /// With [`on_current_runtime`](Self::on_current_runtime), also [`BuildError::NoRuntime`] outside a Tokio runtime, or in one
+    /// without timers or I/O. Detecting the latter involves a panic inside Tokio, which is caught but printed. With `panic =
+    /// "abort"` it ends the process.
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future closes the connections.
+    pub async fn build(self) -> Result<Redlock, BuildError> {
+        let redlock = self.start()?;
+        redlock.finish_building().await?;
+        Ok(redlock)
+    }
+
+    /// Builds a [lazy](Self::lazy) client without `await`, for a `static` or a plain constructor. It needs no runtime, and
+    /// does not wait for any node.
+    ///
+    /// ```no_run
+    /// use std::sync::LazyLock;
+    ///
+    /// use redquorum::Redlock;
+    ///
+    /// static LOCKS: LazyLock<Redlock> = LazyLock::new(|| {
+    ///     Redlock::builder().node_list("10.0.0.1:6379,10.0.0.2:6379,10.0.0.3:6379").build_lazy().expect("valid settings")
+    /// });
+    ///
+    /// async fn report() -> Result<(), redquorum::Error> {
+    ///     LOCKS.run("report", async |_guard| Ok(())).await
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As with [`build`](Self::build), except for the errors that only the nodes can reveal.
+    pub fn build_lazy(self) -> Result<Redlock, BuildError> {
+        self.lazy().start()
+    }
+
+    /// For a service that must start while its nodes are down: lets [`build`](Self::build) return without waiting for any.
+    ///
+    /// The client connects in the background. Until a quorum is connected, acquires wait or fail. A call that does not
+    /// wait still allows for the first connection attempts. The price is that wrong addresses, wrong passwords
+    /// and a stale node list do not fail at start-up.
+    pub fn lazy(mut self) -> Self {
+        self.config.is_lazy = true;
+        self
+    }
+}
+
+/// # Defaults for locks
+impl RedlockBuilder {
+    /// The TTL of a lock whose request sets none, rounded down to milliseconds. Default: 10 s.
+    ///
+    /// A shorter TTL frees a crashed holder's lock sooner. A longer one survives longer pauses and outages, and needs
+    /// fewer renewals.
+    ///
+    /// Unless set separately, this is also [`max_ttl`](Self::max_ttl) and the restart delay. If other clients lock the
+    /// same names with longer TTLs, set [`restart_delay`](Self::restart_delay) to the longest of them. The CLI uses 10
+    /// s by default.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.config.ttl = ttl;
+        self
+    }
+
+    /// How long an acquire waits for a lock, unless its request sets a limit. Default: 30 s, not counting a
+    /// restart delay of up to 3 minutes. A limit that is set here includes it.
+    ///
+    /// A wait longer than the TTL and the restart delay outlasts a crashed holder or a restart of the nodes. A shorter
+    /// one reports contention and outages sooner.
+    pub fn wait(mut self, limit: Duration) -> Self {
+        self.config.wait = Some(Wait::AtMost(limit));
+        self
+    }
+
+    /// Makes acquires wait without limit, unless their request sets one.
+    pub fn wait_forever(mut self) -> Self {
+        self.config.wait = Some(Wait::Unlimited);
+        self
+    }
+
+    /// Renews every lock of this client automatically, as [`LockRequest::keep_alive`] does for one. Default: off.
+    ///
+    /// Set [`max_hold`](Self::max_hold) as well: without it, work that hangs holds its lock until the process ends.
+    ///
+    /// [`LockRequest::keep_alive`]: crate::LockRequest::keep_alive
+    pub fn keep_alive(mut self) -> Self {
+        self.config.keeping.alive = true;
+        self
+    }
+
+    /// The longest time for which a lock is renewed, unless its request sets another limit. Default: no limit.
+    ///
+    /// It frees the lock of work that hangs, but also ends healthy work that runs longer. It does not turn renewal on:
+    /// it applies to locks with [`keep_alive`](Self::keep_alive), and to those of [`Redlock::run`] and
+    /// [`Redlock::with_lock`].
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.config.keeping.max_hold = Some(max_hold);
+        self
+    }
+}
+
+/// # Long TTLs and restarts
+impl RedlockBuilder {
+    /// The longest TTL that a request or an extension may ask for. Default: the client's TTL.
+    ///
+    /// This is also the default restart delay, so a larger value keeps a restarted node from voting for longer, on all
+    /// of this client's locks. For long work, prefer a short TTL with [`keep_alive`](Self::keep_alive).
+    pub fn max_ttl(mut self, max_ttl: Duration) -> Self {
+        self.config.max_ttl = Some(max_ttl);
+        self
+    }
+
+    /// The time for which a node does not vote after it may have lost data. Default: [`max_ttl`](Self::max_ttl).
+    ///
+    /// It must cover the longest TTL that *any* client uses for the names that this client locks; services with
+    /// disjoint names need no agreement. Too short a delay can produce two holders. A longer one prolongs the outage
+    /// when a majority restarts. A delay below this client's `max_ttl` is rejected.
+    ///
+    /// The delay starts after a restart without durable writes, a flush, a promotion or a step of the node's clock, and
+    /// the drift allowance is added to it. Meanwhile the node's grants do not count, but it still confirms extensions
+    /// of locks that it never lost. See [restarts](crate::docs::operations#restarts).
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use redquorum::Redlock;
+    /// // Another service locks the same names for up to a minute.
+    /// let builder = Redlock::builder().ttl(Duration::from_secs(5)).restart_delay(Duration::from_secs(60));
+    /// ```
+    pub fn restart_delay(mut self, longest_ttl: Duration) -> Self {
+        self.config.delay = Delay::Of(longest_ttl);
+        self
+    }
+
+    /// Lets every node vote immediately, even if it may have lost data.
+    ///
+    /// Use it only in tests on freshly started or flushed nodes. In production, one node that restarts empty could then
+    /// give a lock to a second holder. So could a failover, even with `confirm`.
+    ///
+    /// Unless [`max_ttl`](Self::max_ttl) is set, requests may then ask for any TTL up to the
+    /// [`fencing_retention`](Self::fencing_retention), except on `MemoryCluster::builder()`.
+    pub fn without_restart_delay(mut self) -> Self {
+        self.config.delay = Delay::Off;
+        self
+    }
+}
+
+/// # Changing the nodes
+impl RedlockBuilder {
+    /// Adds nodes to the list that will replace [`nodes`](Self::nodes) in a
+    /// [reconfiguration](crate::docs::operations#change-the-nodes). Default: none.
+    ///
+    /// A client with both lists needs a majority of each, so it excludes clients that have either list alone. A client
+    /// with only the old list and one with only the new list do not exclude each other. Therefore give every client
+    /// both lists first, and only then the new list alone.
+    ///
+    /// Spell the address of a node that is in both lists identically. It gets each request once, and its vote counts in
+    /// both.
+    ///
+    /// ```
+    /// # use redquorum::Redlock;
+    /// // The third node is replaced.
+    /// let builder = Redlock::builder()
+    ///     .nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"])
+    ///     .next_nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.4"]);
+    /// ```
+    pub fn next_nodes<N: IntoNode>(mut self, nodes: impl IntoIterator<Item = N>) -> Self {
+        self.next.extend(nodes.into_iter().map(IntoNode::into_node));
+        self
+    }
+
+    /// Adds [`next_nodes`](Self::next_nodes) from text, as [`node_list`](Self::node_list) does. The text may be empty.
+    pub fn next_node_list(mut self, list: impl AsRef<str>) -> Self {
+        self.next.extend(entries_of(list.as_ref()));
+        self
+    }
+
+    /// Starts the client even if its node list conflicts with that of the running clients.
+    ///
+    /// By default [`build`](Self::build) fails with [`BuildError::OtherLists`] in that case, because this client and
+    /// the others could hold the same lock at the same time. Override it only if the others lock different names or are
+    /// about to stop.
+    pub fn allow_other_lists(mut self) -> Self {
+        self.config.allow_other_lists = true;
+        self
+    }
+}
+
+/// # Rarely needed settings
+impl RedlockBuilder {
+    /// The name under which the client appears in the servers' `CLIENT LIST`, in printable ASCII without spaces.
+    /// Default: `redquorum-` and a random UUID. The client [appends digests](Redlock::client_name) of its node lists
+    /// and prefix.
+    pub fn client_name(mut self, name: impl Into<String>) -> Self {
+        self.client_name = Some(name.into());
+        self
+    }
+
+    /// How long [`build`](Self::build) keeps trying nodes that are not up yet. Default: 10 s, or the
+    /// [`connect_timeout`](Self::connect_timeout) if that is set. A first attempt that still makes progress may finish.
+    ///
+    /// A shorter time reports a wrong address sooner; a longer one allows for nodes that start after the service. A rejected
+    /// password fails at once. To start regardless, use [`lazy`](Self::lazy).
+    pub fn startup_timeout(mut self, startup_timeout: Duration) -> Self {
+        self.config.startup_timeout = Some(startup_timeout);
+        self
+    }
+
+    /// A fixed limit on one connection attempt, including the handshake. By default an attempt may take 10 s as long as
+    /// it makes progress.
+    ///
+    /// A shorter timeout gives up a stalled attempt sooner; a longer one allows for slow networks and TLS handshakes. If set,
+    /// it is also the default [`startup_timeout`](Self::startup_timeout).
+    pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
+        self.config.connect_timeout = Some(connect_timeout);
+        self
+    }
+
+    /// A fixed limit on how long a round waits for replies. By default the limit adapts to the measured round trips.
+    ///
+    /// A shorter timeout detects an outage sooner; a longer one tolerates slower nodes. It does not delay a successful
+    /// round, which ends as soon as a quorum has granted the lock.
+    pub fn reply_timeout(mut self, reply_timeout: Duration) -> Self {
+        self.config.reply_timeout = Some(reply_timeout);
+        self
+    }
+
+    /// Fixes how many attempts the client has in flight, from 1 to 2048. Further requests
+    /// [wait inside the client](crate::docs::guide#under-overload). A job counts as six. Queries such as `inspect` get as many again. Default:
+    /// a limit that adapts to the nodes.
+    ///
+    /// Choose your peak rate times the slowest round trip that you want to ride out. A higher limit keeps that rate on slower
+    /// nodes. But a fixed limit does not yield under overload: if the nodes need seconds for the attempts of all clients,
+    /// held locks are lost, and callers that cancel sooner get no lock at all.
+    pub fn max_in_flight(mut self, attempts: u32) -> Self {
+        self.config.max_in_flight = Some(attempts);
+        self
+    }
+
+    /// Makes waiters retry with a random [backoff](Self::retry_delay) instead of joining the
+    /// [queue](crate::docs::guide#waiting).
+    ///
+    /// Use it if the client may not create the queue's keys, or shares locks with a library that polls. Mixing clients
+    /// with and without the queue is safe, but slower and less fair.
+    pub fn without_wait_queue(mut self) -> Self {
+        self.config.in_queue = false;
+        self
+    }
+
+    /// The backoff between attempts when waiting without a queue. Each pause is random, with an upper bound that starts
+    /// at `least` and doubles up to `most`. Default: 20 ms and 250 ms.
+    ///
+    /// Shorter pauses notice a free lock sooner and put more load on the nodes. The client shortens a pause after a
+    /// split vote, and never sleeps past the expiry of the holder's key.
+    pub fn retry_delay(mut self, least: Duration, most: Duration) -> Self {
+        self.config.retry = (least, most);
+        self
+    }
+
+    /// The validity that a new lock must have left for the acquire to succeed. Default: a tenth of the TTL.
+    ///
+    /// A larger value guarantees the work more time, but turns more slow rounds into
+    /// [`AcquireError::TooSlow`](crate::AcquireError::TooSlow).
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use redquorum::Redlock;
+    /// // The work takes 2 s, so it should not begin with less.
+    /// let builder = Redlock::builder().ttl(Duration::from_secs(10)).min_validity(Duration::from_secs(2));
+    /// ```
+    pub fn min_validity(mut self, min_validity: Duration) -> Self {
+        self.config.min_validity = Some(min_validity);
+        self
+    }
+
+    /// The clock drift to allow for, in parts per million. The client subtracts this share of each TTL, plus 2 ms, from
+    /// the validity. Default: 10,000 (1 %), which makes 102 ms for a TTL of 10 s.
+    ///
+    /// A larger value tolerates worse clocks and leaves less validity. All clients of a lock should use the same value.
+    pub fn drift_ppm(mut self, parts_per_million: u32) -> Self {
+        self.config.drift = Drift::parts_per_million(parts_per_million);
+        self
+    }
+
+    /// How long a node keeps the counter of a [fenced](crate::LockRequest::fenced) lock after its last use, from the
+    /// longest TTL to 100 years. Default: 7 days. All clients of a lock should use the same value.
+    ///
+    /// Each fenced name occupies a key on every node for this time, so shorten it if you fence many distinct names.
+    /// Tokens keep rising after a counter has expired, but then [depend on the clients'
+    /// clocks](crate::docs::fencing#the-guarantee).
+    pub fn fencing_retention(mut self, retention: Duration) -> Self {
+        self.config.fencing_retention = retention;
+        self
+    }
+
+    /// Runs connections, timers and renewal on the Tokio runtime in which the client is built, instead of on a thread of its
+    /// own. This saves the thread, and two thread switches in each round.
+    ///
+    /// Use it only if nothing ever blocks that runtime: one task that blocks its worker for two thirds of the TTL can lose the
+    /// client's renewed locks, even while other workers are idle. The client ends with the runtime, so call
+    /// [`close`](Redlock::close) before that. Later acquires fail with `RuntimeEnded`.
+    ///
+    /// Two kinds of client always stay on the runtime: one with in-memory nodes, so that paused time works, and one that is
+    /// built in a current-thread runtime under a thread-local `metrics` recorder, which no other thread can reach. A blocking
+    /// client ignores this setting.
+    pub fn on_current_runtime(mut self) -> Self {
+        self.uses_current_runtime = true;
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{
+        BACKLOG, DEFAULT_FENCING_RETENTION, DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST, DEFAULT_STARTUP_TIMEOUT,
+        DEFAULT_TTL, DEFAULT_WAIT, KeepAlive, MAX_KEY_LENGTH,
+    };
+    use crate::protocol::lock::renewal;
+
+    /// `docs/defaults.md` agrees with the constants in the code.
+    #[test]
+    fn the_documented_defaults_match_the_constants() {
+        let seconds = |duration: Duration| format!("{} s", duration.as_secs());
+        let millis = |duration: Duration| format!("{} ms", duration.as_millis());
+        let ttl = seconds(DEFAULT_TTL);
+        let wait = seconds(DEFAULT_WAIT);
+        let least = millis(DEFAULT_RETRY_LEAST);
+        let most = millis(DEFAULT_RETRY_MOST);
+        let rows = [
+            format!("| `ttl` | {ttl} |"),
+            format!("| `wait`, `wait_forever` | {wait}, not counting"),
+            format!("| `retry_delay` | random, up to {least} at first, doubling to {most} |"),
+            format!("| `startup_timeout` | {}, or", seconds(DEFAULT_STARTUP_TIMEOUT)),
+            "| `restart_delay`, `without_restart_delay` | the longest TTL of a request".to_owned(),
+            format!("its marker | | every {}", seconds(crate::protocol::nodes::restart::PROBE_INTERVAL)),
+            format!("from 1 byte to {MAX_KEY_LENGTH} bytes |"),
+            format!(
+                "from {} to {}, by",
+                crate::protocol::load::admission::MIN_ATTEMPTS,
+                crate::protocol::load::admission::MAX_ATTEMPTS
+            ),
+            format!("{BACKLOG} attempts at most, {} with releases", 2 * BACKLOG),
+            format!(
+                "{} at most, then the client gives up on",
+                crate::protocol::lock::in_doubt::MAX_CLEANUPS_PER_NODE
+            ),
+            format!("from 1 to {} are possible", crate::protocol::lock::MAX_NODES),
+            format!(
+                "| {} before the end of validity |",
+                millis(crate::runtime::epoch::watched::LOSS_LEAD_TIME)
+            ),
+            format!("| {} at most; one, if", crate::node::redis::MAX_BATCH),
+            format!(
+                "| {} at most, others wait |",
+                crate::runtime::lease::renewal::work::MAX_EXTENSIONS_IN_FLIGHT
+            ),
+            "| `keep_alive` | only if a request asks for it |".to_owned(),
+            format!("| `fencing_retention` | {} days", DEFAULT_FENCING_RETENTION.as_secs() / 86_400),
+            format!("more than {} ahead", seconds(crate::protocol::lock::fencing::MAX_CLOCK_LEAD)),
+            "| `max_hold` | none: until it is released |".to_owned(),
+            format!("again after a {}th of the TTL", renewal::RETRY_DIVISOR),
+        ];
+        assert_eq!(Config::default().keeping, KeepAlive { alive: false, max_hold: None });
+        assert_eq!(
+            (renewal::INTERVAL_DIVISOR, renewal::JITTER_DIVISOR),
+            (3, 3),
+            "a third, or up to a third earlier"
+        );
+        let table = include_str!("../../../docs/defaults.md");
+        for row in rows {
+            assert!(table.contains(&row), "{row:?} is not in docs/defaults.md");
+        }
+    }
+}

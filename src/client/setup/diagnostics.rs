@@ -1,0 +1,90 @@
+//! What `redquorum doctor` shares with the client, so that it examines a server as a client meets it. Not a public interface.
+
+use std::time::Duration;
+
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Cmd, ConnectionInfo, RedisResult};
+
+use super::builder::RedlockBuilder;
+use crate::client::nodes::address::NodeAddress;
+use crate::node::Address;
+use crate::node::redis::{Asker, ask_all, diagnostic_connection, permission_probes, resolve_primaries};
+pub use crate::protocol::lock::message::{Denial, NodeFault, ServerMessage};
+
+/// What one Sentinel or cluster seed says.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct SeedReport {
+    pub seed: String,
+    /// The primary that it names, spelled alike for all seeds that agree, or why it names none.
+    pub primary: Result<String, String>,
+    /// Whether it tells its configuration epoch or its cluster node ID.
+    pub is_verifiable: bool,
+    /// A Sentinel's `down-after-milliseconds`.
+    pub down_after: Option<Duration>,
+    /// A Sentinel's quorum, and how many Sentinels it knows.
+    pub quorum: Option<(u64, u64)>,
+}
+
+impl RedlockBuilder {
+    /// Connects to a server of `node` with this builder's TLS settings. The connection ends once it has received 36 MiB,
+    /// and cuts a string of more than 32 MiB short.
+    #[doc(hidden)]
+    pub async fn diagnostic_connection(
+        &self,
+        node: &NodeAddress,
+        info: ConnectionInfo,
+        config: AsyncConnectionConfig,
+    ) -> RedisResult<MultiplexedConnection> {
+        let topology = node.address().topology().cloned().unwrap_or_default();
+        diagnostic_connection(&self.config.connection, &topology, info, config).await
+    }
+
+    /// Asks every seed of `node`, with the password of `info`.
+    #[doc(hidden)]
+    pub async fn diagnose_seeds(
+        &self,
+        node: &NodeAddress,
+        info: &ConnectionInfo,
+        timeout: Duration,
+    ) -> Vec<SeedReport> {
+        let address = match (node.address(), info.redis_settings().password()) {
+            (Address::Redis(address), Some(password)) => address.clone().with_credentials(None, password),
+            (Address::Redis(address), None) => (**address).clone(),
+            #[cfg(feature = "testing")]
+            (Address::Memory(_), _) => return Vec::new(),
+        };
+        let asker = Asker {
+            address: &address,
+            options: &self.config.connection,
+            prefix: &self.config.prefix,
+            timeout,
+        };
+        let mut seeds = ask_all(asker).await;
+        let _ = tokio::time::timeout(timeout, resolve_primaries(&mut seeds)).await;
+        let primaries: Vec<_> = seeds.iter().filter_map(|seed| Some(&seed.reply()?.primary)).collect();
+        let reports = seeds.iter().filter_map(|seed| {
+            let primary = match seed.result.as_ref()? {
+                Ok(reply) => {
+                    let first = primaries.iter().find(|primary| ***primary == reply.primary)?;
+                    Ok(address.redact(&first.to_string()).to_string())
+                }
+                Err(failed) => Err(failed.reason.to_string()),
+            };
+            Some(SeedReport {
+                seed: seed.server.to_string(),
+                primary,
+                is_verifiable: seed.reply().is_some_and(|reply| reply.epoch.is_some() || reply.id.is_some()),
+                down_after: seed.reply().and_then(|reply| reply.down_after),
+                quorum: seed.reply().and_then(|reply| reply.quorum),
+            })
+        });
+        reports.collect()
+    }
+
+    /// A harmless command for each permission that a client needs, with that permission's name.
+    #[doc(hidden)]
+    pub fn permission_probes(&self, client_name: &str) -> Vec<(&'static str, Cmd)> {
+        permission_probes(&self.config.prefix, client_name)
+    }
+}

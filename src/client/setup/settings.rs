@@ -1,0 +1,255 @@
+//! Client settings as part of a service's own configuration.
+
+use std::time::Duration;
+
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
+
+use super::builder::RedlockBuilder;
+use crate::client::nodes::address::NodeAddress;
+use crate::node::redis::is_harmful;
+
+/// Client settings to embed in a service's configuration (feature `serde`).
+///
+/// A list of nodes is an array or one comma-separated string. A duration is a number of seconds, or text such as `"500ms"`
+/// and `"1m30s"`. Numbers and switches may be text too, such as `"1024"` and `"true"`, as the environment supplies them.
+/// Missing keys keep their defaults, and unknown keys are errors. `Debug` shows no password.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// #[derive(serde::Deserialize)]
+/// struct Config {
+///     locks: redquorum::Settings,
+/// }
+///
+/// let config: Config = serde_json::from_str(r#"{ "locks": { "nodes": "a:6379,b:6379,c:6379" } }"#)?;
+/// let redlock = config.locks.builder().build().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Settings {
+    /// See [`RedlockBuilder::nodes`].
+    #[serde(deserialize_with = "nodes")]
+    pub nodes: Vec<NodeAddress>,
+    /// See [`RedlockBuilder::next_nodes`].
+    #[serde(deserialize_with = "nodes", alias = "next-nodes")]
+    pub next_nodes: Vec<NodeAddress>,
+    /// See [`RedlockBuilder::prefix`].
+    pub prefix: String,
+    /// See [`RedlockBuilder::client_name`].
+    #[serde(alias = "client-name")]
+    pub client_name: Option<String>,
+    /// See [`RedlockBuilder::ttl`].
+    #[serde(deserialize_with = "duration")]
+    pub ttl: Option<Duration>,
+    /// See [`RedlockBuilder::max_ttl`].
+    #[serde(deserialize_with = "duration", alias = "max-ttl")]
+    pub max_ttl: Option<Duration>,
+    /// See [`RedlockBuilder::wait`]. `"forever"` is read as [`Duration::MAX`], which means [`RedlockBuilder::wait_forever`].
+    #[serde(deserialize_with = "wait")]
+    pub wait: Option<Duration>,
+    /// See [`RedlockBuilder::max_hold`].
+    #[serde(deserialize_with = "duration", alias = "max-hold")]
+    pub max_hold: Option<Duration>,
+    /// See [`RedlockBuilder::restart_delay`].
+    #[serde(deserialize_with = "duration", alias = "restart-delay")]
+    pub restart_delay: Option<Duration>,
+    /// For tests only: see [`RedlockBuilder::without_restart_delay`]. It overrides `restart_delay`.
+    #[serde(deserialize_with = "switch", alias = "without-restart-delay")]
+    pub without_restart_delay: bool,
+    /// See [`RedlockBuilder::startup_timeout`].
+    #[serde(deserialize_with = "duration", alias = "startup-timeout")]
+    pub startup_timeout: Option<Duration>,
+    /// See [`RedlockBuilder::connect_timeout`].
+    #[serde(deserialize_with = "duration", alias = "connect-timeout")]
+    pub connect_timeout: Option<Duration>,
+    /// See [`RedlockBuilder::reply_timeout`].
+    #[serde(deserialize_with = "duration", alias = "reply-timeout")]
+    pub reply_timeout: Option<Duration>,
+    /// See [`RedlockBuilder::fencing_retention`]. `1M` means one minute; for a month, write `1month`.
+    #[serde(deserialize_with = "retention", alias = "fencing-retention")]
+    pub fencing_retention: Option<Duration>,
+    /// See [`RedlockBuilder::probe_interval`].
+    #[serde(deserialize_with = "duration", alias = "probe-interval")]
+    pub probe_interval: Option<Duration>,
+    /// See [`RedlockBuilder::max_in_flight`].
+    #[serde(deserialize_with = "count", alias = "max-in-flight")]
+    pub max_in_flight: Option<u32>,
+    /// See [`RedlockBuilder::keep_alive`].
+    #[serde(deserialize_with = "switch", alias = "keep-alive")]
+    pub keep_alive: bool,
+    /// See [`RedlockBuilder::lazy`].
+    #[serde(deserialize_with = "switch")]
+    pub lazy: bool,
+}
+
+impl Settings {
+    /// Returns a builder with these settings, on which you can set further options.
+    ///
+    /// Logs a warning if the prefix has quotes or spaces around it, or an invisible character.
+    pub fn builder(&self) -> RedlockBuilder {
+        warn_of_stray_characters(&self.prefix);
+        type Setter = fn(RedlockBuilder, Duration) -> RedlockBuilder;
+        let durations: &[(_, Setter)] = &[
+            (self.ttl, RedlockBuilder::ttl),
+            (self.max_ttl, RedlockBuilder::max_ttl),
+            (self.probe_interval, RedlockBuilder::probe_interval),
+            (self.wait, RedlockBuilder::wait),
+            (self.max_hold, RedlockBuilder::max_hold),
+            (self.restart_delay, RedlockBuilder::restart_delay),
+            (self.startup_timeout, RedlockBuilder::startup_timeout),
+            (self.connect_timeout, RedlockBuilder::connect_timeout),
+            (self.reply_timeout, RedlockBuilder::reply_timeout),
+            (self.fencing_retention, RedlockBuilder::fencing_retention),
+        ];
+        let mut builder =
+            RedlockBuilder::new().nodes(&self.nodes).next_nodes(&self.next_nodes).prefix(&self.prefix);
+        for (duration, set) in durations {
+            if let Some(duration) = duration {
+                builder = set(builder, *duration);
+            }
+        }
+        if self.wait == Some(Duration::MAX) {
+            builder = builder.wait_forever();
+        }
+        if let Some(name) = &self.client_name {
+            builder = builder.client_name(name);
+        }
+        if let Some(attempts) = self.max_in_flight {
+            builder = builder.max_in_flight(attempts);
+        }
+        if self.without_restart_delay {
+            builder = builder.without_restart_delay();
+        }
+        if self.keep_alive {
+            builder = builder.keep_alive();
+        }
+        if self.lazy { builder.lazy() } else { builder }
+    }
+
+    /// Parses a duration as the settings and the CLI write it: `30` (seconds), `500ms`, `1.5m` or `1m30s`. `None` for other
+    /// text, and for more than a hundred years.
+    pub fn parse_duration(text: &str) -> Option<Duration> {
+        const MAX_DURATION: Duration = Duration::from_secs(3_155_760_000);
+        // To humantime, `10M` is ten months.
+        let text = text.trim().to_ascii_lowercase();
+        let number = text.trim_end_matches(char::is_alphabetic);
+        let duration = match number.trim().parse::<f64>() {
+            // It also wants a unit, and refuses fractions that it cannot represent exactly.
+            Ok(count) => {
+                let unit = text.strip_prefix(number).filter(|unit| !unit.is_empty()).unwrap_or("s");
+                let unit = humantime::parse_duration(&format!("1{unit}")).ok()?;
+                Duration::try_from_secs_f64(count * unit.as_secs_f64()).ok()?
+            }
+            // It skips spaces inside a number, and would read `1 30s` as 130 seconds.
+            Err(_) if has_split_number(&text) => return None,
+            Err(_) => humantime::parse_duration(&text).ok()?,
+        };
+        (duration <= MAX_DURATION).then_some(duration)
+    }
+}
+
+/// Env files and CRLF scripts tend to add these. They are not trimmed, because other clients may already use that prefix.
+fn warn_of_stray_characters(prefix: &str) {
+    let stray = if prefix.contains(is_harmful) {
+        "an invisible character"
+    } else if prefix.trim().trim_matches(['"', '\'']) != prefix {
+        "quotes or spaces around it"
+    } else {
+        return;
+    };
+    tracing::warn!(
+        safety = true,
+        ?prefix,
+        "the prefix has {stray}, so other clients may not see its locks: check for Windows line endings and quoting"
+    );
+}
+
+fn has_split_number(text: &str) -> bool {
+    let mut pairs = text.split_whitespace().zip(text.split_whitespace().skip(1));
+    pairs.any(|(left, right)| left.ends_with(char::is_numeric) && right.starts_with(char::is_numeric))
+}
+
+fn nodes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<NodeAddress>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected an array of addresses, or one comma-separated string")]
+    enum Nodes {
+        List(String),
+        Each(Vec<String>),
+    }
+    let nodes = match Nodes::deserialize(deserializer)? {
+        Nodes::List(list) => NodeAddress::parse_list(&list),
+        Nodes::Each(nodes) => NodeAddress::parse_each(nodes),
+    };
+    nodes.map_err(D::Error::custom)
+}
+
+/// A value as text, whichever type the format gave it.
+#[derive(Deserialize)]
+#[serde(from = "Scalar")]
+struct Written(String);
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected text, a number or a boolean")]
+enum Scalar {
+    Boolean(bool),
+    Number(f64),
+    Text(String),
+}
+
+impl From<Scalar> for Written {
+    fn from(scalar: Scalar) -> Self {
+        Self(match scalar {
+            Scalar::Boolean(boolean) => boolean.to_string(),
+            Scalar::Number(number) => number.to_string(),
+            Scalar::Text(text) => text.trim().to_owned(),
+        })
+    }
+}
+
+impl Written {
+    fn into_duration<E: serde::de::Error>(self) -> Result<Duration, E> {
+        Settings::parse_duration(&self.0)
+            .ok_or_else(|| E::custom("expected a duration such as 500ms, 10s or 1m30s"))
+    }
+}
+
+/// Accepts the spellings that configuration libraries convert for a plain `bool`.
+fn switch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    let Written(text) = Written::deserialize(deserializer)?;
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Ok(true),
+        "false" | "no" | "off" | "0" => Ok(false),
+        _ => Err(D::Error::custom("expected true or false")),
+    }
+}
+
+fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    let Some(Written(text)) = Option::deserialize(deserializer)? else { return Ok(None) };
+    text.parse().map(Some).map_err(|_| D::Error::custom("expected a whole number such as 1024"))
+}
+
+fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    Option::deserialize(deserializer)?.map(Written::into_duration).transpose()
+}
+
+fn wait<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    match Option::deserialize(deserializer)? {
+        Some(Written(text)) if text.eq_ignore_ascii_case("forever") => Ok(Some(Duration::MAX)),
+        written => written.map(Written::into_duration).transpose(),
+    }
+}
+
+/// As any duration. `M` means minutes, which gets a warning here because the writer may have meant months.
+fn retention<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    let written = Option::deserialize(deserializer)?;
+    if let Some(Written(text)) = &written
+        && text.split(|sign: char| !sign.is_alphabetic()).any(|unit| unit == "M")
+    {
+        tracing::warn!("`M` in fencing_retention is read as minutes: write `m` for minutes, or `month`");
+    }
+    written.map(Written::into_duration).transpose()
+}

@@ -1,0 +1,107 @@
+//! Waiting for a request's first pass, and the task that keeps the time for all who do.
+//!
+//! Under overload most calls get no further than this, so what each costs here is taken from those that are served. A call
+//! therefore has no request state and no timer of its own until its wait in the backlog is over.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::Shared;
+use crate::clock::Clock;
+use crate::protocol::load::admission::Ticket;
+use crate::protocol::lock::Instant;
+use crate::protocol::request::{AdmissionState, Spec};
+use crate::registry::Backlog;
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Asks for the first pass of a request whose wait began at `started`.
+pub(crate) fn enter(shared: &Shared, spec: &Spec, started: Instant) -> AdmissionState {
+    let now = shared.clock.now();
+    let wait_end = spec.wait.deadline(started);
+    shared.backlog.change(None, |admission| AdmissionState::enter(spec, wait_end, false, admission, now))
+}
+
+/// A ticket that no request has yet. Dropping this gives it up.
+pub(crate) struct Backlogged<'a> {
+    pub(crate) backlog: &'a Backlog,
+    pub(crate) clock: &'a Clock,
+    pub(crate) ticket: Ticket,
+}
+
+impl Backlogged<'_> {
+    /// Sleeps until the pass has come, `until` has passed, or the client stops. The request finds out which.
+    pub(crate) fn wait(&self, until: Instant) -> impl Future<Output = ()> {
+        poll_fn(move |cx| self.backlog.poll_admitted(self.ticket, Some(until), cx))
+    }
+
+    /// Leaves the ticket to a request that starts with it now.
+    pub(crate) fn keep_ticket(self) {
+        std::mem::forget(self);
+    }
+}
+
+impl Drop for Backlogged<'_> {
+    fn drop(&mut self) {
+        let now = self.clock.now();
+        self.backlog.change(Some(self.ticket), |admission| admission.leave(self.ticket, now));
+    }
+}
+
+/// Ends every present and later [`Backlogged::wait`] when it is dropped, as nobody keeps their time any more.
+struct Timekeeper(Arc<Backlog>);
+
+impl Drop for Timekeeper {
+    fn drop(&mut self) {
+        self.0.pass_deadlines(Instant::FAR_FUTURE);
+    }
+}
+
+/// Runs the backlog's timer and warns of overload, until requests must stop waiting. It sleeps while none waits for a pass.
+pub(crate) fn run(
+    backlog: Arc<Backlog>,
+    clock: Clock,
+    stop_waiting: CancellationToken,
+) -> impl Future<Output = ()> {
+    let timekeeper = Timekeeper(backlog);
+    async move {
+        stop_waiting.run_until_cancelled(keep_time(&timekeeper.0, &clock)).await;
+        drop(timekeeper);
+    }
+}
+
+async fn keep_time(backlog: &Backlog, clock: &Clock) {
+    let mut next_warning = Instant::default();
+    loop {
+        let Some(due) = backlog.timeout() else {
+            backlog.notified().await;
+            continue;
+        };
+        tokio::select! {
+            biased;
+            // With deadlines microseconds apart, this task would otherwise keep the nodes' tasks from running.
+            () = clock.sleep_until(due) => tokio::task::yield_now().await,
+            () = backlog.notified() => continue,
+        }
+        let now = clock.now();
+        backlog.pass_deadlines(now);
+        let overload = backlog.change(None, |admission| {
+            admission.handle_timeout(now);
+            admission.is_overloaded(now).then(|| (admission.backlog(), admission.limit()))
+        });
+        if let Some((waiting, limit)) = overload
+            && now >= next_warning
+        {
+            next_warning = now.after(WARNING_INTERVAL);
+            tracing::warn!(
+                waiting,
+                limit,
+                "the client is overloaded: it is asked for more than this process or its nodes can serve, so requests \
+                 wait inside it, and the newest go first. Logged at most once a minute"
+            );
+        }
+    }
+}

@@ -1,0 +1,399 @@
+//! The state that a client's clones and guards share during one *epoch*: the time in which the client uses one set of
+//! nodes. `change_nodes` starts a new epoch.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use smallvec::SmallVec;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::leftovers::Leftovers;
+use super::random::Random;
+use super::watched::{Lost, Watched};
+use crate::clock::Clock;
+use crate::config::Config;
+use crate::node::{Node, Outgoing, State};
+use crate::protocol::load::admission::shedding::Traffic;
+use crate::protocol::load::delay::Delay;
+use crate::protocol::lock::fencing;
+use crate::protocol::lock::holder_view::HolderView;
+use crate::protocol::lock::in_doubt::CleanupCounts;
+use crate::protocol::lock::lease::QueueNodes;
+use crate::protocol::lock::message::{ConnectionId, Holder, HolderValue, Key, NotSent, Owner};
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
+use crate::protocol::nodes::rank::{self, Ranks};
+use crate::protocol::nodes::restart::RestartDelay;
+use crate::protocol::primitives::revocation::may_be_owner;
+use crate::protocol::request::NodeStates;
+use crate::protocol::waiting::strategy::Availability;
+use crate::registry::{Backlog, CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
+use crate::runtime::executor::Executor;
+
+/// Only a guess, since some libraries lock with a value such as `1`. So such a key still counts as held.
+pub(crate) const DATA_HINT: &str = "its value does not look like a lock's: if the key holds data, give locks a prefix, or names of their own";
+
+/// The locks that guards hold, by owner.
+pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
+
+/// A lock that a guard holds, or held until its validity ended.
+pub(crate) struct HeldLock {
+    watched: Arc<Watched>,
+    /// The [`Shared::id`] of the epoch in which it was acquired.
+    epoch: usize,
+}
+
+impl HeldLock {
+    fn is_released(&self) -> bool {
+        self.watched.view() == HolderView::Over(Lost::Released)
+    }
+}
+
+/// The state of one epoch. Dropping the last reference stops its tasks.
+pub(crate) struct Shared {
+    pub(crate) nodes: Arc<[Node]>,
+    pub(crate) quorum: Quorum,
+    pub(crate) config: Config,
+    pub(crate) delay: Option<RestartDelay>,
+    /// Whether the warning about a lock that outlasts the restart delay has been logged.
+    pub(crate) restart_delay_is_short: AtomicBool,
+    /// Whether the warning about a key that seems to hold data has been logged, in any epoch.
+    pub(crate) has_warned_of_data: Arc<AtomicBool>,
+    /// Whether the current wait for the restart delay has been logged.
+    pub(crate) waits_for_young_nodes: AtomicBool,
+    /// The guards that were dropped after their expiry since the last summary of them.
+    pub(crate) expired_guards: Arc<AtomicU64>,
+    pub(crate) clock: Clock,
+    pub(crate) random: Random,
+    /// Cancelled when this epoch takes no new locks, because the client is closing or has changed its nodes.
+    pub(crate) closing: CancellationToken,
+    /// Cancelled with `closing`, and also when the client's runtime ends.
+    pub(crate) stop_waiting: CancellationToken,
+    /// Whether a newer epoch has replaced this one.
+    pub(crate) replaced: AtomicBool,
+    /// Stops the background tasks.
+    pub(crate) shutdown: CancellationToken,
+    /// Leases that are being acquired or held.
+    pub(crate) leases: AtomicUsize,
+    /// The locks that this client's guards hold, in all epochs. Errors use this to report that the client waits for a
+    /// lock that it holds itself.
+    pub(crate) held: Held,
+    /// The latest deadline, in nanoseconds, of any lock that has outlived its guard because it was transferred or is in
+    /// a minimum hold.
+    pub(crate) transferred_until: AtomicU64,
+    /// When the locks of dropped guards reach the end of their minimum holds. Each stays until its release has been sent.
+    pub(crate) minimum_holds: Mutex<HashMap<Owner, Instant>>,
+    pub(crate) cleanups: Arc<CleanupChannel>,
+    pub(crate) balance: watch::Receiver<CleanupCounts>,
+    /// The admission of attempts, and that of [queries](crate::runtime::query::admission).
+    pub(crate) backlog: Arc<Backlog>,
+    pub(crate) query_backlog: Arc<Backlog>,
+    pub(crate) wakeups: Arc<Wakeups>,
+    pub(crate) contended_keys: Arc<ContendedKeys>,
+    pub(crate) node_table: Arc<NodeTable>,
+    pub(crate) lists_in_use: Arc<ListsInUse>,
+    pub(crate) leftovers: Leftovers,
+    /// Declared last, because dropping it may wait for the tasks, which end only without the other fields.
+    pub(crate) executor: Executor,
+}
+
+impl Shared {
+    /// Whether the node tasks have ended, after `close` or with their runtime, or are missing after a `fork`.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.nodes.iter().all(Node::has_ended) || self.executor.is_elsewhere()
+    }
+
+    /// Whether the node tasks have ended or been told to.
+    pub(crate) fn is_shut_down(&self) -> bool {
+        self.shutdown.is_cancelled() || self.has_ended()
+    }
+
+    /// Waits until each node's first connection attempt has ended. Each attempt has its own timeout.
+    pub(crate) async fn first_connections(&self) {
+        for node in self.nodes.iter() {
+            let _ = node.state().wait_for(|state| *state != State::Connecting).await;
+        }
+    }
+
+    /// The round-trip estimate of the slowest node that takes requests.
+    pub(crate) fn slowest(&self) -> RoundTrip {
+        let usable = self.quorum.all().filter(|node| self.is_usable(*node));
+        usable
+            .map(|node| self.node_table.round_trip(node))
+            .max_by_key(|trip| trip.timeout())
+            .unwrap_or_default()
+    }
+
+    /// The delay of the quickest quorum that can grant a lock. Failing that, all connected nodes count, since suspect ones may
+    /// only be congested.
+    pub(crate) fn quorum_delay(&self) -> Option<Delay> {
+        let now = self.clock.now();
+        let usable: NodeSet = self.quorum.all().filter(|node| self.is_usable(*node)).collect();
+        let mut nodes: NodeSet = usable.filter(|node| self.node_table.votes(*node, now)).collect();
+        if !self.quorum.is_reached_by(nodes) {
+            nodes = usable | self.quorum.all().filter(|node| self.is_suspect(*node)).collect();
+        }
+        Delay::of_quorum(self.quorum, nodes, |node| self.delay(node))
+    }
+
+    /// `None` before the node's first reply.
+    pub(crate) fn delay(&self, node: NodeId) -> Option<Delay> {
+        self.nodes.get(node.index())?.delay()
+    }
+
+    /// Hands a call to a node, unless that node is spared such traffic.
+    pub(crate) fn send(
+        &self,
+        node: NodeId,
+        traffic: Traffic,
+        call: Outgoing,
+    ) -> Result<ConnectionId, NotSent> {
+        let node = self.nodes.get(node.index()).ok_or(NotSent::Closed)?;
+        match node.shed(traffic, || self.quorum_delay()) {
+            Some(reason) => Err(reason),
+            None => node.send(call),
+        }
+    }
+
+    /// The timeouts of a request that has no TTL of its own.
+    pub(crate) fn timeouts(&self) -> Timeouts {
+        self.config.timeouts(self.config.ttl).adapted(self.slowest())
+    }
+
+    /// The nodes that may keep the queue of a key, if the client uses queues.
+    pub(crate) fn ranks(&self, key: &Key) -> Option<Ranks> {
+        self.config.in_queue.then(|| {
+            let names: SmallVec<[_; 8]> = self.nodes.iter().map(Node::name).collect();
+            let ranks = rank::rank(key.as_bytes(), &names, self.lists_in_use.for_queues());
+            match self.contended_keys.slow_nodes.any() {
+                Some(mut slow_nodes) => ranks.avoiding(slow_nodes.avoided(key, self.clock.now())),
+                None => ranks,
+            }
+        })
+    }
+
+    /// Finds the nodes that are much slower than a quorum, for [`Shared::ranks`].
+    pub(crate) fn update_slow_nodes(&self) {
+        let earlier = self.contended_keys.slow_nodes.nodes();
+        let is_distant = |node: &NodeId| {
+            self.delay(*node).is_some_and(|it| it.is_distant(earlier.contains(*node), || self.quorum_delay()))
+        };
+        let slow = self.quorum.all().filter(is_distant).filter(|node| self.is_usable(*node));
+        self.contended_keys.slow_nodes.update(slow.collect(), |node| self.nodes.get(node.index())?.name());
+    }
+
+    /// The queue nodes that a lease's release must notify.
+    pub(crate) fn queues(&self, ranks: &Ranks) -> QueueNodes {
+        ranks.queues(self.wakeups.client(), self.quorum)
+    }
+
+    /// The candidate for a fencing token: the wall clock in microseconds, capped by the nodes' clocks.
+    pub(crate) fn candidate(&self) -> u64 {
+        let wall = self.wall_micros();
+        fencing::candidate(wall, self.node_table.all_times(wall, self.clock.now()))
+    }
+
+    fn wall_micros(&self) -> u64 {
+        self.clock.wall_micros().saturating_add_signed(self.config.wall_clock_off)
+    }
+
+    /// Whether this candidate token is close enough to the nodes' clocks for a fenced set. See [`fencing::is_near`].
+    pub(crate) fn is_near(&self, candidate: u64) -> bool {
+        fencing::is_near(candidate, self.node_table.times(self.clock.now()))
+    }
+
+    pub(crate) fn max_plausible(&self) -> Option<u64> {
+        let wall = self.wall_micros();
+        fencing::max_plausible(wall, self.node_table.all_times(wall, self.clock.now()), self.quorum)
+    }
+
+    /// Whether the client is closing, so that a lock that was just acquired must be undone. Returns false if
+    /// `change_nodes` has only replaced this epoch, because such a lock may then be kept.
+    pub(crate) fn closes(&self) -> bool {
+        self.closing.is_cancelled() && !self.replaced.load(Ordering::SeqCst)
+    }
+
+    /// Marks this epoch as replaced by a newer one.
+    pub(crate) fn replace(&self) {
+        self.replaced.store(true, Ordering::SeqCst);
+        self.nodes.iter().for_each(Node::replace);
+        self.closing.cancel();
+    }
+
+    /// Records that a lock outlives its guard until this time.
+    pub(crate) fn note_transfer(&self, until: Instant) {
+        self.transferred_until.fetch_max(until.as_nanos(), Ordering::SeqCst);
+    }
+
+    /// The latest deadline of a lock that has outlived its guard.
+    pub(crate) fn transferred_until(&self) -> Instant {
+        Instant::from_nanos(self.transferred_until.load(Ordering::SeqCst))
+    }
+
+    /// Whether any lock of this epoch is being acquired, is held, or has outlived its guard. A lost lock does not
+    /// count, even if its guard still exists.
+    pub(crate) fn has_locks(&self) -> bool {
+        let now = self.clock.now();
+        let (leases, over) = {
+            let held = self.held();
+            let here = held.values().filter(|lock| lock.epoch == self.id()).map(|lock| &lock.watched);
+            let over: Vec<_> = here.filter(|watched| watched.lost_by(now).is_some()).cloned().collect();
+            // Read the count while holding the mutex. A lease is removed from the map before the count is decremented,
+            // so every lease in `over` is still counted.
+            (self.leases.load(Ordering::SeqCst), over)
+        };
+        // Call `has_ended` only after unlocking, because it wakes watchers.
+        let ended = over.iter().filter(|watched| watched.has_ended(now)).count();
+        leases > ended || now < self.transferred_until()
+    }
+
+    fn id(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+
+    /// Whether a guard of this client holds the lock with this value.
+    pub(crate) fn holds(&self, value: &HolderValue) -> bool {
+        matches!(value, HolderValue::Owner(owner) if self.held().contains_key(owner))
+    }
+
+    /// Records that this client holds the lock of `owner`, until its entry is removed from `held`.
+    pub(crate) fn register(&self, owner: Owner, watched: Arc<Watched>) {
+        self.held().insert(owner, HeldLock { watched, epoch: self.id() });
+    }
+
+    pub(crate) fn held(&self) -> std::sync::MutexGuard<'_, HashMap<Owner, HeldLock>> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Warns once if a value that keeps a request from its lock seems to be an application's data. A caller that skips its work,
+    /// or waits for ever, never sees the error's hint.
+    pub(crate) fn check_holder_value(&self, key: &Key, value: &HolderValue) {
+        if !may_be_owner(value) && !self.has_warned_of_data.swap(true, Ordering::Relaxed) {
+            tracing::warn!(%key, "a lock's key is taken, but {DATA_HINT}");
+        }
+    }
+
+    /// Warns once if another holder's remaining TTL exceeds the restart delay. A remaining TTL is the only evidence
+    /// that a client gets of the TTLs that other clients use.
+    pub(crate) fn check_holder_ttl(&self, key: &Key, holder: Option<&Holder>) {
+        let holder = holder.filter(|holder| may_be_owner(&holder.value));
+        let (Some(delay), Some(remaining)) = (self.delay, holder.and_then(|holder| holder.remaining)) else {
+            return;
+        };
+        if remaining > delay.min_age() && !self.restart_delay_is_short.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                safety = true,
+                %key,
+                ?remaining,
+                delay = ?delay.min_age(),
+                "a lock lives longer than the restart delay of this client: set restart_delay to the longest TTL that any \
+                 client uses for this name, or a node that restarts may give the lock to a second holder"
+            );
+        }
+    }
+
+    /// Logs that acquires wait for the restart delay, once per outage.
+    pub(crate) fn log_restart_delay_wait(&self, availability: Availability, now: Instant) {
+        let waits = availability != Availability::Open;
+        if !waits || self.waits_for_young_nodes.swap(waits, Ordering::Relaxed) {
+            return self.waits_for_young_nodes.store(waits, Ordering::Relaxed);
+        }
+        let remaining = match availability {
+            Availability::Surely(until) => format!("{:.1?}", until.since(now)),
+            _ => "not known yet".to_owned(),
+        };
+        tracing::info!(%remaining, "locks wait until enough nodes may vote: after a restart that takes one restart delay");
+    }
+
+    pub(crate) fn minimum_holds(&self) -> std::sync::MutexGuard<'_, HashMap<Owner, Instant>> {
+        self.minimum_holds.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether no lease, call or cleanup is open, no minimum hold ends by `until`, and no cleanup was discarded.
+    ///
+    /// The checks must run in the order leases, minimum holds, calls, cleanups, since each can leave the next behind. That is
+    /// counted before its predecessor ends, so this order misses nothing.
+    pub(crate) fn is_idle(&self, until: Instant) -> bool {
+        self.only_cleanups_remain(until) && !self.cleanups.were_left() && self.balance.borrow().open == 0
+    }
+
+    /// Whether no call or cleanup is outstanding. Locks may still be held.
+    pub(crate) fn has_cleaned_up(&self) -> bool {
+        self.nodes.iter().all(Node::is_idle)
+            && self.cleanups.under_way() == 0
+            && self.balance.borrow().open == 0
+    }
+
+    /// Whether the release of every dropped guard has had its reply, or must wait for a node that is away.
+    pub(crate) fn has_sent_releases(&self) -> bool {
+        !self.has_unsent_releases()
+            && self.nodes.iter().all(Node::is_idle)
+            && (self.has_cleaned_up() || self.has_ended() || !self.nodes.iter().all(Node::is_usable))
+    }
+
+    /// Whether a dropped guard has left its release to the renewal task, which was using the lease.
+    pub(crate) fn has_unsent_releases(&self) -> bool {
+        self.held().values().any(HeldLock::is_released)
+    }
+
+    /// Whether a guard or a request still has a lease.
+    pub(crate) fn has_unreleased_leases(&self) -> bool {
+        let held = self.held();
+        !held.values().all(HeldLock::is_released) || self.leases.load(Ordering::SeqCst) > held.len()
+    }
+
+    /// Whether any guard of this client is valid.
+    pub(crate) fn holds_valid_locks(&self) -> bool {
+        let now = self.clock.now();
+        self.held().values().any(|lock| lock.watched.lost_by(now).is_none())
+    }
+
+    /// Whether only cleanups remain, and their nodes have been silent for a key's whole lifetime.
+    pub(crate) fn only_silent_nodes_remain(&self, until: Instant) -> bool {
+        let CleanupCounts { open, worth_waiting, .. } = *self.balance.borrow();
+        self.only_cleanups_remain(until) && open > 0 && worth_waiting <= self.clock.now()
+    }
+
+    /// Whether nothing is outstanding except cleanups in the janitor's queue, and minimum holds that outlast `until`.
+    fn only_cleanups_remain(&self, until: Instant) -> bool {
+        self.leases.load(Ordering::SeqCst) == 0
+            && self.minimum_holds().values().all(|end| *end > until)
+            && self.nodes.iter().all(Node::is_idle)
+            && self.cleanups.under_way() == 0
+    }
+}
+
+impl NodeStates for Shared {
+    fn is_usable(&self, node: NodeId) -> bool {
+        self.nodes.get(node.index()).is_some_and(Node::is_usable)
+    }
+
+    fn is_suspect(&self, node: NodeId) -> bool {
+        self.nodes.get(node.index()).is_some_and(|node| *node.state().borrow() == State::Suspect)
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.shutdown.cancel();
+    }
+}
+
+/// Counts one lease as open, from before its first command to after its last, so that `close` waits for it.
+pub(crate) struct Counted(Arc<Shared>);
+
+impl Counted {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        shared.executor.follow_caller();
+        shared.leases.fetch_add(1, Ordering::SeqCst);
+        Self(shared)
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.0.leases.fetch_sub(1, Ordering::SeqCst);
+        self.0.executor.follow_caller();
+    }
+}

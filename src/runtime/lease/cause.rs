@@ -1,0 +1,79 @@
+//! Words an [`Obstacle`], with what the client knows of the node. The text has no addresses.
+
+use crate::protocol::lock::obstacle::{Kind, Obstacle};
+use crate::protocol::lock::round::Round;
+use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
+use crate::protocol::nodes::restart::Evidence;
+use crate::runtime::epoch::Shared;
+
+/// A clause that begins with the node's name.
+pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> String {
+    let group = shared.node_table.group(node);
+    // An unconfirmed primary may be silent, or refuse the confirmation's own commands.
+    let unconfirmed = group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));
+    let quoted = unconfirmed.as_ref().and_then(Kind::of_message);
+    let is_delayed = shared.node_table.last_eligibility(node).objection(shared.clock.now()).is_some();
+    let server = shared.node_table.server_info(node);
+    let uptime = server.uptime.map(|(uptime, read)| uptime.saturating_add(shared.clock.now().since(read)));
+    let has_restarted = uptime.zip(shared.delay).is_some_and(|(uptime, delay)| uptime < delay.min_age());
+    let has_failed_over = server
+        .took_over
+        .zip(shared.delay)
+        .is_some_and(|(at, delay)| shared.clock.now().since(at) < delay.min_age());
+    // Clients replace the marker after a failover, so it is then no evidence of a flush.
+    let evidence = server.delayed_by.filter(|_| is_delayed && !(group.is_group && has_failed_over));
+    let cause = match (quoted.unwrap_or(kind), unconfirmed, evidence) {
+        (Kind::Full, ..) => {
+            "is full: free memory on it, or raise maxmemory; if fencing counters fill it, lower `fencing_retention`"
+        }
+        (Kind::DiskFailure, ..) => "cannot write to its disk: make room on it, or let the server write there",
+        (Kind::SlotMigrating, ..) => {
+            "is migrating the locks' slot to another shard: if that is stuck, run `redis-cli --cluster fix`"
+        }
+        (Kind::ClusterDown, ..) => {
+            "is in a cluster that is down: with cluster-require-full-coverage yes, any failed shard causes that"
+        }
+        (Kind::WritesNeedReplicas, ..) => "has fewer replicas than its min-replicas-to-write",
+        // Sentinels or cluster seeds have named this server as the primary.
+        (Kind::Demoted, ..) if group.primary.is_some() => "has become a replica, as after a failover",
+        (Kind::Demoted, ..) => {
+            "is a replica: unless a failover is under way, use an address that leads to the primary alone"
+        }
+        (Kind::KeyMissing, ..) if has_restarted => "has lost the key in a restart",
+        (
+            Kind::KeyMissing,
+            _,
+            Some(Evidence::MarkerLost | Evidence::MarkerChanged | Evidence::MarkedLately),
+        ) => "has lost the key: it was flushed, or its address now leads to another server",
+        (Kind::KeyMissing, _, Some(evidence)) => return format!("{node} has lost the key, since {evidence}"),
+        (Kind::KeyMissing, _, None) => "no longer has the key",
+        (Kind::TooYoung, ..) if group.is_group => {
+            let event =
+                if has_failed_over { "has failed over" } else { "has failed over or regained its replicas" };
+            let seconds = CONFIRMATION_VALIDITY.as_secs();
+            return format!("{node} {event}, and extends no lock for at least {seconds} s afterwards");
+        }
+        (Kind::TooYoung, ..) => "is in its restart delay",
+        (Kind::Unconfirmed | Kind::Unreachable, Some(why), _) => {
+            return format!("{node} is not confirmed: {why}");
+        }
+        (Kind::Unconfirmed, None, _) => "is not confirmed: a replica is missing, or a failover is under way",
+        (Kind::Unreachable, None, _) if group.is_group => {
+            "has no reachable primary, and no failover has finished yet"
+        }
+        (Kind::Unreachable, None, _) => "does not reply",
+    };
+    format!("{node} {cause}")
+}
+
+/// Explains a round in which too few nodes still had the owner, if one of them had just failed over. The client checks its
+/// locks at once after a failover, so a later loss has another cause.
+pub(crate) fn lost_in_failover(round: &Round, shared: &Shared) -> Option<String> {
+    let table = &shared.node_table;
+    let is_recent = |at| round.started().since(at) < CONFIRMATION_VALIDITY;
+    let has_failed_over =
+        |node| table.group(node).is_group && table.server_info(node).took_over.is_some_and(is_recent);
+    let is_lost = !round.quorum().is_reached_without(round.denied());
+    let node = round.denied().find(|node| is_lost && has_failed_over(*node))?;
+    Some(format!("{node} has failed over, and its new primary lacks this holder's key"))
+}

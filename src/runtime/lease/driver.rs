@@ -1,0 +1,369 @@
+//! Carries one lease's calls and replies between the protocol and the nodes. It makes no decisions.
+//!
+//! A driver moves from the request to a slot, which its guard shares with the renewal task. Dropping it releases
+//! everything that may have been written. Cancellation needs nothing more, because the node tasks finish the calls that
+//! they accepted, and each release carries its own cleanup.
+
+mod extras;
+mod loss_log;
+mod transfer;
+
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use tokio::task::coop::consume_budget;
+
+use crate::clock::Clock;
+use crate::metrics;
+use crate::node::{Node, Outgoing};
+use crate::protocol::load::admission::shedding::Traffic;
+use crate::protocol::lock::lease::{Event, Lease, NotExtended};
+use crate::protocol::lock::message::Operation;
+use crate::protocol::lock::obstacle::Obstacle;
+use crate::protocol::lock::round::{Round, Verdict};
+use crate::protocol::lock::{Instant, NodeId};
+use crate::registry::{Answers, Listening, Mailbox};
+use crate::runtime::epoch::timer::Timer;
+use crate::runtime::epoch::watched::{LOSS_LEAD_TIME, Lost, Watched};
+use crate::runtime::epoch::{Counted, Shared};
+
+/// A lease and its calls in flight.
+pub(crate) struct Driver {
+    lease: Box<Lease>,
+    /// `None` while no call is in flight, to save memory.
+    mailbox: Option<Arc<Mailbox>>,
+    /// The accepted calls whose replies have not been processed.
+    open_calls: u32,
+    watched: Arc<Watched>,
+    hold: metrics::Hold,
+    /// Keeps an owner that has queued registered for wake-ups until its releases have been handed to the nodes.
+    listening: Option<Box<Listening>>,
+    extras: Option<Box<extras::Extras>>,
+    /// Whether the lease's guard renews it automatically; `None` until it has a guard.
+    pub(crate) is_renewed: Option<bool>,
+    /// Whether the latest renewal started so late that missing replies are no sign of a node's failure.
+    pub(super) is_renewal_late: bool,
+    shared: Arc<Shared>,
+    /// Makes `close` wait for the lease.
+    counted: Option<Counted>,
+    is_registered: bool,
+    is_loss_logged: bool,
+    /// Why the last extension failed.
+    obstacle: Option<Obstacle>,
+    /// A node on which another value kept an extension from its quorum, and which has lacked the key since.
+    displaced_on: Option<NodeId>,
+}
+
+impl Driver {
+    fn new(lease: Box<Lease>, hold: metrics::Hold, shared: Arc<Shared>) -> Self {
+        let (mailbox, listening, extras, is_renewed, counted, is_registered) = Default::default();
+        Self {
+            lease,
+            mailbox,
+            open_calls: 0,
+            watched: Arc::default(),
+            hold,
+            listening,
+            extras,
+            is_renewed,
+            is_renewal_late: false,
+            counted,
+            is_registered,
+            is_loss_logged: false,
+            obstacle: None,
+            displaced_on: None,
+            shared,
+        }
+    }
+
+    /// Wraps a new lease, and sends its first round.
+    pub(crate) fn start(lease: Lease, shared: Arc<Shared>, counted: Counted, kind: metrics::Kind) -> Self {
+        let mut driver = Self::new(Box::new(lease), metrics::Hold::new(kind), shared);
+        driver.counted = Some(counted);
+        driver.pump();
+        driver
+    }
+
+    /// Registers the lock as one that this client holds.
+    pub(crate) fn register(&mut self) {
+        self.is_registered = true;
+        self.shared.register(self.lease.owner(), self.watched.clone());
+    }
+
+    fn mailbox(&mut self) -> Arc<Mailbox> {
+        self.mailbox.get_or_insert_with(Mailbox::new).clone()
+    }
+
+    /// Frees the mailbox if no call is in flight. The mailbox is what stops a write from being resent after a release
+    /// (rule 2), but without calls in flight there is nothing to resend.
+    pub(crate) fn free_mailbox(&mut self) {
+        self.mailbox.take_if(|_| self.open_calls == 0);
+    }
+
+    /// A uniform number for the jitter of the lease's renewal.
+    pub(super) fn jitter(&self) -> u32 {
+        self.shared.random.number() as u32
+    }
+
+    pub(crate) fn lease(&self) -> &Lease {
+        &self.lease
+    }
+
+    /// The current round, including replies that are still in the mailbox.
+    pub(crate) fn round(&self) -> Round {
+        let mut round = self.lease.round().clone();
+        if let Some(mailbox) = &self.mailbox {
+            mailbox.peek(|answer| {
+                if answer.call == self.lease.call() {
+                    round.record(answer.node, self.lease.weighed(answer), answer.read);
+                }
+            });
+        }
+        round
+    }
+
+    pub(crate) fn is_on_single_group(&self) -> bool {
+        self.shared.nodes.len() == 1 && self.shared.node_table.needs_confirmation(NodeId::new(0))
+    }
+
+    /// Why the last extension failed, or the present one is overdue.
+    pub(crate) fn extension_failure(&self) -> Option<String> {
+        let round = self.lease.round();
+        if let Some(failover) = super::cause::lost_in_failover(round, &self.shared) {
+            return Some(failover);
+        }
+        let waited = self.shared.clock.now().since(round.started());
+        let is_overdue = round.verdict() == Verdict::Pending && waited > self.shared.timeouts().reply;
+        if let Some(obstacle) = self.obstacle.or_else(|| self.unanswered_obstacle().filter(|_| is_overdue)) {
+            let cause = super::cause::describe(obstacle, &self.shared);
+            return Some(match self.displaced_on {
+                Some(node) => format!("{cause}, and another client has the key on {node}"),
+                None => cause,
+            });
+        }
+        let has_expired = self.watched.lost_by(self.shared.clock.now()) == Some(Lost::Expired);
+        (has_expired && self.is_renewed == Some(true)).then(|| {
+            "no renewal was sent in time, because this process was paused, blocked or overloaded".to_owned()
+        })
+    }
+
+    /// The obstacle of an extension that is still undecided.
+    fn unanswered_obstacle(&self) -> Option<Obstacle> {
+        Obstacle::of(self.lease.round()).filter(|_| !self.is_renewal_late)
+    }
+
+    /// The lease's validity, as published to its guard and watchers.
+    pub(crate) fn watched(&self) -> &Arc<Watched> {
+        &self.watched
+    }
+
+    /// Keeps the owner registered for wake-ups until the acquire fails or the driver is dropped.
+    pub(crate) fn listen(&mut self, listening: Option<Listening>) {
+        self.listening = listening.map(Box::new);
+    }
+
+    /// Changes the lease, and sends its commands.
+    pub(crate) fn mutate<T>(&mut self, change: impl FnOnce(&mut Lease, &Clock) -> T) -> T {
+        let result = change(&mut self.lease, &self.shared.clock);
+        self.pump();
+        result
+    }
+
+    /// Starts the release. [`Event::Released`] follows.
+    pub(crate) fn release(&mut self) {
+        self.end(Lease::release);
+    }
+
+    /// Releases without an event, in any state.
+    pub(crate) fn abandon(&mut self) {
+        self.end(Lease::abandon);
+    }
+
+    fn end(&mut self, end: fn(&mut Lease, Instant)) {
+        let loss = self.take_loss();
+        let was_held = self.lease.validity().is_some();
+        if was_held && let Some(ranks) = self.shared.ranks(self.lease.key()) {
+            self.lease.note_queues(self.shared.queues(&ranks));
+        }
+        self.mutate(|lease, clock| end(lease, clock.now()));
+        let (Shared { contended_keys, wakeups, clock, .. }, lease) = (&*self.shared, &self.lease);
+        if was_held && lease.makes_way_for_the_next() && contended_keys.contains(lease.key()) {
+            wakeups.change(|cohorts| cohorts.handle_release(lease.owner(), lease.key(), clock.now()));
+        }
+        // Only now, so that a subscriber that panics cannot prevent the release.
+        if let Some(loss) = loss {
+            self.log_late_loss(loss);
+        }
+    }
+
+    pub(crate) fn poll_event(&mut self) -> Option<Event> {
+        let event = self.lease.poll_event()?;
+        self.hold.happened(event, || self.shared.clock.now());
+        match event {
+            Event::Extended(_) => {
+                self.obstacle = None;
+                self.displaced_on = None;
+                self.publish();
+            }
+            Event::NotExtended(NotExtended::Unconfirmed | NotExtended::Lost) => {
+                let round = self.lease.round();
+                self.obstacle = Obstacle::of(round);
+                // Rivals come and go, so this round may have met none.
+                self.displaced_on.take_if(|node| (round.with_key() | round.revoked()).contains(*node));
+                self.displaced_on = (round.held() - round.revoked()).next().or(self.displaced_on);
+            }
+            // An extension that was still unanswered when the validity ended.
+            Event::NotExtended(NotExtended::Expired) if self.lease.round().verdict() != Verdict::Reached => {
+                self.obstacle = self.obstacle.or(self.unanswered_obstacle());
+            }
+            // Retire the owner even if no undo was sent: its waiter continues with a new one (rule 2).
+            Event::Failed(_) if self.lease.end().is_some() => self.listening = None,
+            _ => {}
+        }
+        if matches!(event, Event::NotExtended(NotExtended::Lost | NotExtended::Expired)) {
+            self.log_loss();
+        }
+        Some(event)
+    }
+
+    /// Processes replies. Ready with the lease's event, or with `None` after replies that caused none.
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Event>> {
+        if let Some(event) = self.poll_event() {
+            return Poll::Ready(Some(event));
+        }
+        self.poll_replies(cx).map(|()| self.poll_event())
+    }
+
+    /// Processes replies; pending if there were none.
+    pub(crate) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(mailbox) = &self.mailbox else { return Poll::Pending };
+        mailbox.poll_replies(cx, self.lease.deferrable_grants()).map(|mut answers| self.handle(&mut answers))
+    }
+
+    /// Call this once [`Lease::poll_timeout`] has passed.
+    pub(crate) fn handle_timeout(&mut self) {
+        self.take_answers();
+        self.mutate(|lease, clock| lease.handle_timeout(clock.now()));
+    }
+
+    /// Waits for the next event of the lease.
+    ///
+    /// # Cancellation safety
+    ///
+    /// Dropping the future loses nothing: the calls continue, and a later `event` processes their replies.
+    pub(crate) async fn event(&mut self) -> Event {
+        // If no node is reachable, the event is ready immediately. Yield, so that a retry loop cannot starve the tasks
+        // that reconnect.
+        consume_budget().await;
+        let clock = self.shared.clock.clone();
+        loop {
+            let due = self.lease.poll_timeout();
+            let timer = Timer::new(due, due == self.lease.reply_deadline());
+            tokio::select! {
+                biased;
+                event = poll_fn(|cx| self.poll(cx)) => if let Some(event) = event {
+                    return event;
+                },
+                () = timer.wait(&clock) => self.handle_timeout(),
+            }
+        }
+    }
+
+    /// Processes the replies that have arrived, without waiting.
+    pub(crate) fn take_answers(&mut self) {
+        let Some(mailbox) = &self.mailbox else { return };
+        let mut answers = mailbox.take();
+        if !answers.is_empty() {
+            self.handle(&mut answers);
+        }
+    }
+
+    fn handle(&mut self, answers: &mut Answers) {
+        // Use the time of processing, not of arrival: the validity must hold when the caller gets the lock (rule 1).
+        let now = self.shared.clock.now();
+        for answer in answers.drain(..) {
+            self.open_calls = self.open_calls.saturating_sub(1);
+            let node = answer.node;
+            let key = self.lease.key();
+            tracing::debug!(%node, %key, reply = %self.lease.weighed(&answer), "vote");
+            self.lease.handle_answer(answer, now);
+            if self.lease.has_unsent() {
+                self.pump();
+            }
+        }
+        self.pump();
+    }
+
+    /// Publishes the lease's state, and then hands its pending calls to the nodes. In this order, the holder learns
+    /// that the lock has ended before any release is sent (rule 8).
+    fn pump(&mut self) {
+        self.watched.tell(&self.lease);
+        self.hold.see(&self.lease, LOSS_LEAD_TIME, || self.shared.clock.now());
+        if !self.lease.may_resend_writes()
+            && let Some(mailbox) = &self.mailbox
+        {
+            mailbox.end();
+        }
+        // Read the clock once for all calls. The send time of the later calls is then slightly early, by far less than
+        // a cleanup's margin.
+        let mut now = None;
+        while let Some(send) = self.lease.poll_send() {
+            let mailbox = self.mailbox();
+            let Some(node) = self.shared.nodes.get(send.node.index()) else { continue };
+            let mut operation = send.operation;
+            if let Operation::Queue { key, owner, polls, .. } = &mut operation {
+                *polls = node.needs_polling();
+                // The holder needs no wake-up. But after its release, a late one must pass the key on.
+                let listen = || Box::new(self.shared.wakeups.listen(*owner, key.clone(), Mailbox::new()));
+                self.listening.get_or_insert_with(listen);
+            }
+            let cleanup = send.cleanup.map(Box::new);
+            let traffic = Traffic::of_lease(&self.lease, &operation);
+            let accepted = self.shared.send(
+                send.node,
+                traffic,
+                Outgoing { operation, cleanup, mailbox, call: send.call },
+            );
+            self.open_calls += u32::from(accepted.is_ok());
+            let now = *now.get_or_insert_with(|| self.shared.clock.now());
+            self.lease.handle_sent(send.node, send.call, accepted, now);
+        }
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.take_answers();
+        if self.extras.is_some() {
+            self.postpone_release();
+        }
+        if self.is_registered
+            && self.lease.validity().is_some()
+            && self.shared.nodes.iter().any(Node::has_ended)
+        {
+            self.report_unreleased();
+        }
+        let loss = self.take_loss();
+        self.abandon();
+        if self.listening.is_some() {
+            let now = self.shared.clock.now();
+            self.shared.wakeups.change(|cohorts| cohorts.forget_lease(&self.lease, now));
+        }
+        // Only now may `close` stop waiting for the lease, as its releases have been handed to the nodes.
+        if self.is_registered {
+            self.shared.held().remove(&self.lease.owner());
+        }
+        self.counted = None;
+        if let Some(loss) = loss {
+            self.log_late_loss(loss);
+        }
+    }
+}
+
+impl fmt::Debug for Driver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Driver").field("lease", &self.lease).finish_non_exhaustive()
+    }
+}

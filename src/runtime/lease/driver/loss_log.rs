@@ -1,0 +1,86 @@
+//! Logging the loss of a guard's lock: once, with its cause, whether the renewal task, an extension or the release finds it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use super::Driver;
+use crate::protocol::lock::message::Key;
+use crate::runtime::epoch::watched::Lost;
+
+/// The shortest interval between a client's warnings of expired guards. Code that outlives its lock tends to do so on every
+/// call.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A loss that has yet to be logged.
+pub(super) struct Loss {
+    why: Lost,
+    cause: Option<String>,
+}
+
+impl Driver {
+    /// Logs the loss of the lock, if it is lost and that has not been logged.
+    pub(crate) fn log_loss(&mut self) {
+        if let Some(loss) = self.take_loss() {
+            loss.log(self.lease.key());
+        }
+    }
+
+    /// The loss, for the first caller that finds one.
+    pub(super) fn take_loss(&mut self) -> Option<Loss> {
+        // Log nothing while unwinding: a subscriber that panics then would abort the process.
+        if self.is_renewed.is_none() || self.is_loss_logged || std::thread::panicking() {
+            return None;
+        }
+        let why = self.watched.lost_by(self.shared.clock.now()).filter(|why| *why != Lost::Released)?;
+        self.is_loss_logged = true;
+        Some(Loss { why, cause: self.extension_failure() })
+    }
+
+    /// Logs a loss that was found only when the guard was released or dropped.
+    pub(super) fn log_late_loss(&self, loss: Loss) {
+        if self.is_renewed == Some(false) && loss.why == Lost::Expired {
+            self.log_expired_guard();
+        } else {
+            loss.log(self.lease.key());
+        }
+    }
+
+    /// Warns of the first expired guard in an interval, and counts the others in a summary at its end.
+    fn log_expired_guard(&self) {
+        if self.shared.expired_guards.fetch_add(1, Ordering::Relaxed) > 0 {
+            return;
+        }
+        let expired_guards = Arc::clone(&self.shared.expired_guards);
+        let clock = self.shared.clock.clone();
+        let shutdown = self.shared.shutdown.clone();
+        let interval_end = clock.now().after(WARNING_INTERVAL);
+        self.shared.executor.spawn(async move {
+            shutdown.run_until_cancelled(clock.doze_until(interval_end)).await;
+            let count = expired_guards.swap(0, Ordering::Relaxed) - 1;
+            if count > 0 {
+                tracing::warn!(count, "more guards were dropped after their locks had expired");
+            }
+        });
+        tracing::warn!(
+            key = %self.lease.key(),
+            "a guard was dropped after its lock had expired, so its work may have overlapped with another holder's: use \
+             `run` or `keep_alive` to renew the lock"
+        );
+    }
+
+    /// Warns that the lock cannot be released, because connections have ended with the caller's runtime.
+    pub(super) fn report_unreleased(&self) {
+        let is_valid =
+            self.lease.validity().is_some_and(|validity| validity.holds_at(self.shared.clock.now()));
+        if is_valid && !self.shared.closing.is_cancelled() {
+            self.shared.leftovers.warn("the client's runtime has ended before some locks were released");
+        }
+    }
+}
+
+impl Loss {
+    fn log(self, key: &Key) {
+        tracing::warn!(%key, why = %self.why, cause = self.cause, "lock lost");
+    }
+}

@@ -1,0 +1,430 @@
+//! The client as a [`Request`] sees it: its leases' drivers, its waiter's mailbox, and the client's shared state.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use smallvec::SmallVec;
+
+use crate::metrics;
+use crate::node::{Node, Outgoing, State};
+use crate::protocol::load::admission::shedding::Traffic;
+use crate::protocol::load::admission::{Admission, Ticket};
+use crate::protocol::load::delay::Delay;
+use crate::protocol::lock::fencing::Fence;
+use crate::protocol::lock::lease::{Event, Lease, Options};
+use crate::protocol::lock::message::{
+    ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply,
+};
+use crate::protocol::lock::{Instant, NodeId, NodeSet, RoundTrip};
+use crate::protocol::nodes::rank::Ranks;
+use crate::protocol::nodes::restart::Eligibility;
+use crate::protocol::primitives::nodes_where;
+use crate::protocol::primitives::owner::OwnerKind;
+use crate::protocol::request::{Host, NodeStates, Observation, Request, Spec};
+use crate::protocol::waiting::cohort::Cohorts;
+use crate::protocol::waiting::strategy::End;
+use crate::protocol::waiting::waiter::ToSend;
+use crate::registry::{Attempt, Listening, Mailbox};
+use crate::runtime::epoch::timer::Timer;
+use crate::runtime::epoch::{Counted, Shared};
+use crate::runtime::lease::driver::Driver;
+use crate::runtime::query::broadcast::Broadcast;
+
+/// A request logs a message after waiting this long for a lock that its own client holds, because the waiting task may
+/// be the holder.
+const LONG_WAIT_FOR_OWN_LOCK: Duration = Duration::from_secs(10);
+
+/// The held leases of a request, which have no guards yet.
+pub(crate) type Leases = SmallVec<[Driver; 1]>;
+
+/// Why a request ended without the lock.
+#[derive(Debug)]
+pub(crate) enum NotAcquired {
+    /// The client is closing, or `change_nodes` has replaced the nodes on which the request ran.
+    Closed,
+    /// The client's tasks have ended with their runtime.
+    RuntimeEnded,
+    /// The operating system gave no random bytes, for this reason.
+    NoRandomness(String),
+    /// This key could not be acquired.
+    Failed(Key, End),
+}
+
+pub(super) struct RequestHost {
+    shared: Arc<Shared>,
+    metrics_kind: metrics::Kind,
+    leases: SmallVec<[Option<RunningLease>; 1]>,
+    /// Makes `close` wait for the newest owner. It is created with that owner, and then moves to the owner's lease or
+    /// waiter.
+    counted: Option<Counted>,
+    /// The ticket for which a waker may be registered.
+    ticket: Option<Ticket>,
+    waiting: Option<Box<Waiting>>,
+    query: Option<BoxFuture<'static, Vec<Reply>>>,
+    stopped: Option<Box<NotAcquired>>,
+}
+
+struct RunningLease {
+    driver: Driver,
+    in_flight: Option<Attempt>,
+}
+
+/// The resources of a request while it is in a queue.
+struct Waiting {
+    /// Each owner gets a new mailbox. Releasing an owner ends its mailbox, which stops node tasks from resending that
+    /// mailbox's writes in a fallback form (rule 2). A reused mailbox would block the next owner's writes too.
+    mailbox: Arc<Mailbox>,
+    listening: Option<Listening>,
+    /// When the wait began; `None` after the message about [`LONG_WAIT_FOR_OWN_LOCK`] has been logged.
+    since: Option<Instant>,
+    _counted: Option<Counted>,
+    _gauge: metrics::Waiting,
+}
+
+impl RequestHost {
+    pub(crate) fn new(shared: &Arc<Shared>, metrics_kind: metrics::Kind) -> Self {
+        shared.update_slow_nodes();
+        let leases = SmallVec::new();
+        Self {
+            shared: shared.clone(),
+            metrics_kind,
+            leases,
+            ticket: None,
+            counted: None,
+            waiting: None,
+            query: None,
+            stopped: None,
+        }
+    }
+
+    pub(super) fn metrics_kind(&self) -> metrics::Kind {
+        self.metrics_kind
+    }
+
+    /// Whether [`RequestHost::check`] will fail.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.stopped.is_some()
+    }
+
+    /// Fails if the client cannot go on with the request.
+    pub(crate) fn check(&mut self) -> Result<(), NotAcquired> {
+        self.stopped.take().map_or(Ok(()), |why| Err(*why))
+    }
+
+    /// Ends the wait, because the client closes or its runtime has ended.
+    pub(super) fn interrupt(&mut self) {
+        self.stop(if self.shared.closing.is_cancelled() {
+            NotAcquired::Closed
+        } else {
+            NotAcquired::RuntimeEnded
+        });
+    }
+
+    fn stop(&mut self, why: NotAcquired) {
+        self.stopped.get_or_insert_with(|| Box::new(why));
+    }
+
+    /// For each key acquired so far, publishes a holder record saying that the request still waits for another key.
+    pub(super) fn describe_early_keys(&mut self, metadata: &str) {
+        let held =
+            self.leases.iter_mut().flatten().filter(|running| running.driver.lease().validity().is_some());
+        held.for_each(|running| running.driver.describe_as_waiting(metadata));
+    }
+
+    pub(super) fn take_leases(&mut self) -> Leases {
+        self.leases.iter_mut().flatten().for_each(|running| running.driver.withdraw_description());
+        self.leases.drain(..).flatten().map(|running| running.driver).collect()
+    }
+
+    /// Builds the error of a failed request. The caller may exit the process on an error, so this first lets the node
+    /// tasks write any unsent undos.
+    pub(crate) async fn error(&mut self, spec: &Spec, index: usize, end: End) -> NotAcquired {
+        if self.leases.iter().flatten().any(|running| running.driver.lease().has_unwritten_undo()) {
+            self.shared.clock.yield_to_io().await;
+        }
+        NotAcquired::Failed(spec.target.key(index), end)
+    }
+
+    pub(crate) fn timer(&self, request: &Request) -> Timer {
+        let leases = || self.leases.iter().flatten().map(|running| running.driver.lease());
+        let of_leases = leases().filter_map(Lease::poll_timeout).min();
+        let due = request.poll_timeout(self).into_iter().chain(of_leases).min();
+        let mut timer = Timer::new(due, leases().any(|lease| lease.reply_deadline() == due));
+        timer.is_coarse = (self.waiting.is_some() || request.ticket().is_some()) && leases().next().is_none();
+        timer
+    }
+
+    pub(super) fn handle_timeouts(&mut self, request: &mut Request) {
+        let now = self.now();
+        for running in self.leases.iter_mut().flatten() {
+            if running.driver.lease().poll_timeout().is_some_and(|due| due <= now) {
+                running.driver.handle_timeout();
+            }
+        }
+        request.handle_timeout(self);
+    }
+
+    /// Feeds the request everything that has arrived; pending if there was nothing.
+    pub(super) fn poll_input(&mut self, request: &mut Request, cx: &mut Context<'_>) -> Poll<()> {
+        let mut progress = Poll::Pending;
+        if let Some(ticket) = request.ticket() {
+            self.ticket = Some(ticket);
+            if self.shared.backlog.poll_admitted(ticket, None, cx).is_ready() {
+                self.ticket = None;
+                request.handle_admitted(self);
+                progress = Poll::Ready(());
+            }
+        }
+        for index in 0..self.leases.len() {
+            let Some(Some(running)) = self.leases.get_mut(index) else { continue };
+            let Poll::Ready(event) = running.driver.poll(cx) else { continue };
+            if let Some(event) = event {
+                running.in_flight = None;
+                if let Some(why) = self.report(index, event) {
+                    self.stop(why);
+                    return Poll::Ready(());
+                }
+            }
+            request.handle_lease(index, event, self);
+            progress = Poll::Ready(());
+        }
+        if let Some(Poll::Ready(replies)) = self.query.as_mut().map(|query| query.poll_unpin(cx)) {
+            self.query = None;
+            request.handle_query(&replies, self);
+            progress = Poll::Ready(());
+        }
+        if let Some(Poll::Ready(news)) = self.waiting.as_ref().map(|waiting| waiting.mailbox.poll_news(cx)) {
+            for answer in &news.answers {
+                tracing::trace!(node = %answer.node, reply = %answer.reply, "queue");
+            }
+            request.handle_queue(news.answers, news.signals.as_deref(), self);
+            progress = Poll::Ready(());
+        }
+        progress
+    }
+
+    /// Logs a lease's event. Returns a reason if the request must stop.
+    fn report(&self, index: usize, event: Event) -> Option<NotAcquired> {
+        let key = self.lease(index)?.key();
+        match event {
+            // A closing client gets no new lock.
+            _ if self.shared.closes() => return Some(NotAcquired::Closed),
+            Event::Failed(_) if self.shared.has_ended() => return Some(NotAcquired::RuntimeEnded),
+            Event::Failed(failure) => tracing::debug!(%key, %failure, "not acquired"),
+            Event::Held(validity) => {
+                tracing::debug!(%key, remaining = ?validity.remaining(self.now()), "acquired")
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn report_position(&mut self, key: &Key, position: &Position) {
+        let shared = &self.shared;
+        let now = self.now();
+        shared.update_slow_nodes();
+        shared.check_holder_ttl(key, position.holder.as_ref());
+        if let Some(holder) = &position.holder {
+            shared.check_holder_value(key, &holder.value);
+        }
+        if position.entered {
+            metrics::queue_position(position.before.saturating_add(1));
+        }
+        let is_own = || position.holder.as_ref().is_some_and(|holder| shared.holds(&holder.value));
+        let Some(waiting) = &mut self.waiting else { return };
+        if waiting.since.take_if(|since| now.since(*since) >= LONG_WAIT_FOR_OWN_LOCK && is_own()).is_some() {
+            tracing::info!(
+                %key,
+                "waiting for 10 s for a lock that this client holds itself: if the same task has it, the task waits for itself"
+            );
+        }
+    }
+
+    fn node(&self, node: NodeId) -> Option<&Node> {
+        self.shared.nodes.get(node.index())
+    }
+}
+
+impl NodeStates for RequestHost {
+    fn is_usable(&self, node: NodeId) -> bool {
+        self.shared.is_usable(node)
+    }
+
+    fn is_suspect(&self, node: NodeId) -> bool {
+        self.shared.is_suspect(node)
+    }
+}
+
+impl Host for RequestHost {
+    fn now(&self) -> Instant {
+        self.shared.clock.now()
+    }
+
+    fn random(&mut self) -> u64 {
+        self.shared.random.number()
+    }
+
+    fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner> {
+        // Count before checking `closing`, so that either `close` sees this owner or the check sees `close`.
+        self.counted = Some(Counted::new(self.shared.clone()));
+        match self.shared.random.unique_bytes() {
+            _ if self.shared.closing.is_cancelled() => self.stop(NotAcquired::Closed),
+            Err(error) => self.stop(NotAcquired::NoRandomness(error.to_string())),
+            Ok(mut bytes) => {
+                if let Some(slow_nodes) = self.shared.contended_keys.slow_nodes.any() {
+                    slow_nodes.tag(&mut bytes);
+                }
+                return Some(kind.owner(bytes));
+            }
+        }
+        None
+    }
+
+    fn client(&self) -> ClientId {
+        self.shared.wakeups.client()
+    }
+
+    fn hears_wake_ups(&self, node: NodeId) -> bool {
+        !self.node(node).is_some_and(Node::needs_polling)
+    }
+
+    fn eligibility(&self, node: NodeId) -> Option<Eligibility> {
+        let is_connected = matches!(*self.node(node)?.state().borrow(), State::Up | State::Suspect);
+        let eligibility = self.shared.node_table.last_eligibility(node);
+        (is_connected || eligibility == Eligibility::Unconfirmed).then_some(eligibility)
+    }
+
+    fn slowest(&self) -> RoundTrip {
+        self.shared.slowest()
+    }
+
+    fn delay(&self, node: NodeId) -> Option<Delay> {
+        self.shared.delay(node)
+    }
+
+    fn quorum_delay(&self) -> Option<Delay> {
+        self.shared.quorum_delay()
+    }
+
+    fn slow_nodes(&self) -> NodeSet {
+        self.shared.contended_keys.slow_nodes.nodes()
+    }
+
+    fn ranks(&self, key: &Key) -> Option<Ranks> {
+        self.shared.ranks(key)
+    }
+
+    fn is_contended(&self, key: &Key) -> bool {
+        self.shared.contended_keys.contains(key)
+    }
+
+    fn attempts_in_flight(&self, queue: &Key) -> u32 {
+        self.shared.contended_keys.attempts_in_flight(queue)
+    }
+
+    fn fencing(&mut self) -> Options {
+        let candidate = self.shared.candidate();
+        let retention = self.shared.config.retention();
+        let near = self.shared.is_near(candidate);
+        let expected = self.shared.max_plausible();
+        Options { fence: Some(Fence::Advance { candidate, retention }), near, expected, ..Options::default() }
+    }
+
+    fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>) {
+        let shared = &self.shared;
+        let owner = lease.owner();
+        let counted = self.counted.take().unwrap_or_else(|| Counted::new(shared.clone()));
+        let mut driver = Driver::start(lease, shared.clone(), counted, self.metrics_kind);
+        if let Some(waiting) = &mut self.waiting {
+            driver.listen(waiting.listening.take_if(|listening| listening.owner() == owner));
+        }
+        if self.leases.len() <= index {
+            self.leases.resize_with(index + 1, || None);
+        }
+        let in_flight = queue.map(|queue| shared.contended_keys.attempt(queue));
+        self.leases[index] = Some(RunningLease { driver, in_flight });
+    }
+
+    fn lease(&self, index: usize) -> Option<&Lease> {
+        Some(self.leases.get(index)?.as_ref()?.driver.lease())
+    }
+
+    fn update_lease<T>(&mut self, index: usize, change: impl FnOnce(&mut Lease) -> T) -> Option<T> {
+        let driver = &mut self.leases.get_mut(index)?.as_mut()?.driver;
+        driver.take_answers();
+        Some(driver.mutate(|lease, _| change(lease)))
+    }
+
+    fn drop_lease(&mut self, index: usize) {
+        if let Some(running) = self.leases.get_mut(index) {
+            *running = None;
+        }
+    }
+
+    fn listen(&mut self, owner: Owner, key: &Key, node: NodeId) {
+        let mailbox = Mailbox::new();
+        let now = self.now();
+        let listening = Some(self.shared.wakeups.listen(owner, key.clone(), mailbox.clone()));
+        self.shared.contended_keys.note(key, node);
+        let since = self.waiting.as_ref().map_or(Some(now), |earlier| {
+            earlier.mailbox.end();
+            earlier.since
+        });
+        let _counted = self.counted.take();
+        let _gauge = metrics::Waiting::new();
+        self.waiting = Some(Box::new(Waiting { mailbox, listening, since, _counted, _gauge }));
+    }
+
+    fn stop_listening(&mut self) {
+        if let Some(waiting) = &mut self.waiting {
+            waiting.listening = None;
+        }
+    }
+
+    fn send(
+        &mut self,
+        ToSend { node, call, operation, cleanup, .. }: ToSend,
+    ) -> Result<ConnectionId, NotSent> {
+        let mailbox = self.waiting.as_ref().ok_or(NotSent::Closed)?.mailbox.clone();
+        let cleanup = cleanup.map(Box::new);
+        self.shared.send(node, Traffic::of(&operation), Outgoing { operation, cleanup, mailbox, call })
+    }
+
+    fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T {
+        self.shared.wakeups.change(change)
+    }
+
+    fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T {
+        // A request that is in the backlog changes the admission only to stop waiting.
+        self.shared.backlog.change(self.ticket.take(), change)
+    }
+
+    fn query(&mut self, nodes: NodeSet, operation: Operation) {
+        let quorum = self.shared.quorum;
+        let shared = self.shared.clone();
+        let replied = move |replies: &[Reply]| {
+            nodes == quorum.all() && quorum.is_reached_by(nodes_where(replies, Reply::is_an_answer))
+        };
+        self.query =
+            Some(Box::pin(
+                async move { Broadcast::operation(&shared, nodes, &operation).until(replied).await },
+            ));
+    }
+
+    fn observe(&mut self, observation: Observation<'_>) {
+        match observation {
+            Observation::Queued { waiter, position, .. } => self.report_position(waiter.key(), position),
+            Observation::QueueUnavailable(key, reply) => {
+                tracing::debug!(%key, %reply, "no node keeps a queue, asking again at random moments");
+            }
+            Observation::QueueLeft => self.waiting = None,
+            Observation::Availability(availability) => {
+                self.shared.log_restart_delay_wait(availability, self.now())
+            }
+            Observation::QueueEntered(_) => {}
+        }
+    }
+}

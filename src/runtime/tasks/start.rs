@@ -1,0 +1,202 @@
+//! Starting a client's background tasks and building their shared state.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::data_loss;
+use super::janitor;
+use super::last_releases::LastReleases;
+use super::waiter_timers;
+use crate::clock::Clock;
+use crate::config::{BACKLOG, Config};
+#[cfg(feature = "testing")]
+use crate::node::memory;
+use crate::node::redis::{self, Settings};
+use crate::node::{self, Address, Limits, Node};
+use crate::protocol::lock::NodeId;
+use crate::protocol::lock::in_doubt::CleanupCounts;
+use crate::protocol::lock::message::ClientId;
+use crate::protocol::nodes::restart::RestartDelay;
+use crate::registry::{Backlog, CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
+use crate::runtime::epoch::backlog;
+use crate::runtime::epoch::leftovers::Leftovers;
+use crate::runtime::epoch::random::Random;
+use crate::runtime::epoch::{Held, Shared};
+use crate::runtime::executor::Executor;
+use crate::runtime::lease::renewal::{self, Renewal};
+
+/// The background tasks of an epoch, before they are spawned.
+struct Tasks {
+    closing: CancellationToken,
+    shutdown: CancellationToken,
+    futures: Vec<BoxFuture<'static, ()>>,
+}
+
+impl Tasks {
+    /// Adds a task that closes the client if it panics. Tasks can panic in foreign code: log subscribers, metrics recorders
+    /// and wakers. A client that had lost a task would look healthy, yet fail to acquire or renew.
+    fn add(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        let closing = self.closing.clone();
+        let shutdown = self.shutdown.clone();
+        self.futures.push(Box::pin(async move {
+            if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+                closing.cancel();
+                shutdown.cancel();
+                // The log subscriber may be what panicked.
+                let _ = catch_unwind(|| {
+                    tracing::error!(
+                        "a task of the client panicked, so the client is closed: build another one"
+                    )
+                });
+            }
+        }));
+    }
+}
+
+/// The settings of a client that stay the same in all its epochs.
+#[derive(Debug)]
+pub(crate) struct ClientSettings {
+    pub(crate) config: Config,
+    pub(crate) delay: Option<RestartDelay>,
+    pub(crate) clock: Clock,
+    pub(crate) executor: Executor,
+    pub(crate) client_name: String,
+    /// See [`Shared::has_warned_of_data`].
+    pub(crate) has_warned_of_data: Arc<AtomicBool>,
+}
+
+/// Starts one task per node, the janitor, the renewal task, the watch for data loss and the timers of waiters and backlogs.
+pub(crate) fn start(
+    nodes: Vec<Address>,
+    node_table: Arc<NodeTable>,
+    settings: &ClientSettings,
+    client_name: &str,
+    held: Held,
+) -> (Arc<Shared>, Arc<Renewal>) {
+    let config = settings.config.clone();
+    let delay = settings.delay;
+    let clock = settings.clock.clone();
+    let closing = CancellationToken::new();
+    let shutdown = CancellationToken::new();
+    let mut tasks = Tasks { closing: closing.clone(), shutdown: shutdown.clone(), futures: Vec::new() };
+    let (cleanups, from_nodes) = CleanupChannel::channel();
+    let limits = Limits { backlog: BACKLOG };
+    let contended_keys = Arc::new(ContendedKeys::default());
+    let random = Random::for_nodes(&nodes);
+    let client = ClientId::from_bytes(random.unique_bytes().unwrap_or_else(|_| Uuid::new_v4().into_bytes()));
+    let wakeups = Wakeups::new(client, clock.clone(), cleanups.clone());
+    let quorum = node_table.quorum();
+    let addresses = nodes.iter().map(Address::name).collect();
+    let lists_in_use = ListsInUse::new(quorum, addresses, !config.allow_other_lists);
+    let mut handles = Vec::with_capacity(nodes.len());
+    for (index, address) in nodes.into_iter().enumerate() {
+        let id = NodeId::new(index);
+        let (handle, inbox) = node::node(
+            id,
+            address.name(),
+            limits,
+            cleanups.clone(),
+            contended_keys.clone(),
+            node_table.clone(),
+        );
+        handles.push(handle);
+        let clock = clock.clone();
+        let shutdown = shutdown.clone();
+        let timeouts = config.timeouts(config.ttl);
+        match address {
+            Address::Redis(address) => {
+                let settings = Settings {
+                    address: *address,
+                    connect_timeout: config.connect_timeout,
+                    timeouts,
+                    connection: config.connection.clone(),
+                    node: id,
+                    clock,
+                    backlog: BACKLOG,
+                    client_name: client_name.to_owned(),
+                    prefix: config.prefix.as_slice().into(),
+                    wakeups: wakeups.clone(),
+                    in_queue: config.in_queue,
+                    delay,
+                    node_table: node_table.clone(),
+                    lists_in_use: lists_in_use.clone(),
+                };
+                tasks.add(redis::serve(inbox, settings, shutdown));
+            }
+            #[cfg(feature = "testing")]
+            Address::Memory(server) => {
+                let wakeups = wakeups.clone();
+                let serving = memory::serve(inbox, server, timeouts, delay, wakeups, clock, shutdown);
+                tasks.add(serving);
+            }
+        }
+    }
+    let nodes: Arc<[Node]> = handles.into();
+    let (balance, balance_seen) = watch::channel(CleanupCounts::default());
+    let janitor_task = janitor::run(
+        nodes.clone(),
+        from_nodes,
+        cleanups.clone(),
+        clock.clone(),
+        shutdown.clone(),
+        balance,
+        wakeups.clone(),
+    );
+    let leftovers = Leftovers::default();
+    let janitor_task = janitor::report_leftovers(janitor_task, quorum, closing.clone(), leftovers.clone());
+    tasks.add(janitor_task);
+    let stop_waiting = closing.child_token();
+    // If the runtime ends, it drops the task and this guard, which cancels `stop_waiting`.
+    let alive = stop_waiting.clone().drop_guard();
+    tasks.add(waiter_timers::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
+    let backlog = Arc::new(Backlog::new(config.max_in_flight));
+    tasks.add(backlog::run(backlog.clone(), clock.clone(), stop_waiting.clone()));
+    let query_backlog = Arc::new(Backlog::new(config.max_in_flight));
+    tasks.add(backlog::run(query_backlog.clone(), clock.clone(), stop_waiting.clone()));
+    let (renewal, orders) = Renewal::channel(clock.clone());
+    tasks.add(renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
+    let watching =
+        data_loss::run(nodes.clone(), node_table.clone(), renewal.clone(), clock.clone(), shutdown.clone());
+    tasks.add(watching);
+    let shared = Shared {
+        nodes,
+        quorum,
+        config,
+        delay,
+        restart_delay_is_short: AtomicBool::new(false),
+        has_warned_of_data: settings.has_warned_of_data.clone(),
+        waits_for_young_nodes: AtomicBool::new(false),
+        expired_guards: Arc::default(),
+        clock,
+        random,
+        closing,
+        stop_waiting,
+        replaced: AtomicBool::new(false),
+        shutdown,
+        leases: AtomicUsize::new(0),
+        held,
+        transferred_until: AtomicU64::new(0),
+        minimum_holds: Default::default(),
+        cleanups,
+        balance: balance_seen,
+        backlog,
+        query_backlog,
+        wakeups,
+        contended_keys,
+        node_table,
+        lists_in_use,
+        leftovers,
+        executor: settings.executor.clone(),
+    };
+    let shared = Arc::new(shared);
+    settings.executor.register(LastReleases::of(&shared));
+    settings.executor.spawn_all(tasks.futures);
+    (shared, renewal)
+}
