@@ -211,8 +211,8 @@ impl Redlock {
     /// [`InvalidRequest`] if `key` is not a valid lock name. A node that does not reply is reported in the result.
     pub fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, InvalidRequest> {
         let name = key.as_ref();
-        let shared = self.inner.shared();
-        let unasked = || Ok(Inspection::of_a_closed_client(&shared.config.key(name)?, &shared));
+        let epoch = self.inner.epoch();
+        let unasked = || Ok(Inspection::of_a_closed_client(&epoch.config.key(name)?, &epoch));
         self.runtime.wait(self.inner.inspect(name)).unwrap_or_else(unasked)
     }
 

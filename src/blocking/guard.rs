@@ -109,7 +109,7 @@ impl<G: Guard> LockGuard<G> {
         if timeout.is_zero() {
             return None;
         }
-        let clock = &self.inner.locks()[0].shared().clock;
+        let clock = &self.inner.locks()[0].epoch().clock;
         let until = clock.now().after(timeout);
         let told = async {
             let mut lost = pin!(self.inner.lost());

@@ -27,7 +27,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::query::admission::admitted_eventually;
 
 use self::nodes::epochs::Epochs;
@@ -108,9 +108,9 @@ impl Redlock {
     ///
     /// Dropping the future changes nothing.
     pub async fn inspect(&self, key: impl AsRef<[u8]>) -> Result<Inspection, InvalidRequest> {
-        let shared = self.connected().await;
-        let key = shared.config.key(key.as_ref())?;
-        Ok(admitted_eventually(&shared, 2, || inspect::key::inspection(&shared, &key)).await)
+        let epoch = self.connected().await;
+        let key = epoch.config.key(key.as_ref())?;
+        Ok(admitted_eventually(&epoch, 2, || inspect::key::inspection(&epoch, &key)).await)
     }
 
     /// Whether a majority of the nodes is connected and eligible to vote. Always `false` after [`close`](Self::close).
@@ -124,7 +124,7 @@ impl Redlock {
     /// # }
     /// ```
     pub fn has_quorum(&self) -> bool {
-        report::status::has_quorum(&self.shared())
+        report::status::has_quorum(&self.epoch())
     }
 
     /// The status of each node, in configured order: its connection, whether its vote counts, and server info such as
@@ -146,7 +146,7 @@ impl Redlock {
     /// # }
     /// ```
     pub fn nodes(&self) -> Vec<NodeStatus> {
-        report::status::of(&self.shared())
+        report::status::of(&self.epoch())
     }
 
     /// The name under which this client appears in the servers' `CLIENT LIST`: `NAME@LIST[+NEXT][/PREFIX]`.
@@ -223,14 +223,14 @@ impl Redlock {
     }
 
     /// The shared state of the current epoch, in which new locks are acquired.
-    pub(crate) fn shared(&self) -> Arc<Shared> {
-        self.epochs.present().shared.clone()
+    pub(crate) fn epoch(&self) -> Arc<Epoch> {
+        self.epochs.present().epoch.clone()
     }
 
     /// The same, once a lazy client has had time for its first connections.
-    async fn connected(&self) -> Arc<Shared> {
+    async fn connected(&self) -> Arc<Epoch> {
         self.epochs.first_connections().await;
-        self.shared()
+        self.epoch()
     }
 }
 
@@ -286,7 +286,7 @@ impl Redlock {
     /// Deletions sent to an unresponsive node are counted once the client has given up the connection, which takes
     /// about 2 s with the default settings.
     pub fn pending_cleanups(&self) -> usize {
-        self.epochs.all().iter().map(|epoch| epoch.shared.balance.borrow().open).sum()
+        self.epochs.all().iter().map(|running| running.epoch.balance.borrow().open).sum()
     }
 }
 

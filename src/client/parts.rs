@@ -11,7 +11,7 @@ use crate::protocol::lock::fencing::{END, FencingToken};
 use crate::protocol::lock::lease::{Lease, Resumed};
 use crate::protocol::lock::message::{Key, Owner};
 use crate::protocol::lock::{Instant, Ttl};
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 
 /// A held lock as plain data, for transfer to another process. [`LockGuard::into_parts`](crate::LockGuard::into_parts)
 /// creates it, and [`Redlock::resume`](crate::Redlock::resume) turns it back into a guard.
@@ -87,22 +87,22 @@ struct Until {
 
 impl LockParts {
     /// Captures a held lease; `None` if it is no longer valid.
-    pub(crate) fn of(lease: &Lease, shared: &Shared) -> Option<Self> {
-        let now = shared.clock.now();
+    pub(crate) fn of(lease: &Lease, epoch: &Epoch) -> Option<Self> {
+        let now = epoch.clock.now();
         let validity = lease.validity().filter(|validity| validity.holds_at(now))?;
-        shared.note_transfer(validity.until());
-        let until = shared.clock.to_machine(validity.until());
+        epoch.note_transfer(validity.until());
+        let until = epoch.clock.to_machine(validity.until());
         let until = |clock| Until { clock, nanos: until.as_nanos() };
         Some(Self {
             key: lease.key().clone(),
-            prefix: shared.config.prefix.clone(),
+            prefix: epoch.config.prefix.clone(),
             owner: String::from_utf8_lossy(&lease.owner().to_hex()).into_owned(),
             remaining: validity.remaining(now),
             longest: lease.longest_ttl().duration(),
             settled: lease.is_portable(),
             queued: lease.may_be_rewritten() && !lease.is_portable(),
             token: lease.fencing_token().map(FencingToken::as_u64),
-            until: shared.clock.identity().map(until),
+            until: epoch.clock.identity().map(until),
             uncounted: lease.has_uncounted_key(),
         })
     }
@@ -131,11 +131,11 @@ impl LockParts {
 
     /// The conditions for resuming on this client's clock: before the original deadline if the clock is the same, or at
     /// any time if the parts are portable. `None` if neither holds.
-    pub(crate) fn resumed(&self, shared: &Shared) -> Option<Resumed> {
-        let here = shared.clock.identity();
+    pub(crate) fn resumed(&self, epoch: &Epoch) -> Option<Resumed> {
+        let here = epoch.clock.identity();
         let before = match &self.until {
             Some(until) if here.as_ref() == Some(&until.clock) => {
-                shared.clock.of_machine(Instant::from_nanos(until.nanos))
+                epoch.clock.of_machine(Instant::from_nanos(until.nanos))
             }
             _ if self.settled => Instant::FAR_FUTURE,
             _ => return None,

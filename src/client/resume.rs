@@ -44,12 +44,12 @@ impl LockGuard {
         if let Some(lost) = self.lost_now() {
             return Err(lost);
         }
-        let (shared, mut driver) = self.dissolve().await.ok_or(Lost::Released)?;
+        let (epoch, mut driver) = self.dissolve().await.ok_or(Lost::Released)?;
         if driver.release_postponed().is_some() {
             return Err(Lost::Released);
         }
         driver.prepare_transfer().await;
-        let parts = LockParts::of(driver.lease(), &shared).ok_or(Lost::Expired)?;
+        let parts = LockParts::of(driver.lease(), &epoch).ok_or(Lost::Expired)?;
         driver.transfer();
         Ok(parts)
     }
@@ -150,26 +150,26 @@ impl ResumeRequest {
     async fn resume(self) -> Result<LockGuard, ResumeError> {
         let Self { redlock, parts, options, keeps_metadata } = self;
         redlock.epochs.first_connections().await;
-        let (epoch, params, keeping, name, resumed) = loop {
-            let epoch = redlock.epochs.present();
-            let shared = &epoch.shared;
-            let (params, keeping) = options.params(&shared.config, shared.quorum)?;
-            let (key, owner) = parts.read(&shared.config)?;
-            let retention = shared.config.retention();
+        let (running, params, keeping, name, resumed) = loop {
+            let running = redlock.epochs.present();
+            let epoch = &running.epoch;
+            let (params, keeping) = options.params(&epoch.config, epoch.quorum)?;
+            let (key, owner) = parts.read(&epoch.config)?;
+            let retention = epoch.config.retention();
             let token = parts.fencing_token().map(FencingToken::as_u64);
             // A forged token would exhaust the key's counters on all nodes.
-            if shared.max_plausible().is_some_and(|most| token.is_some_and(|token| token > most)) {
+            if epoch.max_plausible().is_some_and(|most| token.is_some_and(|token| token > most)) {
                 return Err(InvalidRequest::TokenTooHigh.into());
             }
             let carry = parts.fencing_token().map(|token| Carry { token, retention });
             let name = key.clone();
-            let resumed = parts.resumed(shared);
+            let resumed = parts.resumed(epoch);
             let request = resume::Request { key, owner, params, keeping, carry, resumed };
-            let resumed = resume::resume(shared, request).await;
+            let resumed = resume::resume(epoch, request).await;
             // The epoch was replaced before anything was sent, so try again in the new one.
-            let moves_on = matches!(resumed, Err(NotResumed::Closed)) && redlock.epochs.is_after(&epoch);
+            let moves_on = matches!(resumed, Err(NotResumed::Closed)) && redlock.epochs.is_after(&running);
             if !moves_on {
-                break (epoch, params, keeping, name, resumed);
+                break (running, params, keeping, name, resumed);
             }
         };
         let mut driver = resumed.map_err(|why| match why {
@@ -178,17 +178,17 @@ impl ResumeRequest {
             NotResumed::Unknowable => ResumeError::NotPortable { key: name },
             NotResumed::Expired => ResumeError::Expired { key: name },
             NotResumed::Unconfirmed(round) => {
-                let report = Report::new(&round, &epoch.shared.nodes);
+                let report = Report::new(&round, &running.epoch.nodes);
                 ResumeError::Unconfirmed { parts: Box::new(parts), report }
             }
             NotResumed::Lost(round) => {
-                ResumeError::Lost { key: name, report: Report::new(&round, &epoch.shared.nodes) }
+                ResumeError::Lost { key: name, report: Report::new(&round, &running.epoch.nodes) }
             }
         })?;
         if keeps_metadata {
             driver.adopt_record().await;
         }
-        Ok(LockGuard::new(&epoch, driver, keeping.alive.then_some(params.ttl)))
+        Ok(LockGuard::new(&running, driver, keeping.alive.then_some(params.ttl)))
     }
 }
 

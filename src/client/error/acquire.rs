@@ -13,7 +13,7 @@ use crate::protocol::lock::Instant;
 use crate::protocol::lock::lease::{Failure, Params};
 use crate::protocol::lock::message::Key;
 use crate::protocol::waiting::strategy::{End, Failed};
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::request::host::NotAcquired;
 
 /// Why a lock was not acquired. The attempt's keys are deleted before the error is returned; nodes that do not reply in
@@ -341,16 +341,16 @@ impl AcquireError {
 
 impl AcquireError {
     /// The error of a request that ended without the lock.
-    pub(crate) fn of(why: NotAcquired, params: &Params, shared: &Shared) -> Self {
+    pub(crate) fn of(why: NotAcquired, params: &Params, epoch: &Epoch) -> Self {
         let (key, End { last, waited, holder }) = match why {
             NotAcquired::Closed => return Self::Closed,
             NotAcquired::RuntimeEnded => return Self::RuntimeEnded,
             NotAcquired::NoRandomness(why) => return Self::NoRandomness(why),
             NotAcquired::Failed(key, end) => (key, end),
         };
-        let last = match (Self::of_failure(&last, key, params, shared), holder) {
+        let last = match (Self::of_failure(&last, key, params, epoch), holder) {
             (Self::Held { key, report }, Some((node, holder))) => {
-                let is_own = shared.holds(&holder.value);
+                let is_own = epoch.holds(&holder.value);
                 let report = report.with_hint(super::hint::of_holder(&holder.value));
                 let report = report.with_holder(node, holder, waited.unwrap_or_default());
                 Self::Held { key, report: report.of_own_lock(is_own) }
@@ -372,22 +372,22 @@ impl AcquireError {
         }
     }
 
-    fn of_failure(failed: &Failed, key: Key, params: &Params, shared: &Shared) -> Self {
-        let mut report = Report::new(&failed.round, &shared.nodes);
+    fn of_failure(failed: &Failed, key: Key, params: &Params, epoch: &Epoch) -> Self {
+        let mut report = Report::new(&failed.round, &epoch.nodes);
         report.is_overload = failed.is_overload();
         if report.is_overload {
-            report.quorum_delay_ms = shared
+            report.quorum_delay_ms = epoch
                 .quorum_delay()
                 .map(|delay| delay.latest.as_micros().div_ceil(1_000).try_into().unwrap_or(u16::MAX));
         }
-        let report = report.with_hint(super::hint::of(failed, params, shared));
+        let report = report.with_hint(super::hint::of(failed, params, epoch));
         match failed.failure {
             Failure::Contended => {
                 let holder = failed.round.majority_holder();
                 if let Some(value) = holder {
-                    shared.check_holder_value(&key, value);
+                    epoch.check_holder_value(&key, value);
                 }
-                let is_own = holder.is_some_and(|holder| shared.holds(holder));
+                let is_own = holder.is_some_and(|holder| epoch.holds(holder));
                 Self::Held { key, report: report.of_own_lock(is_own) }
             }
             Failure::Unavailable if failed.tokens_exhausted() => Self::TokensExhausted { key, report },

@@ -9,16 +9,16 @@ use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
 use crate::protocol::nodes::restart::{Eligibility, Evidence};
 use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::waiting::strategy::Failed;
-use crate::runtime::epoch::{DATA_HINT, Shared};
+use crate::runtime::epoch::{DATA_HINT, Epoch};
 use crate::runtime::lease::cause;
 
 /// A clause for the error's message, without addresses.
-pub(super) fn of(failed: &Failed, params: &Params, shared: &Shared) -> Option<String> {
+pub(super) fn of(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<String> {
     match failed.failure {
-        Failure::TooYoung { .. } => new_term(failed, shared).or_else(|| restart_delay(failed, shared)),
-        Failure::Unavailable if failed.round.timed_out().is_empty() => refusal(failed, shared),
-        Failure::Unavailable => refusal(failed, shared).or_else(|| distance(failed, params, shared)),
-        Failure::Exhausted { .. } => distance(failed, params, shared),
+        Failure::TooYoung { .. } => new_term(failed, epoch).or_else(|| restart_delay(failed, epoch)),
+        Failure::Unavailable if failed.round.timed_out().is_empty() => refusal(failed, epoch),
+        Failure::Unavailable => refusal(failed, epoch).or_else(|| distance(failed, params, epoch)),
+        Failure::Exhausted { .. } => distance(failed, params, epoch),
         Failure::Contended => of_holder(failed.round.majority_holder()?),
     }
 }
@@ -29,22 +29,20 @@ pub(super) fn of_holder(value: &HolderValue) -> Option<String> {
 }
 
 /// Why a node did not vote, unless the error already says as much.
-fn refusal(failed: &Failed, shared: &Shared) -> Option<String> {
-    let has_reached = |node| shared.node_table.server_info(node).scripts.is_some();
+fn refusal(failed: &Failed, epoch: &Epoch) -> Option<String> {
+    let has_reached = |node| epoch.node_table.server_info(node).scripts.is_some();
     let obstacle = Obstacle::of(&failed.round).filter(|obstacle| match obstacle.kind {
         Kind::KeyMissing | Kind::TooYoung => false,
         // A group that this client has never reached may well be misconfigured.
-        Kind::Unreachable => {
-            shared.node_table.needs_confirmation(obstacle.node) && has_reached(obstacle.node)
-        }
+        Kind::Unreachable => epoch.node_table.needs_confirmation(obstacle.node) && has_reached(obstacle.node),
         _ => true,
     });
-    Some(cause::describe(obstacle?, shared))
+    Some(cause::describe(obstacle?, epoch))
 }
 
-fn new_term(failed: &Failed, shared: &Shared) -> Option<String> {
-    let node = shared.quorum.all().find(|node| {
-        let eligibility = shared.node_table.last_eligibility(*node);
+fn new_term(failed: &Failed, epoch: &Epoch) -> Option<String> {
+    let node = epoch.quorum.all().find(|node| {
+        let eligibility = epoch.node_table.last_eligibility(*node);
         matches!(eligibility, Eligibility::Confirmed { from, .. } if from > failed.round.started())
     })?;
     Some(format!(
@@ -54,8 +52,8 @@ fn new_term(failed: &Failed, shared: &Shared) -> Option<String> {
     ))
 }
 
-fn distance(failed: &Failed, params: &Params, shared: &Shared) -> Option<String> {
-    let trips = shared.quorum.all().filter_map(|node| shared.node_table.round_trip(node).smoothed());
+fn distance(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<String> {
+    let trips = epoch.quorum.all().filter_map(|node| epoch.node_table.round_trip(node).smoothed());
     let trip = trips.max()?;
     let waited = failed.at.since(failed.round.started());
     let times =
@@ -71,9 +69,9 @@ fn distance(failed: &Failed, params: &Params, shared: &Shared) -> Option<String>
     })
 }
 
-fn restart_delay(failed: &Failed, shared: &Shared) -> Option<String> {
-    let table = &shared.node_table;
-    let young = shared
+fn restart_delay(failed: &Failed, epoch: &Epoch) -> Option<String> {
+    let table = &epoch.node_table;
+    let young = epoch
         .quorum
         .all()
         .filter(|node| table.last_eligibility(*node).objection(failed.round.started()).is_some());

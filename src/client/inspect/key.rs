@@ -14,7 +14,7 @@ use crate::protocol::lock::message::{
 use crate::protocol::primitives::holder::{Occupancy, is_writer_waiting, value_in};
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::slots::{MAX_PERMITS, Semaphore};
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::query::admission::admitted;
 use crate::runtime::query::broadcast::Broadcast;
 use crate::runtime::query::inspect;
@@ -37,30 +37,30 @@ impl Redlock {
         &self,
         name: impl AsRef<[u8]>,
     ) -> Result<Vec<(usize, Inspection)>, QueryError> {
-        let shared = &*self.connected().await;
-        let key = shared.config.key(name.as_ref())?;
-        if shared.closes() || shared.is_shut_down() {
+        let epoch = &*self.connected().await;
+        let key = epoch.config.key(name.as_ref())?;
+        if epoch.closes() || epoch.is_shut_down() {
             return Err(QueryError::Closed);
         }
-        let found = admitted(shared, PROBE_COST, || permits(shared, &key)).await;
-        found.map_err(|replies| no_quorum(shared, &key, &replies))?
+        let found = admitted(epoch, PROBE_COST, || permits(epoch, &key)).await;
+        found.map_err(|replies| no_quorum(epoch, &key, &replies))?
     }
 }
 
-fn no_quorum(shared: &Shared, key: &Key, replies: &[Reply]) -> QueryError {
-    QueryError::NoQuorum { key: key.clone(), nodes: NodeTroubles::of(replies, &shared.nodes) }
+fn no_quorum(epoch: &Epoch, key: &Key, replies: &[Reply]) -> QueryError {
+    QueryError::NoQuorum { key: key.clone(), nodes: NodeTroubles::of(replies, &epoch.nodes) }
 }
 
 /// Inspects the slots of the semaphore `key` that are in use.
-async fn permits(shared: &Shared, key: &Key) -> Result<Vec<(usize, Inspection)>, QueryError> {
+async fn permits(epoch: &Epoch, key: &Key) -> Result<Vec<(usize, Inspection)>, QueryError> {
     let slots = Semaphore::new(key, MAX_PERMITS)
         .into_iter()
         .flat_map(|all| all.slots().map(move |slot| all.slot(slot)));
     let slots: Arc<[Key]> = slots.collect();
     let is_quorum =
-        |replies: &[Reply], test: fn(&Reply) -> bool| shared.quorum.is_reached_by(nodes_where(replies, test));
+        |replies: &[Reply], test: fn(&Reply) -> bool| epoch.quorum.is_reached_by(nodes_where(replies, test));
     let is_probed = |replies: &[Reply]| is_quorum(replies, |reply| matches!(reply, Reply::Data(_)));
-    let probe = Broadcast::send(shared, shared.quorum.all(), key, Auxiliary::Probe(slots.clone()));
+    let probe = Broadcast::send(epoch, epoch.quorum.all(), key, Auxiliary::Probe(slots.clone()));
     let probed = probe.until(is_probed).await;
     let mut taken = Vec::new();
     if is_probed(&probed) {
@@ -70,47 +70,47 @@ async fn permits(shared: &Shared, key: &Key) -> Result<Vec<(usize, Inspection)>,
         !matches!(reply, Reply::NotSent(_) | Reply::Data(_) | Reply::Unknown(Unknown::Timeout(_)))
     }) {
         // Some node has refused the probe. Slots are drawn at random, so every one has to be read.
-        let each = join_all(slots.iter().map(|slot| inspect::inspect(shared, slot))).await;
+        let each = join_all(slots.iter().map(|slot| inspect::inspect(epoch, slot))).await;
         for (slot, replies) in each.iter().enumerate() {
             if replies.iter().any(|reply| value_in(reply).is_some()) {
                 taken.push(slot);
             } else if !is_quorum(replies, |reply| matches!(reply, Reply::Found(_))) {
-                return Err(no_quorum(shared, key, replies));
+                return Err(no_quorum(epoch, key, replies));
             }
         }
     } else {
-        return Err(no_quorum(shared, key, &probed));
+        return Err(no_quorum(epoch, key, &probed));
     }
-    let inspect = async |slot: usize| (slot, inspection(shared, &slots[slot]).await);
+    let inspect = async |slot: usize| (slot, inspection(epoch, &slots[slot]).await);
     let mut found = join_all(taken.into_iter().map(inspect)).await;
     found.retain(|(_, slot)| !slot.is_gone());
     Ok(found)
 }
 
 /// Inspects a lock. One that is held takes a second round trip.
-pub(crate) async fn inspection(shared: &Shared, key: &Key) -> Inspection {
+pub(crate) async fn inspection(epoch: &Epoch, key: &Key) -> Inspection {
     // Some of a key's waiters queue elsewhere: those of a slot with its semaphore, and others at the gate.
     let other_queue = match Semaphore::of_slot(key) {
         Some((queue, _)) => queue,
-        None => auxiliary_key(key, &shared.config.prefix, GATE_SUFFIX),
+        None => auxiliary_key(key, &epoch.config.prefix, GATE_SUFFIX),
     };
     let (mut replies, others) =
-        join(inspect::inspect(shared, key), inspect::inspect(shared, &other_queue)).await;
-    let is_writer_waiting = is_writer_waiting(shared.quorum, &replies, &others);
+        join(inspect::inspect(epoch, key), inspect::inspect(epoch, &other_queue)).await;
+    let is_writer_waiting = is_writer_waiting(epoch.quorum, &replies, &others);
     let has_queue = replies.iter().any(|reply| matches!(reply, Reply::Found(found) if found.waiting > 0));
     for pair in replies.iter_mut().zip(others) {
         if let (Reply::Found(lock), Reply::Found(other)) = pair {
             lock.waiting = lock.waiting.saturating_add(other.waiting);
         }
     }
-    let mut inspection = Inspection::new(key, replies.clone(), shared);
+    let mut inspection = Inspection::new(key, replies.clone(), epoch);
     inspection.is_writer_waiting = is_writer_waiting;
     inspection.is_writer_unqueued = is_writer_waiting && !has_queue;
-    match Occupancy::of(shared.quorum, &replies) {
+    match Occupancy::of(epoch.quorum, &replies) {
         Occupancy::Held(value) if value.is_shared() => {
-            inspection.readers = Some(readers(shared, key, &replies).await)
+            inspection.readers = Some(readers(epoch, key, &replies).await)
         }
-        Occupancy::Held(value) => inspection.info = holder_info(shared, key, &value, &replies).await,
+        Occupancy::Held(value) => inspection.info = holder_info(epoch, key, &value, &replies).await,
         Occupancy::Vacant | Occupancy::Unknown => {}
     }
     inspection
@@ -118,7 +118,7 @@ pub(crate) async fn inspection(shared: &Shared, key: &Key) -> Inspection {
 
 /// Reads the metadata record of the holder `value` from the nodes whose `replies` show that holder.
 pub(crate) async fn holder_info(
-    shared: &Shared,
+    epoch: &Epoch,
     key: &Key,
     value: &HolderValue,
     replies: &[Reply],
@@ -130,17 +130,17 @@ pub(crate) async fn holder_info(
         })
     };
     let nodes = nodes_where(replies, |reply| value_in(reply) == Some(value));
-    let record = auxiliary_key(key, &shared.config.prefix, HOLDER_SUFFIX);
+    let record = auxiliary_key(key, &epoch.config.prefix, HOLDER_SUFFIX);
     find(
-        &Broadcast::send(shared, nodes, &record, Auxiliary::ReadRecord)
+        &Broadcast::send(epoch, nodes, &record, Auxiliary::ReadRecord)
             .until(|records| find(records).is_some())
             .await,
     )
 }
 
-async fn readers(shared: &Shared, key: &Key, replies: &[Reply]) -> u32 {
+async fn readers(epoch: &Epoch, key: &Key, replies: &[Reply]) -> u32 {
     let nodes = nodes_where(replies, |reply| value_in(reply).is_some_and(HolderValue::is_shared));
-    let counts = Broadcast::send(shared, nodes, key, Auxiliary::CountReaders).all().await;
+    let counts = Broadcast::send(epoch, nodes, key, Auxiliary::CountReaders).all().await;
     let count = |reply| if let Reply::Data(Data::Readers(count)) = reply { count } else { 0 };
     counts.into_iter().map(count).max().unwrap_or_default()
 }

@@ -21,7 +21,7 @@ use crate::protocol::lock::message::{
 use crate::protocol::primitives::holder::value_in;
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::slots::Semaphore;
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::query::broadcast::Broadcast;
 
 const DEFAULT_LIMIT: usize = 10_000;
@@ -122,23 +122,22 @@ impl ListRequest {
     }
 
     async fn list(self) -> Result<Listing, ListError> {
-        let shared = &*self.redlock.connected().await;
+        let epoch = &*self.redlock.connected().await;
         if self.pattern.len() > MAX_PATTERN {
             return Err(
                 InvalidRequest::PatternTooLong { length: self.pattern.len(), maximum: MAX_PATTERN }.into()
             );
         }
-        if shared.is_shut_down() {
+        if epoch.is_shut_down() {
             return Err(ListError::Closed);
         }
         let findings = Mutex::default();
-        let ends = join_all((0..shared.nodes.len()).map(|node| self.scan(shared, node, &findings))).await;
+        let ends = join_all((0..epoch.nodes.len()).map(|node| self.scan(epoch, node, &findings))).await;
         let scanned = nodes_where(&ends, |end| matches!(end, Reply::Data(Data::Page { .. })));
-        if !shared.quorum.is_reached_by(scanned) {
-            let nodes = NodeTroubles::of(&ends, &shared.nodes);
-            let is_allowed = shared
-                .quorum
-                .is_reached_without(nodes_where(&ends, |end| matches!(end, Reply::Forbidden(_))));
+        if !epoch.quorum.is_reached_by(scanned) {
+            let nodes = NodeTroubles::of(&ends, &epoch.nodes);
+            let is_allowed =
+                epoch.quorum.is_reached_without(nodes_where(&ends, |end| matches!(end, Reply::Forbidden(_))));
             return Err(if is_allowed {
                 ListError::NoQuorum { nodes }
             } else {
@@ -148,21 +147,20 @@ impl ListRequest {
         let Findings { locks: candidates, gates, truncated, .. } =
             findings.into_inner().unwrap_or_else(PoisonError::into_inner);
         // A writer may have the gate of a key that nobody holds.
-        let gated =
-            gates.keys().filter_map(|gate| key_of_auxiliary(gate, &shared.config.prefix, GATE_SUFFIX));
+        let gated = gates.keys().filter_map(|gate| key_of_auxiliary(gate, &epoch.config.prefix, GATE_SUFFIX));
         let mut unsettled: Vec<_> = gated.filter(|key| !candidates.contains_key(key)).collect();
         let mut locks = Vec::new();
         for (key, Candidate { mut replies, info }) in candidates {
-            (shared.quorum.all() - scanned)
+            (epoch.quorum.all() - scanned)
                 .for_each(|node| replies[node.index()] = ends[node.index()].clone());
             // The nodes were scanned at different times, so a lock on which they differ is inspected again. So is a
             // read-write lock, for its readers and the waiters at its gate, and a slot, for those of its semaphore.
             let value = replies.iter().find_map(value_in).filter(|value| !value.is_shared());
             let is_agreed =
                 value.is_some() && nodes_where(&replies, |reply| value_in(reply) == value) == scanned;
-            let has_gate = gates.contains_key(&auxiliary_key(&key, &shared.config.prefix, GATE_SUFFIX));
+            let has_gate = gates.contains_key(&auxiliary_key(&key, &epoch.config.prefix, GATE_SUFFIX));
             if is_agreed && !has_gate && Semaphore::of_slot(&key).is_none() {
-                let mut lock = Inspection::new(&key, replies, shared);
+                let mut lock = Inspection::new(&key, replies, epoch);
                 lock.info = info;
                 locks.push(lock);
             } else {
@@ -170,33 +168,33 @@ impl ListRequest {
             }
         }
         for keys in unsettled.chunks(INSPECT_BATCH) {
-            let inspected = join_all(keys.iter().map(|key| inspection(shared, key).boxed())).await;
+            let inspected = join_all(keys.iter().map(|key| inspection(epoch, key).boxed())).await;
             locks.extend(inspected.into_iter().filter(|lock| !lock.is_gone()));
         }
         locks.sort_by(|a, b| a.key().cmp(b.key()));
         let truncated = truncated || locks.len() > self.limit;
         locks.truncate(self.limit);
         let unscanned =
-            (scanned != shared.quorum.all()).then(|| NodeTroubles::except(scanned, &ends, &shared.nodes));
+            (scanned != epoch.quorum.all()).then(|| NodeTroubles::except(scanned, &ends, &epoch.nodes));
         let marked_keys_as_used =
-            scanned.into_iter().any(|node| shared.node_table.server_info(node).is_disturbed_by_scans());
+            scanned.into_iter().any(|node| epoch.node_table.server_info(node).is_disturbed_by_scans());
         Ok(Listing { locks, truncated, unscanned, marked_keys_as_used })
     }
 
     /// Scans one node, and returns its last reply.
-    async fn scan(&self, shared: &Shared, node: usize, findings: &Mutex<Findings>) -> Reply {
-        let prefix = Key::new(&shared.config.prefix[..]);
+    async fn scan(&self, epoch: &Epoch, node: usize, findings: &Mutex<Findings>) -> Reply {
+        let prefix = Key::new(&epoch.config.prefix[..]);
         let only = [NodeId::new(node)].into_iter().collect();
         let mut cursor = 0;
         let mut count = MAX_STEP;
         loop {
             let request = Auxiliary::Scan { pattern: self.pattern.clone(), cursor, count };
-            let reply = Broadcast::send(shared, only, &prefix, request).all().await.swap_remove(node);
+            let reply = Broadcast::send(epoch, only, &prefix, request).all().await.swap_remove(node);
             match &reply {
                 Reply::Data(Data::PageTooLarge) if count > 1 => count = count.div_ceil(4),
                 Reply::Data(Data::Page { cursor: next, locks }) => {
                     let mut findings = findings.lock().unwrap_or_else(PoisonError::into_inner);
-                    locks.iter().for_each(|lock| findings.add(lock, node, shared.nodes.len(), self.limit));
+                    locks.iter().for_each(|lock| findings.add(lock, node, epoch.nodes.len(), self.limit));
                     findings.examined += u64::from(count);
                     self.progress.iter().for_each(|progress| progress(findings.examined));
                     if *next == 0 {

@@ -7,7 +7,7 @@ use crate::client::{LockParts, Redlock};
 use crate::protocol::lock::message::{Auxiliary, Data, Reply};
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::revocation::{self, Obstacle};
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::lease::release::clear_tombstones;
 use crate::runtime::query::broadcast::Broadcast;
 use crate::runtime::query::inspect::inspect_voters;
@@ -56,11 +56,11 @@ impl Redlock {
     pub async fn revoke(&self, key: impl AsRef<[u8]>, value: &str) -> Result<Revoked, RevokeError> {
         self.epochs.first_connections().await;
         loop {
-            let epoch = self.epochs.present();
-            match Self::revoke_on(&epoch.shared, key.as_ref(), value).await {
+            let running = self.epochs.present();
+            match Self::revoke_on(&running.epoch, key.as_ref(), value).await {
                 // A change of nodes has closed the connections.
                 Err(RevokeError::Unconfirmed { .. } | RevokeError::Closed)
-                    if self.epochs.is_after(&epoch) => {}
+                    if self.epochs.is_after(&running) => {}
                 result => return result,
             }
         }
@@ -71,20 +71,20 @@ impl Redlock {
     ///
     /// If the future is dropped, the lock may or may not be freed.
     pub async fn release_revoked(&self, parts: &LockParts) -> bool {
-        let shared = self.connected().await;
-        let Ok((key, owner)) = parts.read(&shared.config) else { return false };
-        clear_tombstones(&shared, &key, owner).await.iter().any(Reply::is_granted)
+        let epoch = self.connected().await;
+        let Ok((key, owner)) = parts.read(&epoch.config) else { return false };
+        clear_tombstones(&epoch, &key, owner).await.iter().any(Reply::is_granted)
     }
 
-    async fn revoke_on(shared: &Shared, name: &[u8], value: &str) -> Result<Revoked, RevokeError> {
-        let key = shared.config.key(name)?;
-        let quorum = shared.quorum;
-        if shared.is_shut_down() {
+    async fn revoke_on(epoch: &Epoch, name: &[u8], value: &str) -> Result<Revoked, RevokeError> {
+        let key = epoch.config.key(name)?;
+        let quorum = epoch.quorum;
+        if epoch.is_shut_down() {
             return Err(RevokeError::Closed);
         }
         let failure = |replies: &[Reply]| {
             let key = key.clone();
-            let nodes = NodeTroubles::of(replies, &shared.nodes);
+            let nodes = NodeTroubles::of(replies, &epoch.nodes);
             let has_changed = replies.iter().any(|reply| matches!(reply, Reply::Data(Data::Revoked(_))));
             let most = |test: fn(&Reply) -> bool| {
                 !has_changed && !quorum.is_reached_without(nodes_where(replies, test))
@@ -97,7 +97,7 @@ impl Redlock {
                 RevokeError::Unconfirmed { key, nodes }
             }
         };
-        let mut replies = inspect_voters(shared, &key).await;
+        let mut replies = inspect_voters(epoch, &key).await;
         let target = match revocation::target(quorum, &replies, value) {
             Ok(target) => target,
             Err(Obstacle::NotHeld) => return Err(RevokeError::NotHeld { key }),
@@ -107,10 +107,10 @@ impl Redlock {
         };
         for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
-                shared.clock.pause(RETRY_PAUSE).await;
+                epoch.clock.pause(RETRY_PAUSE).await;
             }
             replies =
-                Broadcast::send(shared, quorum.all(), &key, Auxiliary::Revoke(target.clone())).all().await;
+                Broadcast::send(epoch, quorum.all(), &key, Auxiliary::Revoke(target.clone())).all().await;
             if let Some(free_in) = revocation::free_in(quorum, &replies) {
                 tracing::info!(%key, ?free_in, "lock revoked");
                 return Ok(Revoked { free_in });

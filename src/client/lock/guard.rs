@@ -8,7 +8,7 @@ use std::time::Duration;
 use tracing::Instrument;
 
 use crate::client::error::{ExtendError, ReleaseError};
-use crate::client::nodes::epochs::Epoch;
+use crate::client::nodes::epochs::RunningEpoch;
 use crate::client::report::replies::Report;
 use crate::protocol::lock::Ttl;
 use crate::protocol::lock::fencing::FencingToken;
@@ -18,13 +18,13 @@ use crate::protocol::lock::release::FollowUp;
 use crate::protocol::lock::renewal;
 use crate::protocol::lock::round::Round;
 use crate::protocol::request::{Retries, Retry};
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::epoch::watched::{Lost, Watched};
 use crate::runtime::lease::cause;
 use crate::runtime::lease::driver::Driver;
 use crate::runtime::lease::gate::Gate;
+use crate::runtime::lease::handle::LeaseHandle;
 use crate::runtime::lease::release::{clear_tombstones, repeat};
-use crate::runtime::lease::renewal::LeaseHandle;
 
 /// A held lock. Until [`LockGuard::remaining`] is zero, no other client of these nodes acquires the same lock.
 ///
@@ -58,27 +58,27 @@ pub struct LockGuard {
     key: Key,
     owner: Owner,
     token: Option<FencingToken>,
-    shared: Arc<Shared>,
+    epoch: Arc<Epoch>,
 }
 
 impl LockGuard {
     /// Wraps a held lease. With `renew_to`, the renewal task keeps extending it to that TTL.
-    pub(crate) fn new(epoch: &Epoch, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
+    pub(crate) fn new(running: &RunningEpoch, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
         driver.is_renewed = Some(renew_to.is_some());
         Self {
             key: driver.lease().key().clone(),
             owner: driver.lease().owner(),
             token: driver.lease().fencing_token(),
-            lease: epoch.renewal.hold(driver, renew_to),
+            lease: LeaseHandle::new(&running.renewal, driver, renew_to),
             gate: None,
-            shared: epoch.shared.clone(),
+            epoch: running.epoch.clone(),
         }
     }
 
     /// Extracts the lease's driver. `None` cannot happen, since a guard owns its lease until this call.
-    pub(crate) async fn dissolve(self) -> Option<(Arc<Shared>, Driver)> {
+    pub(crate) async fn dissolve(self) -> Option<(Arc<Epoch>, Driver)> {
         let driver = self.lease.take().await?;
-        Some((self.shared, driver))
+        Some((self.epoch, driver))
     }
 
     pub(crate) fn watched(&self) -> &Arc<Watched> {
@@ -87,12 +87,12 @@ impl LockGuard {
 
     /// Why the lock is lost, or `None` while it is valid.
     pub(crate) fn lost_now(&self) -> Option<Lost> {
-        self.watched().lost_by(self.shared.clock.now())
+        self.watched().lost_by(self.epoch.clock.now())
     }
 
     /// The shared state of the epoch in which this lock was acquired.
-    pub(crate) fn shared(&self) -> &Shared {
-        &self.shared
+    pub(crate) fn epoch(&self) -> &Epoch {
+        &self.epoch
     }
 
     fn extension_report(&self) -> Report {
@@ -102,11 +102,11 @@ impl LockGuard {
     fn round(&self) -> Round {
         self.lease
             .with_driver(Driver::round)
-            .unwrap_or_else(|| Round::new(self.shared.quorum, self.shared.clock.now()))
+            .unwrap_or_else(|| Round::new(self.epoch.quorum, self.epoch.clock.now()))
     }
 
     async fn extension_round(&mut self, ttl: Ttl) -> Option<Event> {
-        let extending = self.lease.extend(ttl, self.shared.timeouts().longest(), &self.shared.clock);
+        let extending = self.lease.extend(ttl, self.epoch.timeouts().longest(), &self.epoch.clock);
         extending.instrument(tracing::debug_span!("extend", key = %self.key)).await
     }
 }
@@ -142,7 +142,7 @@ impl LockGuard {
     /// # }
     /// ```
     pub fn lost(&self) -> impl Future<Output = Lost> + Send + Sync + use<> {
-        self.watched().lost(self.shared.clock.clone())
+        self.watched().lost(self.epoch.clock.clone())
     }
 
     /// The lock's remaining validity, or zero once it is lost. Reads the clock and sends nothing.
@@ -162,7 +162,7 @@ impl LockGuard {
     /// ```
     pub fn remaining(&self) -> Duration {
         let validity = self.watched().validity();
-        validity.map_or(Duration::ZERO, |validity| validity.remaining(self.shared.clock.now()))
+        validity.map_or(Duration::ZERO, |validity| validity.remaining(self.epoch.clock.now()))
     }
 
     /// The fencing token, if the request asked for one ([`LockRequest::fenced`](crate::LockRequest::fenced)). It is
@@ -212,7 +212,7 @@ impl LockGuard {
         let key = self.key.clone();
         let gate = self.gate.take();
         let was_valid = self.is_valid();
-        let Some((shared, mut driver)) = self.dissolve().await else { return Ok(()) };
+        let Some((epoch, mut driver)) = self.dissolve().await else { return Ok(()) };
         driver.take_answers();
         if driver.release_postponed().is_some() {
             return Ok(());
@@ -227,21 +227,21 @@ impl LockGuard {
         let follow_up = FollowUp::of(released, &driver.round());
         // Boxed, so that the usual release does not pay for their size.
         let released = match follow_up {
-            Some(FollowUp::Repeat(nodes)) if Box::pin(repeat(&shared, &driver, nodes, was_valid)).await => {
+            Some(FollowUp::Repeat(nodes)) if Box::pin(repeat(&epoch, &driver, nodes, was_valid)).await => {
                 return Ok(());
             }
             Some(FollowUp::ClearTombstones) => {
-                let cleared = Box::pin(clear_tombstones(&shared, &key, driver.lease().owner())).await;
+                let cleared = Box::pin(clear_tombstones(&epoch, &key, driver.lease().owner())).await;
                 if cleared.iter().any(Reply::is_granted) { Released::TakenOver } else { released }
             }
             Some(FollowUp::Repeat(_)) | None => released,
         };
-        let report = Report::new(&driver.round(), &shared.nodes).of_a_release();
-        let report = report.with_failover(cause::lost_in_failover(&driver.round(), &shared));
+        let report = Report::new(&driver.round(), &epoch.nodes).of_a_release();
+        let report = report.with_failover(cause::lost_in_failover(&driver.round(), &epoch));
         Err(match released {
             Released::TakenOver => ReleaseError::TakenOver { key, report },
             Released::Gone => ReleaseError::Expired { key, report },
-            _ if shared.is_shut_down() => ReleaseError::Closed { key, report },
+            _ if epoch.is_shut_down() => ReleaseError::Closed { key, report },
             Released::Confirmed | Released::Unconfirmed => ReleaseError::Unconfirmed { key, report },
         })
     }
@@ -281,21 +281,21 @@ impl LockGuard {
     ///
     /// If you drop the future, the lock keeps its old validity. Nodes may still keep the key for the longer time.
     pub async fn extend(&mut self, ttl: Duration) -> Result<(), ExtendError> {
-        let ttl = self.shared.config.ttl(ttl)?;
+        let ttl = self.epoch.config.ttl(ttl)?;
         // Checked here because the node tasks may not have noticed the shutdown yet.
-        if self.shared.is_shut_down() && self.lost_now().is_none() {
+        if self.epoch.is_shut_down() && self.lost_now().is_none() {
             return Err(ExtendError::Closed { key: self.key.clone(), remaining: self.remaining() });
         }
-        let began = self.shared.clock.now();
+        let began = self.epoch.clock.now();
         let mut event = self.extension_round(ttl).await;
         let mut retries = Retries::default();
         while event == Some(Event::NotExtended(NotExtended::Unconfirmed)) {
-            let Shared { quorum, clock, .. } = &*self.shared;
+            let Epoch { quorum, clock, .. } = &*self.epoch;
             match retries.after_extension(
                 &self.round(),
                 *quorum,
-                self.shared.timeouts(),
-                &*self.shared,
+                self.epoch.timeouts(),
+                &*self.epoch,
                 clock.now(),
             ) {
                 Retry::Now => event = self.extension_round(ttl).await,
@@ -304,12 +304,12 @@ impl LockGuard {
             }
         }
         let key = self.key.clone();
-        match self.watched().view().extension_result(event, self.shared.clock.now()) {
+        match self.watched().view().extension_result(event, self.epoch.clock.now()) {
             Ok(()) => Ok(()),
             Err(NotExtended::Unconfirmed) => {
-                let now = self.shared.clock.now();
+                let now = self.epoch.clock.now();
                 let pause = renewal::pause_after_failure(began, now, self.remaining());
-                self.shared.clock.pause(pause).await;
+                self.epoch.clock.pause(pause).await;
                 Err(ExtendError::Unconfirmed {
                     key,
                     remaining: self.remaining(),
@@ -351,8 +351,8 @@ impl LockGuard {
     /// show as [`Outcome::Pending`](crate::Outcome::Pending).
     pub fn report(&self) -> Report {
         let round = self.round();
-        let mut report = Report::new(&round, &self.shared.nodes);
-        report.is_lost_in_failover = cause::lost_in_failover(&round, &self.shared).is_some();
+        let mut report = Report::new(&round, &self.epoch.nodes);
+        report.is_lost_in_failover = cause::lost_in_failover(&round, &self.epoch).is_some();
         report
     }
 

@@ -9,7 +9,7 @@ use tracing::Instrument;
 use super::guard::LockGuard;
 use super::options::Options;
 use crate::client::error::AcquireError;
-use crate::client::nodes::epochs::{Epoch, Epochs};
+use crate::client::nodes::epochs::{Epochs, RunningEpoch};
 use crate::config::{InvalidRequest, KeepAlive};
 use crate::metrics;
 use crate::protocol::lock::message::{GATE_SUFFIX, auxiliary_key};
@@ -19,10 +19,11 @@ use crate::protocol::primitives::slots::{MAX_PERMITS, Semaphore};
 use crate::protocol::request::{self, AdmissionState, MAX_KEYS, Spec};
 use crate::protocol::waiting::backoff::Backoff;
 use crate::protocol::waiting::strategy::Wait;
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::epoch::backlog::{self, Backlogged};
 use crate::runtime::lease::driver::Driver;
 use crate::runtime::lease::gate::Gate;
+use crate::runtime::lease::handle::LeaseHandle;
 use crate::runtime::request::acquire::acquire;
 use crate::runtime::request::host::Leases;
 
@@ -81,31 +82,31 @@ impl Target {
         let started = epochs.clock().now();
         let mut metered = metrics::Acquire::begin(self.options.metrics_kind, || started);
         loop {
-            let epoch = epochs.present();
-            let shared = &epoch.shared;
+            let running = epochs.present();
+            let epoch = &running.epoch;
             let acquiring = 'start: {
                 let (ticket, until) = {
-                    let (spec, keeping) = self.check(shared).inspect_err(|_| metered.dismiss())?;
-                    match backlog::enter(shared, &spec, started) {
+                    let (spec, keeping) = self.check(epoch).inspect_err(|_| metered.dismiss())?;
+                    match backlog::enter(epoch, &spec, started) {
                         AdmissionState::Waiting { ticket, until } => (ticket, until),
-                        admission => break 'start self.start(admission, spec, keeping, started, &epoch),
+                        admission => break 'start self.start(admission, spec, keeping, started, &running),
                     }
                 };
-                let backlogged = Backlogged { backlog: &shared.backlog, clock: &shared.clock, ticket };
+                let backlogged = Backlogged { backlog: &epoch.backlog, clock: &epoch.clock, ticket };
                 backlogged.wait(until).await;
                 // Building it again costs less than keeping it for each call in the backlog.
-                let (spec, keeping) = self.check(shared)?;
+                let (spec, keeping) = self.check(epoch)?;
                 backlogged.keep_ticket();
-                self.start(AdmissionState::Waiting { ticket, until }, spec, keeping, started, &epoch)
+                self.start(AdmissionState::Waiting { ticket, until }, spec, keeping, started, &running)
             };
             let granted = match acquiring.await {
                 // The nodes were changed during the wait, so the request starts again on the new ones.
-                Err(AcquireError::Closed) if epochs.is_after(&epoch) => continue,
+                Err(AcquireError::Closed) if epochs.is_after(&running) => continue,
                 granted => granted,
             };
             let lease = granted.as_ref().map(|granted| granted.leases[granted.first_guarded].lease());
             metered.end(lease.map_err(AcquireError::label), || epochs.clock().now());
-            return Ok(self.guards(granted?, &epoch, epochs));
+            return Ok(self.guards(granted?, &running, epochs));
         }
     }
 
@@ -116,20 +117,20 @@ impl Target {
         spec: Spec,
         keeping: KeepAlive,
         started: Instant,
-        epoch: &'a Epoch,
+        running: &'a RunningEpoch,
     ) -> BoxFuture<'a, Result<Granted, AcquireError>> {
-        let Epoch { shared, places, .. } = epoch;
+        let RunningEpoch { epoch, places, .. } = running;
         let params = spec.params;
         let first_guarded = spec.target.first_guarded();
         let metadata = self.metadata.as_deref();
         let span = tracing::debug_span!("acquire", key = %spec.target.key(0));
         let acquiring = span.in_scope(|| {
-            acquire(shared, places, admission, spec, metadata, self.options.metrics_kind, started)
+            acquire(epoch, places, admission, spec, metadata, self.options.metrics_kind, started)
         });
         Box::pin(acquiring.instrument(span).map(move |acquired| match acquired {
             Ok(leases) => Ok(Granted { leases, first_guarded, ttl: params.ttl, is_renewed: keeping.alive }),
             Err(why) => {
-                let mut error = AcquireError::of(why, &params, shared);
+                let mut error = AcquireError::of(why, &params, epoch);
                 if let Kind::Slots(_) = self.kind {
                     error.mark_as_semaphore();
                 }
@@ -138,7 +139,7 @@ impl Target {
         }))
     }
 
-    fn guards(&self, granted: Granted, epoch: &Epoch, epochs: &Epochs) -> Acquired {
+    fn guards(&self, granted: Granted, running: &RunningEpoch, epochs: &Epochs) -> Acquired {
         let Granted { mut leases, ttl, is_renewed, .. } = granted;
         let guard = |mut driver: Driver| {
             if let Some(metadata) = &self.metadata {
@@ -147,20 +148,23 @@ impl Target {
             if !self.options.min_hold.is_zero() {
                 driver.hold_at_least(self.options.min_hold, epochs.runtime());
             }
-            LockGuard::new(epoch, driver, is_renewed.then_some(ttl))
+            LockGuard::new(running, driver, is_renewed.then_some(ttl))
         };
         let gate = matches!(self.kind, Kind::Write).then(|| leases.remove(0));
         let mut first = guard(leases.remove(0));
         if let Some(driver) = gate {
-            first.gate =
-                Some(Gate::new(epoch.renewal.hold(driver, Some(ttl)), first.lost(), epochs.runtime()));
+            first.gate = Some(Gate::new(
+                LeaseHandle::new(&running.renewal, driver, Some(ttl)),
+                first.lost(),
+                epochs.runtime(),
+            ));
         }
         Acquired { first, rest: leases.into_iter().map(guard).collect() }
     }
 
     /// Validates the request against the client's settings.
-    fn check(&self, shared: &Shared) -> Result<(Spec, KeepAlive), InvalidRequest> {
-        let config = &shared.config;
+    fn check(&self, epoch: &Epoch) -> Result<(Spec, KeepAlive), InvalidRequest> {
+        let config = &epoch.config;
         let options = &self.options;
         let name = match &self.kind {
             Kind::All(names) if names.len() > MAX_KEYS => {
@@ -174,7 +178,7 @@ impl Target {
             _ => &self.name,
         };
         let key = config.key(name)?;
-        let (params, keeping) = options.params(config, shared.quorum)?;
+        let (params, keeping) = options.params(config, epoch.quorum)?;
         if let Some(length) = self.metadata.as_deref().map(str::len).filter(|length| *length > MAX_METADATA) {
             return Err(InvalidRequest::MetadataTooLong { length, maximum: MAX_METADATA });
         }

@@ -16,7 +16,7 @@ pub(crate) async fn watched<T>(
 ) -> Result<T, WithLockError<T>> {
     let mut work = pin!(work);
     let mut lost = pin!(guard.lost());
-    let clock = &guard.locks()[0].shared().clock;
+    let clock = &guard.locks()[0].epoch().clock;
     let mut valid_until = Instant::default();
     poll_fn(|cx| {
         // Also check the clock: after a suspend, this task may be polled before any timer has fired.

@@ -21,7 +21,7 @@ use crate::node::redis::LINGER;
 use crate::protocol::lock::Instant;
 use crate::protocol::nodes::restart::PROBE_INTERVAL;
 use crate::registry::NodeTable;
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::lease::renewal::Renewal;
 use crate::runtime::request::places::SharedPlaces;
 use crate::runtime::tasks::start::{ClientSettings, start};
@@ -44,12 +44,12 @@ impl Pauses {
 /// A change of nodes logs a message after waiting this long for locks.
 const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
 
-/// The time between two changes of the nodes.
-pub(crate) struct Epoch {
-    pub(crate) shared: Arc<Shared>,
-    /// The renewal task. It is not part of `Shared`, because the drivers that it owns refer to `Shared`.
+/// An [`Epoch`], with what the client needs to take new locks in it.
+pub(crate) struct RunningEpoch {
+    pub(crate) epoch: Arc<Epoch>,
+    /// The renewal task. It is not part of `Epoch`, because the drivers that it owns refer to `Epoch`.
     pub(crate) renewal: Arc<Renewal>,
-    /// Not part of `Shared` either, for the same reason.
+    /// Not part of `Epoch` either, for the same reason.
     pub(crate) places: SharedPlaces,
     lists: Lists,
 }
@@ -66,56 +66,56 @@ pub(crate) struct Epochs {
 }
 
 struct InUse {
-    present: Arc<Epoch>,
+    present: Arc<RunningEpoch>,
     /// Replaced epochs. They take no new locks, and end with their last lock and cleanup.
-    earlier: Vec<Arc<Epoch>>,
+    earlier: Vec<Arc<RunningEpoch>>,
 }
 
-impl Epoch {
+impl RunningEpoch {
     /// Starts the tasks of an epoch.
     fn start(settings: &ClientSettings, lists: Lists, before: Option<&Self>) -> Self {
-        let held = before.map(|before| before.shared.held.clone()).unwrap_or_default();
+        let held = before.map(|before| before.epoch.held.clone()).unwrap_or_default();
         let node_table = match before {
-            Some(before) => before.shared.node_table.next(lists.quorum, &lists.indices_in(&before.lists)),
+            Some(before) => before.epoch.node_table.next(lists.quorum, &lists.indices_in(&before.lists)),
             None => NodeTable::new(lists.quorum),
         };
         let name = name(&settings.client_name, &lists, &settings.config.prefix);
-        let (shared, renewal) = start(lists.addresses.clone(), node_table, settings, &name, held);
-        Self { shared, renewal, places: SharedPlaces::default(), lists }
+        let (epoch, renewal) = start(lists.addresses.clone(), node_table, settings, &name, held);
+        Self { epoch, renewal, places: SharedPlaces::default(), lists }
     }
 
     /// Waits until the epoch has no locks or cleanups left, or until the deadline, and then closes its connections.
     /// Returns whether nothing was left.
     async fn end(&self, until: Instant) -> bool {
-        let shared = &self.shared;
-        let mut idle = shared.is_idle(until);
+        let epoch = &self.epoch;
+        let mut idle = epoch.is_idle(until);
         let mut pauses = Pauses::new();
         // Waiting is pointless once the client's tasks have ended with their runtime.
         while !idle
-            && !shared.has_ended()
-            && !shared.only_silent_nodes_remain(until)
-            && shared.clock.now() < until
+            && !epoch.has_ended()
+            && !epoch.only_silent_nodes_remain(until)
+            && epoch.clock.now() < until
         {
-            pauses.next(&shared.clock).await;
-            idle = shared.is_idle(until);
+            pauses.next(&epoch.clock).await;
+            idle = epoch.is_idle(until);
         }
         // Work that stops when it is told drops its guard now, and that release needs the connections. So does one that a late
         // wake-up causes. The wait is bounded, since other work may go on until its validity ends.
         let released = async {
             let mut pauses = Pauses::new();
             let may_end_idle = self.renewal.close().await || idle;
-            while may_end_idle && !shared.is_idle(until) {
-                pauses.next(&shared.clock).await;
+            while may_end_idle && !epoch.is_idle(until) {
+                pauses.next(&epoch.clock).await;
             }
             may_end_idle
         };
         let idle = tokio::select! {
             biased;
             idle = released => idle,
-            () = shared.clock.pause(LINGER) => shared.is_idle(until),
+            () = epoch.clock.pause(LINGER) => epoch.is_idle(until),
         };
-        shared.shutdown.cancel();
-        idle && shared.minimum_holds().is_empty()
+        epoch.shutdown.cancel();
+        idle && epoch.minimum_holds().is_empty()
     }
 }
 
@@ -128,7 +128,7 @@ impl Epochs {
     /// The first epoch of a client.
     pub(crate) fn new(settings: ClientSettings, lists: Lists) -> Self {
         crate::metrics::describe();
-        let present = Arc::new(Epoch::start(&settings, lists, None));
+        let present = Arc::new(RunningEpoch::start(&settings, lists, None));
         let in_use = RwLock::new(InUse { present, earlier: Vec::new() });
         let connecting_since = settings.config.is_lazy.then(|| settings.clock.now());
         Self { settings, in_use, changing: tokio::sync::Mutex::default(), connecting_since }
@@ -140,7 +140,7 @@ impl Epochs {
         let Some(since) = self.connecting_since else { return };
         let until = since.after(self.config().timeouts(self.config().ttl).longest());
         if self.clock().now() < until {
-            Box::pin(first_attempts(&self.present().shared, until)).await;
+            Box::pin(first_attempts(&self.present().epoch, until)).await;
         }
     }
 
@@ -162,17 +162,17 @@ impl Epochs {
     }
 
     /// The epoch that takes new locks.
-    pub(crate) fn present(&self) -> Arc<Epoch> {
+    pub(crate) fn present(&self) -> Arc<RunningEpoch> {
         self.in_use().present.clone()
     }
 
-    /// Whether `epoch` has been replaced, so that a request it rejected can be repeated in the current one.
-    pub(crate) fn is_after(&self, epoch: &Arc<Epoch>) -> bool {
-        !Arc::ptr_eq(&self.in_use().present, epoch)
+    /// Whether `running` has been replaced, so that a request it rejected can be repeated in the current one.
+    pub(crate) fn is_after(&self, running: &Arc<RunningEpoch>) -> bool {
+        !Arc::ptr_eq(&self.in_use().present, running)
     }
 
     /// All epochs that have not ended.
-    pub(crate) fn all(&self) -> Vec<Arc<Epoch>> {
+    pub(crate) fn all(&self) -> Vec<Arc<RunningEpoch>> {
         let in_use = self.in_use();
         in_use.earlier.iter().chain([&in_use.present]).cloned().collect()
     }
@@ -183,10 +183,10 @@ impl Epochs {
         let epochs = {
             // Cancel under the lock, so that a concurrent change either precedes this or sees it.
             let in_use = self.in_use();
-            in_use.present.shared.closing.cancel();
+            in_use.present.epoch.closing.cancel();
             in_use.earlier.iter().chain([&in_use.present]).cloned().collect::<Vec<_>>()
         };
-        let ends = epochs.iter().map(|epoch| epoch.end(until));
+        let ends = epochs.iter().map(|running| running.end(until));
         futures::future::join_all(ends).await.into_iter().all(|idle| idle)
     }
 
@@ -195,9 +195,9 @@ impl Epochs {
         self.settings.config.check(lists.quorum)?;
         lists.check_prefix(&self.settings.config.prefix)?;
         while !self.begin(lists).await? {
-            self.until_free(|epoch| !epoch.lists.has_a_list_of(lists)).await?;
+            self.until_free(|running| !running.lists.has_a_list_of(lists)).await?;
         }
-        self.until_free(|epoch| !epoch.lists.is_same_as(lists)).await?;
+        self.until_free(|running| !running.lists.is_same_as(lists)).await?;
         let present = self.present();
         // A concurrent change has replaced these lists, so the caller must not proceed to the next step.
         if !present.lists.is_same_as(lists) {
@@ -219,31 +219,31 @@ impl Epochs {
             let [present, given] = [&present.lists, lists].map(ToString::to_string);
             return Err(ChangeError::StepSkipped { present, given });
         }
-        if self.has_earlier_locks(|epoch| !epoch.lists.has_a_list_of(lists))? {
+        if self.has_earlier_locks(|running| !running.lists.has_a_list_of(lists))? {
             return Ok(false);
         }
         // On failure or cancellation the new epoch is dropped, which shuts it down.
-        let next = Epoch::start(&self.settings, lists.clone(), Some(&present));
-        if let Err(error) = connected(&next.shared, self.config().connect_timeout()).await {
+        let next = RunningEpoch::start(&self.settings, lists.clone(), Some(&present));
+        if let Err(error) = connected(&next.epoch, self.config().connect_timeout()).await {
             still_serves(&present)?;
             // A runtime that shuts down ends its tasks one by one, so the present epoch's may still exist.
-            let has_ended = next.shared.nodes.iter().any(Node::has_ended);
+            let has_ended = next.epoch.nodes.iter().any(Node::has_ended);
             return Err(if has_ended { ChangeError::RuntimeEnded } else { error.into() });
         }
-        self.until_it_votes(&present, &next.shared).await?;
+        self.until_it_votes(&present, &next.epoch).await?;
         self.replace(next)?;
         Ok(true)
     }
 
     /// Whether any earlier epoch that matches `kind` still has locks.
-    fn has_earlier_locks(&self, kind: impl Fn(&Epoch) -> bool) -> Result<bool, ChangeError> {
+    fn has_earlier_locks(&self, kind: impl Fn(&RunningEpoch) -> bool) -> Result<bool, ChangeError> {
         let in_use = self.in_use();
         still_serves(&in_use.present)?;
-        Ok(in_use.earlier.iter().any(|epoch| kind(epoch) && epoch.shared.has_locks()))
+        Ok(in_use.earlier.iter().any(|running| kind(running) && running.epoch.has_locks()))
     }
 
     /// Waits until no earlier epoch that matches `kind` has locks.
-    async fn until_free(&self, kind: impl Fn(&Epoch) -> bool) -> Result<(), ChangeError> {
+    async fn until_free(&self, kind: impl Fn(&RunningEpoch) -> bool) -> Result<(), ChangeError> {
         let clock = &self.settings.clock;
         let mut pauses = Pauses::new();
         let mut tell_at = Some(clock.now().after(LOG_WAIT_AFTER));
@@ -261,7 +261,7 @@ impl Epochs {
     /// Waits until every node of the next epoch votes, except those that do not vote now either, so that the switch
     /// neither delays locks nor reduces fault tolerance. A new node needs one restart delay; after that, a quorum
     /// suffices.
-    async fn until_it_votes(&self, present: &Epoch, next: &Shared) -> Result<(), ChangeError> {
+    async fn until_it_votes(&self, present: &RunningEpoch, next: &Epoch) -> Result<(), ChangeError> {
         let ClientSettings { delay, clock, config, .. } = &self.settings;
         let delay = delay.map_or(Duration::ZERO, |delay| delay.min_age());
         // The probe interval also covers the few seconds for which a new group waits in addition.
@@ -270,7 +270,7 @@ impl Epochs {
         let mut pauses = Pauses::new();
         loop {
             still_serves(&self.present())?;
-            let before = status::of(&present.shared);
+            let before = status::of(&present.epoch);
             let nodes = status::of(next);
             let enough = status::has_quorum(next);
             let is_away = |node: &NodeStatus| {
@@ -289,7 +289,7 @@ impl Epochs {
     }
 
     /// Makes `next` the epoch for new locks. The replaced one ends with its last lock.
-    fn replace(self: &Arc<Self>, next: Epoch) -> Result<(), ChangeError> {
+    fn replace(self: &Arc<Self>, next: RunningEpoch) -> Result<(), ChangeError> {
         tracing::info!(nodes = %next.lists, "the client has other nodes for new locks");
         let before = {
             let mut in_use = self.in_use_mut();
@@ -299,18 +299,18 @@ impl Epochs {
             before
         };
         // Only after the swap, so that a rejected request finds the new epoch.
-        before.shared.replace();
+        before.epoch.replace();
         self.settings.executor.spawn(Self::see_off(Arc::downgrade(self), before));
         Ok(())
     }
 
     /// Ends an epoch after its last lock.
-    async fn see_off(epochs: Weak<Self>, epoch: Arc<Epoch>) {
-        epoch.end(Instant::FAR_FUTURE).await;
+    async fn see_off(epochs: Weak<Self>, running: Arc<RunningEpoch>) {
+        running.end(Instant::FAR_FUTURE).await;
         // Locks that were turned into parts may be valid until then, and must block an incompatible change.
-        epoch.shared.clock.sleep_until(epoch.shared.transferred_until()).await;
+        running.epoch.clock.sleep_until(running.epoch.transferred_until()).await;
         if let Some(epochs) = epochs.upgrade() {
-            epochs.in_use_mut().earlier.retain(|earlier| !Arc::ptr_eq(earlier, &epoch));
+            epochs.in_use_mut().earlier.retain(|earlier| !Arc::ptr_eq(earlier, &running));
         }
     }
 
@@ -324,21 +324,21 @@ impl Epochs {
 }
 
 /// Fails if the client was closed or its runtime has ended.
-fn still_serves(present: &Epoch) -> Result<(), ChangeError> {
-    if present.shared.closing.is_cancelled() {
+fn still_serves(present: &RunningEpoch) -> Result<(), ChangeError> {
+    if present.epoch.closing.is_cancelled() {
         return Err(ChangeError::Closed);
     }
-    if present.shared.has_ended() { Err(ChangeError::RuntimeEnded) } else { Ok(()) }
+    if present.epoch.has_ended() { Err(ChangeError::RuntimeEnded) } else { Ok(()) }
 }
 
 impl fmt::Debug for Epochs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let present = self.present();
-        let shared = &present.shared;
-        let nodes: Vec<_> = shared.nodes.iter().map(Node::address).collect();
+        let epoch = &present.epoch;
+        let nodes: Vec<_> = epoch.nodes.iter().map(Node::address).collect();
         f.debug_struct("Redlock")
             .field("nodes", &nodes)
-            .field("closed", &shared.closing.is_cancelled())
+            .field("closed", &epoch.closing.is_cancelled())
             .finish()
     }
 }

@@ -5,52 +5,51 @@ use crate::node::State;
 use crate::protocol::lock::message::NodeFault;
 use crate::protocol::lock::{NodeId, NodeSet};
 use crate::protocol::nodes::restart::Role;
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 
 /// The error if waiting cannot bring a quorum, as far as the first connection attempts show.
-pub(crate) fn check(shared: &Shared) -> Result<(), BuildError> {
-    let replicas = replicas_of_listed_servers(shared);
-    let misconfigured = misconfigured(shared);
-    if shared.quorum.is_reached_without(replicas | misconfigured) {
+pub(crate) fn check(epoch: &Epoch) -> Result<(), BuildError> {
+    let replicas = replicas_of_listed_servers(epoch);
+    let misconfigured = misconfigured(epoch);
+    if epoch.quorum.is_reached_without(replicas | misconfigured) {
         return Ok(());
     }
-    let mut reasons: Vec<_> =
-        [sentinels(shared), one_group(shared, replicas)].into_iter().flatten().collect();
-    for node in misconfigured.filter(|node| shared.node_table.group(*node).monitored.is_none()) {
+    let mut reasons: Vec<_> = [sentinels(epoch), one_group(epoch, replicas)].into_iter().flatten().collect();
+    for node in misconfigured.filter(|node| epoch.node_table.group(*node).monitored.is_none()) {
         if let Some(State::Down(why)) =
-            shared.nodes.get(node.index()).map(|node| node.state().borrow().clone())
+            epoch.nodes.get(node.index()).map(|node| node.state().borrow().clone())
         {
-            reasons.push(format!("{node} {}: {why}", name(shared, node)));
+            reasons.push(format!("{node} {}: {why}", name(epoch, node)));
         }
     }
     Err(BuildError::Topology { reason: reasons.join("; ") })
 }
 
 /// The nodes whose address cannot work as written.
-pub(super) fn misconfigured(shared: &Shared) -> NodeSet {
-    let fault = |node: &NodeId| shared.nodes.get(node.index())?.state().borrow().fault();
-    shared.quorum.all().filter(|node| fault(node).is_some_and(NodeFault::is_misconfigured)).collect()
+pub(super) fn misconfigured(epoch: &Epoch) -> NodeSet {
+    let fault = |node: &NodeId| epoch.nodes.get(node.index())?.state().borrow().fault();
+    epoch.quorum.all().filter(|node| fault(node).is_some_and(NodeFault::is_misconfigured)).collect()
 }
 
 /// The replicas that share their replication ID with another node. A lone replica is not among them: it may be a hosted primary
 /// in the middle of a failover.
-fn replicas_of_listed_servers(shared: &Shared) -> NodeSet {
-    let is_replica = |node: &NodeId| shared.node_table.server_info(*node).role == Some(Role::Replica);
-    shared.quorum.all().filter(is_replica).filter(|node| same_history(shared, *node).len() > 1).collect()
+fn replicas_of_listed_servers(epoch: &Epoch) -> NodeSet {
+    let is_replica = |node: &NodeId| epoch.node_table.server_info(*node).role == Some(Role::Replica);
+    epoch.quorum.all().filter(is_replica).filter(|node| same_history(epoch, *node).len() > 1).collect()
 }
 
-fn same_history(shared: &Shared, node: NodeId) -> NodeSet {
-    let history = |node| shared.node_table.server_info(node).replication;
+fn same_history(epoch: &Epoch, node: NodeId) -> NodeSet {
+    let history = |node| epoch.node_table.server_info(node).replication;
     let own = history(node);
-    shared.quorum.all().filter(|other| own.is_some() && history(*other) == own).collect()
+    epoch.quorum.all().filter(|other| own.is_some() && history(*other) == own).collect()
 }
 
-fn one_group(shared: &Shared, mut replicas: NodeSet) -> Option<String> {
-    let members = same_history(shared, replicas.next()?);
-    let primary = { members }.find(|node| shared.node_table.server_info(*node).role == Some(Role::Primary));
-    let known = primary.map_or(0, |primary| shared.node_table.group(primary).replicas.len());
+fn one_group(epoch: &Epoch, mut replicas: NodeSet) -> Option<String> {
+    let members = same_history(epoch, replicas.next()?);
+    let primary = { members }.find(|node| epoch.node_table.server_info(*node).role == Some(Role::Primary));
+    let known = primary.map_or(0, |primary| epoch.node_table.group(primary).replicas.len());
     let confirm = known.max(members.len() - 1).div_ceil(2);
-    let url = primary.map_or_else(|| "redis://PRIMARY".to_owned(), |primary| url(&name(shared, primary), ""));
+    let url = primary.map_or_else(|| "redis://PRIMARY".to_owned(), |primary| url(&name(epoch, primary), ""));
     Some(format!(
         "{} replicate the same data, and replicas do not vote. Give the whole group as one node: {url}?confirm={confirm}, or \
          a redis+sentinel:// or redis+cluster:// address, which follows a failover",
@@ -58,16 +57,16 @@ fn one_group(shared: &Shared, mut replicas: NodeSet) -> Option<String> {
     ))
 }
 
-fn sentinels(shared: &Shared) -> Option<String> {
+fn sentinels(epoch: &Epoch) -> Option<String> {
     let nodes: NodeSet =
-        shared.quorum.all().filter(|node| shared.node_table.group(*node).monitored.is_some()).collect();
-    let names: Vec<_> = nodes.map(|node| name(shared, node)).collect();
+        epoch.quorum.all().filter(|node| epoch.node_table.group(*node).monitored.is_some()).collect();
+    let names: Vec<_> = nodes.map(|node| name(epoch, node)).collect();
     let (first, database) = split_database(names.first()?);
     let first = url(first, "+sentinel");
     let others = names[1..].iter().map(|name| split_database(name).0.trim_start_matches("tls://"));
     let others: Vec<_> = others.map(|seed| format!("addr={seed}")).collect();
     let query = if others.is_empty() { String::new() } else { format!("?{}", others.join("&")) };
-    let groups = shared.node_table.group({ nodes }.next()?).monitored?;
+    let groups = epoch.node_table.group({ nodes }.next()?).monitored?;
     let (group, choices) = match groups.as_slice() {
         [group] => (&**group, String::new()),
         [] => ("NAME", String::new()),
@@ -80,8 +79,8 @@ fn sentinels(shared: &Shared) -> Option<String> {
     ))
 }
 
-fn name(shared: &Shared, node: NodeId) -> String {
-    shared.nodes.get(node.index()).map(|node| node.address().to_string()).unwrap_or_default()
+fn name(epoch: &Epoch, node: NodeId) -> String {
+    epoch.nodes.get(node.index()).map(|node| node.address().to_string()).unwrap_or_default()
 }
 
 /// Splits a node's name before the `/` of its database, if it has one.

@@ -85,26 +85,26 @@ impl Election {
     pub async fn leader(&self) -> Result<Option<Leader>, LeaderError> {
         let mut reads = 1..MAX_LEADER_READS;
         loop {
-            let shared = self.redlock.connected().await;
-            let key = shared.config.key(&self.name)?;
-            if shared.closes() || shared.is_shut_down() {
+            let epoch = self.redlock.connected().await;
+            let key = epoch.config.key(&self.name)?;
+            if epoch.closes() || epoch.is_shut_down() {
                 return Err(LeaderError::Closed);
             }
-            let replies = match admitted(&shared, 1, || inspect_voters(&shared, &key)).await {
+            let replies = match admitted(&epoch, 1, || inspect_voters(&epoch, &key)).await {
                 Ok(replies) => replies,
                 Err(unasked) => {
                     return Err(LeaderError::NoQuorum {
                         key,
-                        nodes: NodeTroubles::of(&unasked, &shared.nodes),
+                        nodes: NodeTroubles::of(&unasked, &epoch.nodes),
                     });
                 }
             };
-            let error = match Occupancy::of(shared.quorum, &replies) {
+            let error = match Occupancy::of(epoch.quorum, &replies) {
                 Occupancy::Unknown => {
-                    LeaderError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &shared.nodes) }
+                    LeaderError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &epoch.nodes) }
                 }
                 Occupancy::Held(value) if value.revoked().is_none() => {
-                    if let Some(info) = holder_info(&shared, &key, &value, &replies).await
+                    if let Some(info) = holder_info(&epoch, &key, &value, &replies).await
                         && let Some(token) = info.fencing_token
                     {
                         return Ok(Some(Leader { value: info.metadata, term: token.as_u64() }));
@@ -116,7 +116,7 @@ impl Election {
             if reads.next().is_none() {
                 return Err(error);
             }
-            shared.clock.pause(LEADER_READ_PAUSE).await;
+            epoch.clock.pause(LEADER_READ_PAUSE).await;
         }
     }
 

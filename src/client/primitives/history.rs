@@ -21,16 +21,16 @@ impl Redlock {
     ///
     /// [`QueryError::NoQuorum`] if too few nodes reply.
     pub async fn history(&self, key: impl AsRef<[u8]>) -> Result<Vec<JobRun>, QueryError> {
-        let shared = self.connected().await;
-        let key = shared.config.key(key.as_ref())?;
-        if shared.is_shut_down() {
+        let epoch = self.connected().await;
+        let key = epoch.config.key(key.as_ref())?;
+        if epoch.is_shut_down() {
             return Err(QueryError::Closed);
         }
-        let record = history_key(&key, &shared.config.prefix);
-        let read = || Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadLongRecord).all();
-        let replies = admitted(&shared, 1, read).await.unwrap_or_else(|unasked| unasked);
-        if !is_read(shared.quorum, &replies) {
-            return Err(QueryError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &shared.nodes) });
+        let record = history_key(&key, &epoch.config.prefix);
+        let read = || Broadcast::send(&epoch, epoch.quorum.all(), &record, Auxiliary::ReadLongRecord).all();
+        let replies = admitted(&epoch, 1, read).await.unwrap_or_else(|unasked| unasked);
+        if !is_read(epoch.quorum, &replies) {
+            return Err(QueryError::NoQuorum { key, nodes: NodeTroubles::of(&replies, &epoch.nodes) });
         }
         Ok(History::merge(&replies).runs().iter().cloned().map(JobRun::of).collect())
     }

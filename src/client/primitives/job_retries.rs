@@ -29,7 +29,7 @@ pub(crate) async fn acquire(
             AcquireError::NodesTooYoung { remaining, .. } => remaining.unwrap_or_default(),
             _ => return Err(error),
         };
-        let random = redlock.shared().random.number();
+        let random = redlock.epoch().random.number();
         clock.pause(retries.handle_outage(lasts, random, clock.now()).ok_or(error)?).await;
         target.options.wait = Some(Wait::No);
     }

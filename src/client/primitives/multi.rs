@@ -58,7 +58,7 @@ impl MultiLockGuard {
     /// The fencing token of a key, named as in the request. `None` for other keys, or if the request was not fenced.
     pub fn fencing_token(&self, key: impl AsRef<[u8]>) -> Option<FencingToken> {
         let is_named = |lock: &&LockGuard| {
-            lock.key().strip_prefix(&lock.shared().config.prefix[..]) == Some(key.as_ref())
+            lock.key().strip_prefix(&lock.epoch().config.prefix[..]) == Some(key.as_ref())
         };
         self.locks.iter().find(is_named)?.fencing_token()
     }

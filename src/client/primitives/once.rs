@@ -18,7 +18,7 @@ use crate::protocol::lock::message::{Auxiliary, Key};
 use crate::protocol::primitives::once::{End, Job, MAX_PERIOD, Params, Step, record_key, success};
 use crate::protocol::waiting::job_retries::{end_of_wait, remaining_wait};
 use crate::protocol::waiting::strategy::Wait;
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::query::admission::admitted_eventually;
 use crate::runtime::query::broadcast::Broadcast;
 use crate::runtime::query::job::{begin, context, exchange, has_volatile_records};
@@ -279,7 +279,7 @@ impl OnceRequest {
     ///
     /// Dropping the future gives up the lock. An attempt may have been counted.
     pub async fn begin(self) -> Result<OnceStart, AcquireError> {
-        let mut client = self.lock.redlock.shared();
+        let mut client = self.lock.redlock.epoch();
         let mut lock = None::<LockGuard>;
         let key = client.config.key(&self.lock.target.name)?;
         let mut job = Job::new(&key, &client.config.prefix, self.params()?);
@@ -288,10 +288,10 @@ impl OnceRequest {
         job.wait_until(end_of_wait(wait, began));
         let mut step = Step::Connect;
         loop {
-            let shared = lock.as_ref().map_or(&*client, LockGuard::shared);
+            let epoch = lock.as_ref().map_or(&*client, LockGuard::epoch);
             let validity = || lock.as_ref().map(LockGuard::remaining).unwrap_or_default();
             step = match step {
-                Step::Connect => begin(shared, &mut job, wait.deadline(began)).await,
+                Step::Connect => begin(epoch, &mut job, wait.deadline(began)).await,
                 Step::Lock => {
                     let mut wait = wait;
                     if let Some(earlier) = lock.take() {
@@ -301,18 +301,18 @@ impl OnceRequest {
                     }
                     // The nodes may change during the wait.
                     lock = self.unless_held(wait).await?;
-                    client = self.lock.redlock.shared();
-                    let shared = lock.as_ref().map_or(&*client, LockGuard::shared);
+                    client = self.lock.redlock.epoch();
+                    let epoch = lock.as_ref().map_or(&*client, LockGuard::epoch);
                     let owner = lock.as_ref().map(|lock| lock.value().unwrap_or_default());
-                    job.handle_lock(owner.as_deref().map(str::as_bytes), context(shared, Duration::ZERO))
+                    job.handle_lock(owner.as_deref().map(str::as_bytes), context(epoch, Duration::ZERO))
                 }
                 Step::Send(batch) => {
-                    let replies = exchange(shared, batch).await;
-                    job.handle_replies(&replies, context(shared, validity()))
+                    let replies = exchange(epoch, batch).await;
+                    job.handle_replies(&replies, context(epoch, validity()))
                 }
                 Step::Start => {
                     if !self.allows_volatile_records {
-                        warn_of_volatile_records(shared, &key);
+                        warn_of_volatile_records(epoch, &key);
                     }
                     return Ok(OnceStart::Due(OnceGuard {
                         locks: lock.into_iter().collect(),
@@ -322,7 +322,7 @@ impl OnceRequest {
                     }));
                 }
                 Step::End(end) => {
-                    let outcome = not_started(end, key, shared);
+                    let outcome = not_started(end, key, epoch);
                     if let Some(lock) = lock {
                         // Nothing ran under the lock, so the outcome of its release does not matter.
                         let _ = lock.release().await;
@@ -336,15 +336,15 @@ impl OnceRequest {
     /// The run that completed the period. `None` if no node that replies has one, or if a release before 0.1.1 recorded it.
     /// Dropping the future changes nothing.
     pub async fn success(&self) -> Option<JobRun> {
-        let shared = self.lock.redlock.connected().await;
-        let key = shared.config.key(&self.lock.target.name).ok()?;
+        let epoch = self.lock.redlock.connected().await;
+        let key = epoch.config.key(&self.lock.target.name).ok()?;
         let params = self.params().ok()?;
-        let record = record_key(&key, &shared.config.prefix, &params.period);
+        let record = record_key(&key, &epoch.config.prefix, &params.period);
         let read = || {
-            Broadcast::send(&shared, shared.quorum.all(), &record, Auxiliary::ReadRecord)
+            Broadcast::send(&epoch, epoch.quorum.all(), &record, Auxiliary::ReadRecord)
                 .until(|replies| success(replies).is_some())
         };
-        success(&admitted_eventually(&shared, 1, read).await).map(JobRun::of)
+        success(&admitted_eventually(&epoch, 1, read).await).map(JobRun::of)
     }
 
     fn params(&self) -> Result<Params, InvalidRequest> {
@@ -385,8 +385,8 @@ impl OnceRequest {
     }
 }
 
-fn warn_of_volatile_records(shared: &Shared, key: &Key) {
-    if has_volatile_records(shared) && shared.node_table.is_first_volatile_job() {
+fn warn_of_volatile_records(epoch: &Epoch, key: &Key) {
+    if has_volatile_records(epoch) && epoch.node_table.is_first_volatile_job() {
         tracing::warn!(
             safety = true, %key,
             "some nodes keep no append-only file, so a finished job can run again after they restart: set appendonly \
@@ -395,8 +395,8 @@ fn warn_of_volatile_records(shared: &Shared, key: &Key) {
     }
 }
 
-fn not_started(end: End, key: Key, shared: &Shared) -> Result<OnceStart, AcquireError> {
-    let nodes = |replies: Vec<_>| NodeTroubles::of(&replies, &shared.nodes);
+fn not_started(end: End, key: Key, epoch: &Epoch) -> Result<OnceStart, AcquireError> {
+    let nodes = |replies: Vec<_>| NodeTroubles::of(&replies, &epoch.nodes);
     match end {
         End::AlreadyDone | End::Finished { .. } => Ok(OnceStart::AlreadyDone),
         End::InProgress => Ok(OnceStart::InProgress),
@@ -494,13 +494,13 @@ impl OnceGuard {
     }
 
     async fn record(&self, result: Result<(), String>) -> bool {
-        let shared = self.locks[0].shared();
+        let epoch = self.locks[0].epoch();
         let mut job = self.job.clone();
         let succeeded = result.is_ok();
-        let mut step = job.handle_result(result, context(shared, self.remaining()));
-        while let (Step::Send(batch), false) = (&step, shared.is_shut_down()) {
-            let replies = exchange(shared, batch.clone()).await;
-            step = job.handle_replies(&replies, context(shared, self.remaining()));
+        let mut step = job.handle_result(result, context(epoch, self.remaining()));
+        while let (Step::Send(batch), false) = (&step, epoch.is_shut_down()) {
+            let replies = exchange(epoch, batch.clone()).await;
+            step = job.handle_replies(&replies, context(epoch, self.remaining()));
         }
         self.met_failover.fetch_or(job.met_failover(), Ordering::Relaxed);
         let recorded = step == Step::End(End::Finished { recorded: true });
@@ -518,7 +518,7 @@ impl OnceGuard {
     /// Whether restarts can lose the period's records, because a node keeps no append-only file. A group with `confirm`
     /// is exempt, since its replicas have them.
     pub fn has_volatile_records(&self) -> bool {
-        has_volatile_records(self.locks[0].shared())
+        has_volatile_records(self.locks[0].epoch())
     }
 
     /// The fencing token, if the request was fenced.

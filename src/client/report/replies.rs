@@ -12,7 +12,7 @@ use crate::protocol::lock::round::{Round, Vote};
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 use crate::protocol::primitives::holder::{LockState, Occupancy, lock_state, value_in};
 use crate::protocol::primitives::revocation::may_be_owner;
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 
 /// The verb for a successful reply to an acquire.
 const GRANTED: &str = "granted";
@@ -125,10 +125,10 @@ pub struct NodeState {
 
 impl Inspection {
     /// Builds an inspection from each node's reply.
-    pub(crate) fn new(key: &Key, told: Vec<Reply>, shared: &Shared) -> Self {
-        let quorum = shared.quorum;
-        let now = shared.clock.now();
-        let state = lock_state(quorum, &told, |node| shared.node_table.last_eligibility(node).objection(now));
+    pub(crate) fn new(key: &Key, told: Vec<Reply>, epoch: &Epoch) -> Self {
+        let quorum = epoch.quorum;
+        let now = epoch.clock.now();
+        let state = lock_state(quorum, &told, |node| epoch.node_table.last_eligibility(node).objection(now));
         let held = match Occupancy::of(quorum, &told) {
             Occupancy::Held(value) => Some(value),
             Occupancy::Vacant | Occupancy::Unknown => None,
@@ -148,7 +148,7 @@ impl Inspection {
         };
         let nodes = told
             .into_iter()
-            .zip(shared.nodes.iter())
+            .zip(epoch.nodes.iter())
             .map(|(told, node)| NodeInspection { address: node.address().clone(), state: on_node(told) });
         Self {
             key: key.clone(),
@@ -167,9 +167,9 @@ impl Inspection {
 
     /// An inspection in which no node was asked, because the client is closed.
     #[cfg(feature = "blocking")]
-    pub(crate) fn of_a_closed_client(key: &Key, shared: &Shared) -> Self {
-        let unasked = shared.nodes.iter().map(|_| Reply::NotSent(NotSent::Closed));
-        Self::new(key, unasked.collect(), shared)
+    pub(crate) fn of_a_closed_client(key: &Key, epoch: &Epoch) -> Self {
+        let unasked = epoch.nodes.iter().map(|_| Reply::NotSent(NotSent::Closed));
+        Self::new(key, unasked.collect(), epoch)
     }
 
     /// Whether the lock is held or free, or the replies cannot tell.

@@ -10,7 +10,7 @@ use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{self, Eligibility};
 use crate::registry::{GroupInfo, ScriptUse, ServerInfo};
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 
 /// The status of one node, from [`Redlock::nodes`](crate::Redlock::nodes). A field is `None` if the node was never
 /// connected or the ACL hides the value. `Display` prints one line.
@@ -229,30 +229,30 @@ impl NodeStatus {
 }
 
 /// Whether enough nodes are connected and vote, and the client takes requests.
-pub(crate) fn has_quorum(shared: &Shared) -> bool {
-    let nodes = of(shared).into_iter().enumerate().filter(|(_, node)| node.may_decide());
+pub(crate) fn has_quorum(epoch: &Epoch) -> bool {
+    let nodes = of(epoch).into_iter().enumerate().filter(|(_, node)| node.may_decide());
     let voting = nodes.map(|(index, _)| NodeId::new(index)).collect();
-    !shared.closing.is_cancelled() && !shared.is_shut_down() && shared.quorum.is_reached_by(voting)
+    !epoch.closing.is_cancelled() && !epoch.is_shut_down() && epoch.quorum.is_reached_by(voting)
 }
 
 /// The status of every node, in configured order.
-pub(crate) fn of(shared: &Shared) -> Vec<NodeStatus> {
-    let now = shared.clock.now();
-    let nodes = shared.nodes.iter().enumerate();
-    nodes.map(|(index, node)| status(shared, NodeId::new(index), node, now)).collect()
+pub(crate) fn of(epoch: &Epoch) -> Vec<NodeStatus> {
+    let now = epoch.clock.now();
+    let nodes = epoch.nodes.iter().enumerate();
+    nodes.map(|(index, node)| status(epoch, NodeId::new(index), node, now)).collect()
 }
 
-fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
+fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
     let ServerInfo {
         version, run_id, role, uptime, append_only, fsync, eviction, scripts, marker_date, ..
-    } = shared.node_table.server_info(id);
-    let refusal = shared.node_table.refusal(id);
+    } = epoch.node_table.server_info(id);
+    let refusal = epoch.node_table.refusal(id);
     let uptime = uptime.map(|(uptime, read)| uptime.saturating_add(now.since(read)));
-    let time = shared.node_table.time(id, now);
+    let time = epoch.node_table.time(id, now);
     let marker_age =
         time.zip(marker_date).map(|(time, date)| Duration::from_micros(time.saturating_sub(date)));
     let state = node.state().borrow().clone();
-    let group = shared.node_table.group(id);
+    let group = epoch.node_table.group(id);
     NodeStatus {
         address: node.address().clone(),
         health: match &state {
@@ -261,7 +261,7 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             State::Suspect => Health::Suspect,
             State::Down(trouble) => Health::Down(trouble.to_string()),
         },
-        vote: match shared.node_table.last_eligibility(id) {
+        vote: match epoch.node_table.last_eligibility(id) {
             Eligibility::CountsFrom(from) | Eligibility::Confirmed { from, .. } if from <= now => {
                 if refusal.is_some() { NodeVote::Refusing } else { NodeVote::Counts }
             }
@@ -274,7 +274,7 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             Eligibility::Unconfirmed => NodeVote::Unconfirmed,
         },
         refusal: refusal.as_deref().map(Into::into),
-        list: match shared.quorum.lists_of(id) {
+        list: match epoch.quorum.lists_of(id) {
             (_, false) => NodeList::Present,
             (false, true) => NodeList::Next,
             (true, true) => NodeList::Both,
@@ -286,7 +286,7 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
         }),
         run_id,
         uptime,
-        data_age: [uptime, marker_age, term_age(shared, id, now)].into_iter().flatten().min(),
+        data_age: [uptime, marker_age, term_age(epoch, id, now)].into_iter().flatten().min(),
         time: time.and_then(|micros| SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros))),
         persistence: append_only.map(|append_only| match append_only {
             true => Persistence::AppendOnly { fsync },
@@ -298,20 +298,20 @@ fn status(shared: &Shared, id: NodeId, node: &Node, now: Instant) -> NodeStatus 
             ScriptUse::Replaced => Scripts::Replaced,
             ScriptUse::Missing => Scripts::Missing,
         }),
-        round_trip: shared.node_table.round_trip(id).smoothed(),
+        round_trip: epoch.node_table.round_trip(id).smoothed(),
         fault: state.fault().or(refusal.as_ref().map(ServerMessage::fault)),
         group: GroupStatus::of(group),
     }
 }
 
 /// The longest restart delay with which a confirmed group would vote now.
-fn term_age(shared: &Shared, id: NodeId, now: Instant) -> Option<Duration> {
-    let Eligibility::Confirmed { from, .. } = shared.node_table.last_eligibility(id) else { return None };
+fn term_age(epoch: &Epoch, id: NodeId, now: Instant) -> Option<Duration> {
+    let Eligibility::Confirmed { from, .. } = epoch.node_table.last_eligibility(id) else { return None };
     // The client's clock cannot express an earlier time than its start.
     if from == Instant::default() {
         return None;
     }
-    Some(now.after(shared.delay?.min_age()).since(from))
+    Some(now.after(epoch.delay?.min_age()).since(from))
 }
 
 impl fmt::Display for NodeStatus {

@@ -540,7 +540,7 @@ mod tests {
             format!("| {} at most; one, if", crate::node::redis::MAX_BATCH),
             format!(
                 "| {} at most, others wait |",
-                crate::runtime::lease::renewal::work::MAX_EXTENSIONS_IN_FLIGHT
+                crate::runtime::lease::renewal::task::MAX_EXTENSIONS_IN_FLIGHT
             ),
             "| `keep_alive` | only if a request asks for it |".to_owned(),
             format!("| `fencing_retention` | {} days", DEFAULT_FENCING_RETENTION.as_secs() / 86_400),

@@ -95,10 +95,10 @@ impl Validated {
 impl Redlock {
     /// Waits for a quorum and checks the node lists, unless the client is lazy.
     pub(crate) async fn finish_building(&self) -> Result<(), BuildError> {
-        let shared = self.shared();
-        if !shared.config.is_lazy {
-            connected_at_startup(&shared).await?;
-            refuse_if_behind(&shared).await?;
+        let epoch = self.epoch();
+        if !epoch.config.is_lazy {
+            connected_at_startup(&epoch).await?;
+            refuse_if_behind(&epoch).await?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::Shared;
+use super::Epoch;
 use crate::clock::Clock;
 use crate::protocol::load::admission::Ticket;
 use crate::protocol::lock::Instant;
@@ -19,10 +19,10 @@ use crate::registry::Backlog;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Asks for the first pass of a request whose wait began at `started`.
-pub(crate) fn enter(shared: &Shared, spec: &Spec, started: Instant) -> AdmissionState {
-    let now = shared.clock.now();
+pub(crate) fn enter(epoch: &Epoch, spec: &Spec, started: Instant) -> AdmissionState {
+    let now = epoch.clock.now();
     let wait_end = spec.wait.deadline(started);
-    shared.backlog.change(None, |admission| AdmissionState::enter(spec, wait_end, false, admission, now))
+    epoch.backlog.change(None, |admission| AdmissionState::enter(spec, wait_end, false, admission, now))
 }
 
 /// A ticket that no request has yet. Dropping this gives it up.

@@ -9,4 +9,4 @@ mod state;
 pub(crate) mod timer;
 pub(crate) mod watched;
 
-pub(crate) use self::state::{Counted, DATA_HINT, Held, Shared};
+pub(crate) use self::state::{Counted, DATA_HINT, Epoch, Held};

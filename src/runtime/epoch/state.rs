@@ -40,7 +40,7 @@ pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
 /// A lock that a guard holds, or held until its validity ended.
 pub(crate) struct HeldLock {
     watched: Arc<Watched>,
-    /// The [`Shared::id`] of the epoch in which it was acquired.
+    /// The [`Epoch::id`] of the epoch in which it was acquired.
     epoch: usize,
 }
 
@@ -51,7 +51,7 @@ impl HeldLock {
 }
 
 /// The state of one epoch. Dropping the last reference stops its tasks.
-pub(crate) struct Shared {
+pub(crate) struct Epoch {
     pub(crate) nodes: Arc<[Node]>,
     pub(crate) quorum: Quorum,
     pub(crate) config: Config,
@@ -98,7 +98,7 @@ pub(crate) struct Shared {
     pub(crate) executor: Executor,
 }
 
-impl Shared {
+impl Epoch {
     /// Whether the node tasks have ended, after `close` or with their runtime, or are missing after a `fork`.
     pub(crate) fn has_ended(&self) -> bool {
         self.nodes.iter().all(Node::has_ended) || self.executor.is_elsewhere()
@@ -173,7 +173,7 @@ impl Shared {
         })
     }
 
-    /// Finds the nodes that are much slower than a quorum, for [`Shared::ranks`].
+    /// Finds the nodes that are much slower than a quorum, for [`Epoch::ranks`].
     pub(crate) fn update_slow_nodes(&self) {
         let earlier = self.contended_keys.slow_nodes.nodes();
         let is_distant = |node: &NodeId| {
@@ -364,7 +364,7 @@ impl Shared {
     }
 }
 
-impl NodeStates for Shared {
+impl NodeStates for Epoch {
     fn is_usable(&self, node: NodeId) -> bool {
         self.nodes.get(node.index()).is_some_and(Node::is_usable)
     }
@@ -374,20 +374,20 @@ impl NodeStates for Shared {
     }
 }
 
-impl Drop for Shared {
+impl Drop for Epoch {
     fn drop(&mut self) {
         self.shutdown.cancel();
     }
 }
 
 /// Counts one lease as open, from before its first command to after its last, so that `close` waits for it.
-pub(crate) struct Counted(Arc<Shared>);
+pub(crate) struct Counted(Arc<Epoch>);
 
 impl Counted {
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        shared.executor.follow_caller();
-        shared.leases.fetch_add(1, Ordering::SeqCst);
-        Self(shared)
+    pub(crate) fn new(epoch: Arc<Epoch>) -> Self {
+        epoch.executor.follow_caller();
+        epoch.leases.fetch_add(1, Ordering::SeqCst);
+        Self(epoch)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Waits for releases when the caller's runtime ends, if the end of the main thread will not. `main` returns only after its
 //! runtime has shut down, so that is the last chance.
 //!
-//! A runtime drops its tasks in no fixed order, so guards may be dropped after the [`Sentinel`]. Each of them spawns another,
+//! A runtime drops its tasks in no fixed order, so guards may be dropped after the [`ShutdownHook`]. Each of them spawns another,
 //! which the runtime drops too. The one that follows the last guard waits.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub(super) struct ExitGuard {
     thread: Option<ClientThread>,
     own_runtime: Id,
     pub(super) exit: Arc<Exit>,
-    /// Whether a runtime has a [`Sentinel`] of this client.
+    /// Whether a runtime has a [`ShutdownHook`] of this client.
     is_watched: Arc<AtomicBool>,
 }
 
@@ -51,12 +51,12 @@ impl ExitGuard {
         if runtime.id() == self.own_runtime || self.is_watched.swap(true, Ordering::SeqCst) {
             return;
         }
-        let sentinel = Sentinel { exit: self.exit.clone(), is_watched: self.is_watched.clone() };
+        let hook = ShutdownHook { exit: self.exit.clone(), is_watched: self.is_watched.clone() };
         crate::task::spawn(
             &runtime,
             Box::pin(async move {
-                let sentinel = sentinel;
-                sentinel.exit.thread_ended.cancelled().await;
+                let hook = hook;
+                hook.exit.thread_ended.cancelled().await;
             }),
         );
     }
@@ -75,14 +75,14 @@ impl Drop for ExitGuard {
 }
 
 /// Lives in a task of the caller's runtime, which drops it when it shuts down.
-struct Sentinel {
+struct ShutdownHook {
     exit: Arc<Exit>,
     is_watched: Arc<AtomicBool>,
 }
 
-impl Drop for Sentinel {
+impl Drop for ShutdownHook {
     fn drop(&mut self) {
-        // First, so that a guard which another worker drops now either is seen below or spawns the next sentinel.
+        // First, so that a guard which another worker drops now either is seen below or spawns the next hook.
         self.is_watched.store(false, Ordering::SeqCst);
         if !main_thread::will_wait_for(&self.exit) {
             self.exit.handle_runtime_end();

@@ -4,22 +4,22 @@ use crate::protocol::lock::obstacle::{Kind, Obstacle};
 use crate::protocol::lock::round::Round;
 use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
 use crate::protocol::nodes::restart::Evidence;
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 
 /// A clause that begins with the node's name.
-pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> String {
-    let group = shared.node_table.group(node);
+pub(crate) fn describe(Obstacle { node, kind }: Obstacle, epoch: &Epoch) -> String {
+    let group = epoch.node_table.group(node);
     // An unconfirmed primary may be silent, or refuse the confirmation's own commands.
     let unconfirmed = group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));
     let quoted = unconfirmed.as_ref().and_then(Kind::of_message);
-    let is_delayed = shared.node_table.last_eligibility(node).objection(shared.clock.now()).is_some();
-    let server = shared.node_table.server_info(node);
-    let uptime = server.uptime.map(|(uptime, read)| uptime.saturating_add(shared.clock.now().since(read)));
-    let has_restarted = uptime.zip(shared.delay).is_some_and(|(uptime, delay)| uptime < delay.min_age());
+    let is_delayed = epoch.node_table.last_eligibility(node).objection(epoch.clock.now()).is_some();
+    let server = epoch.node_table.server_info(node);
+    let uptime = server.uptime.map(|(uptime, read)| uptime.saturating_add(epoch.clock.now().since(read)));
+    let has_restarted = uptime.zip(epoch.delay).is_some_and(|(uptime, delay)| uptime < delay.min_age());
     let has_failed_over = server
         .took_over
-        .zip(shared.delay)
-        .is_some_and(|(at, delay)| shared.clock.now().since(at) < delay.min_age());
+        .zip(epoch.delay)
+        .is_some_and(|(at, delay)| epoch.clock.now().since(at) < delay.min_age());
     // Clients replace the marker after a failover, so it is then no evidence of a flush.
     let evidence = server.delayed_by.filter(|_| is_delayed && !(group.is_group && has_failed_over));
     let cause = match (quoted.unwrap_or(kind), unconfirmed, evidence) {
@@ -68,8 +68,8 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, shared: &Shared) -> St
 
 /// Explains a round in which too few nodes still had the owner, if one of them had just failed over. The client checks its
 /// locks at once after a failover, so a later loss has another cause.
-pub(crate) fn lost_in_failover(round: &Round, shared: &Shared) -> Option<String> {
-    let table = &shared.node_table;
+pub(crate) fn lost_in_failover(round: &Round, epoch: &Epoch) -> Option<String> {
+    let table = &epoch.node_table;
     let is_recent = |at| round.started().since(at) < CONFIRMATION_VALIDITY;
     let has_failed_over =
         |node| table.group(node).is_group && table.server_info(node).took_over.is_some_and(is_recent);

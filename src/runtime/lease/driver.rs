@@ -1,4 +1,5 @@
-//! Carries one lease's calls and replies between the protocol and the nodes. It makes no decisions.
+//! Carries one lease's calls and replies between the protocol and the nodes. The lease decides what is sent. The driver
+//! adds only what needs the client: the wait for a minimum hold, the holder record, and the wording of a loss.
 //!
 //! A driver moves from the request to a slot, which its guard shares with the renewal task. Dropping it releases
 //! everything that may have been written. Cancellation needs nothing more, because the node tasks finish the calls that
@@ -27,7 +28,7 @@ use crate::protocol::lock::{Instant, NodeId};
 use crate::registry::{Answers, Listening, Mailbox};
 use crate::runtime::epoch::timer::Timer;
 use crate::runtime::epoch::watched::{LOSS_LEAD_TIME, Lost, Watched};
-use crate::runtime::epoch::{Counted, Shared};
+use crate::runtime::epoch::{Counted, Epoch};
 
 /// A lease and its calls in flight.
 pub(crate) struct Driver {
@@ -45,7 +46,7 @@ pub(crate) struct Driver {
     pub(crate) is_renewed: Option<bool>,
     /// Whether the latest renewal started so late that missing replies are no sign of a node's failure.
     pub(super) is_renewal_late: bool,
-    shared: Arc<Shared>,
+    epoch: Arc<Epoch>,
     /// Makes `close` wait for the lease.
     counted: Option<Counted>,
     is_registered: bool,
@@ -57,7 +58,7 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    fn new(lease: Box<Lease>, hold: metrics::Hold, shared: Arc<Shared>) -> Self {
+    fn new(lease: Box<Lease>, hold: metrics::Hold, epoch: Arc<Epoch>) -> Self {
         let (mailbox, listening, extras, is_renewed, counted, is_registered) = Default::default();
         Self {
             lease,
@@ -74,13 +75,13 @@ impl Driver {
             is_loss_logged: false,
             obstacle: None,
             displaced_on: None,
-            shared,
+            epoch,
         }
     }
 
     /// Wraps a new lease, and sends its first round.
-    pub(crate) fn start(lease: Lease, shared: Arc<Shared>, counted: Counted, kind: metrics::Kind) -> Self {
-        let mut driver = Self::new(Box::new(lease), metrics::Hold::new(kind), shared);
+    pub(crate) fn start(lease: Lease, epoch: Arc<Epoch>, counted: Counted, kind: metrics::Kind) -> Self {
+        let mut driver = Self::new(Box::new(lease), metrics::Hold::new(kind), epoch);
         driver.counted = Some(counted);
         driver.pump();
         driver
@@ -89,7 +90,7 @@ impl Driver {
     /// Registers the lock as one that this client holds.
     pub(crate) fn register(&mut self) {
         self.is_registered = true;
-        self.shared.register(self.lease.owner(), self.watched.clone());
+        self.epoch.register(self.lease.owner(), self.watched.clone());
     }
 
     fn mailbox(&mut self) -> Arc<Mailbox> {
@@ -104,7 +105,7 @@ impl Driver {
 
     /// A uniform number for the jitter of the lease's renewal.
     pub(super) fn jitter(&self) -> u32 {
-        self.shared.random.number() as u32
+        self.epoch.random.number() as u32
     }
 
     pub(crate) fn lease(&self) -> &Lease {
@@ -125,25 +126,25 @@ impl Driver {
     }
 
     pub(crate) fn is_on_single_group(&self) -> bool {
-        self.shared.nodes.len() == 1 && self.shared.node_table.needs_confirmation(NodeId::new(0))
+        self.epoch.nodes.len() == 1 && self.epoch.node_table.needs_confirmation(NodeId::new(0))
     }
 
     /// Why the last extension failed, or the present one is overdue.
     pub(crate) fn extension_failure(&self) -> Option<String> {
         let round = self.lease.round();
-        if let Some(failover) = super::cause::lost_in_failover(round, &self.shared) {
+        if let Some(failover) = super::cause::lost_in_failover(round, &self.epoch) {
             return Some(failover);
         }
-        let waited = self.shared.clock.now().since(round.started());
-        let is_overdue = round.verdict() == Verdict::Pending && waited > self.shared.timeouts().reply;
+        let waited = self.epoch.clock.now().since(round.started());
+        let is_overdue = round.verdict() == Verdict::Pending && waited > self.epoch.timeouts().reply;
         if let Some(obstacle) = self.obstacle.or_else(|| self.unanswered_obstacle().filter(|_| is_overdue)) {
-            let cause = super::cause::describe(obstacle, &self.shared);
+            let cause = super::cause::describe(obstacle, &self.epoch);
             return Some(match self.displaced_on {
                 Some(node) => format!("{cause}, and another client has the key on {node}"),
                 None => cause,
             });
         }
-        let has_expired = self.watched.lost_by(self.shared.clock.now()) == Some(Lost::Expired);
+        let has_expired = self.watched.lost_by(self.epoch.clock.now()) == Some(Lost::Expired);
         (has_expired && self.is_renewed == Some(true)).then(|| {
             "no renewal was sent in time, because this process was paused, blocked or overloaded".to_owned()
         })
@@ -166,7 +167,7 @@ impl Driver {
 
     /// Changes the lease, and sends its commands.
     pub(crate) fn mutate<T>(&mut self, change: impl FnOnce(&mut Lease, &Clock) -> T) -> T {
-        let result = change(&mut self.lease, &self.shared.clock);
+        let result = change(&mut self.lease, &self.epoch.clock);
         self.pump();
         result
     }
@@ -184,11 +185,11 @@ impl Driver {
     fn end(&mut self, end: fn(&mut Lease, Instant)) {
         let loss = self.take_loss();
         let was_held = self.lease.validity().is_some();
-        if was_held && let Some(ranks) = self.shared.ranks(self.lease.key()) {
-            self.lease.note_queues(self.shared.queues(&ranks));
+        if was_held && let Some(ranks) = self.epoch.ranks(self.lease.key()) {
+            self.lease.note_queues(self.epoch.queues(&ranks));
         }
         self.mutate(|lease, clock| end(lease, clock.now()));
-        let (Shared { contended_keys, wakeups, clock, .. }, lease) = (&*self.shared, &self.lease);
+        let (Epoch { contended_keys, wakeups, clock, .. }, lease) = (&*self.epoch, &self.lease);
         if was_held && lease.makes_way_for_the_next() && contended_keys.contains(lease.key()) {
             wakeups.change(|cohorts| cohorts.handle_release(lease.owner(), lease.key(), clock.now()));
         }
@@ -200,7 +201,7 @@ impl Driver {
 
     pub(crate) fn poll_event(&mut self) -> Option<Event> {
         let event = self.lease.poll_event()?;
-        self.hold.happened(event, || self.shared.clock.now());
+        self.hold.happened(event, || self.epoch.clock.now());
         match event {
             Event::Extended(_) => {
                 self.obstacle = None;
@@ -257,7 +258,7 @@ impl Driver {
         // If no node is reachable, the event is ready immediately. Yield, so that a retry loop cannot starve the tasks
         // that reconnect.
         consume_budget().await;
-        let clock = self.shared.clock.clone();
+        let clock = self.epoch.clock.clone();
         loop {
             let due = self.lease.poll_timeout();
             let timer = Timer::new(due, due == self.lease.reply_deadline());
@@ -282,7 +283,7 @@ impl Driver {
 
     fn handle(&mut self, answers: &mut Answers) {
         // Use the time of processing, not of arrival: the validity must hold when the caller gets the lock (rule 1).
-        let now = self.shared.clock.now();
+        let now = self.epoch.clock.now();
         for answer in answers.drain(..) {
             self.open_calls = self.open_calls.saturating_sub(1);
             let node = answer.node;
@@ -300,7 +301,7 @@ impl Driver {
     /// that the lock has ended before any release is sent (rule 8).
     fn pump(&mut self) {
         self.watched.tell(&self.lease);
-        self.hold.see(&self.lease, LOSS_LEAD_TIME, || self.shared.clock.now());
+        self.hold.see(&self.lease, LOSS_LEAD_TIME, || self.epoch.clock.now());
         if !self.lease.may_resend_writes()
             && let Some(mailbox) = &self.mailbox
         {
@@ -311,23 +312,23 @@ impl Driver {
         let mut now = None;
         while let Some(send) = self.lease.poll_send() {
             let mailbox = self.mailbox();
-            let Some(node) = self.shared.nodes.get(send.node.index()) else { continue };
+            let Some(node) = self.epoch.nodes.get(send.node.index()) else { continue };
             let mut operation = send.operation;
             if let Operation::Queue { key, owner, polls, .. } = &mut operation {
                 *polls = node.needs_polling();
                 // The holder needs no wake-up. But after its release, a late one must pass the key on.
-                let listen = || Box::new(self.shared.wakeups.listen(*owner, key.clone(), Mailbox::new()));
+                let listen = || Box::new(self.epoch.wakeups.listen(*owner, key.clone(), Mailbox::new()));
                 self.listening.get_or_insert_with(listen);
             }
             let cleanup = send.cleanup.map(Box::new);
             let traffic = Traffic::of_lease(&self.lease, &operation);
-            let accepted = self.shared.send(
+            let accepted = self.epoch.send(
                 send.node,
                 traffic,
                 Outgoing { operation, cleanup, mailbox, call: send.call },
             );
             self.open_calls += u32::from(accepted.is_ok());
-            let now = *now.get_or_insert_with(|| self.shared.clock.now());
+            let now = *now.get_or_insert_with(|| self.epoch.clock.now());
             self.lease.handle_sent(send.node, send.call, accepted, now);
         }
     }
@@ -341,19 +342,19 @@ impl Drop for Driver {
         }
         if self.is_registered
             && self.lease.validity().is_some()
-            && self.shared.nodes.iter().any(Node::has_ended)
+            && self.epoch.nodes.iter().any(Node::has_ended)
         {
             self.report_unreleased();
         }
         let loss = self.take_loss();
         self.abandon();
         if self.listening.is_some() {
-            let now = self.shared.clock.now();
-            self.shared.wakeups.change(|cohorts| cohorts.forget_lease(&self.lease, now));
+            let now = self.epoch.clock.now();
+            self.epoch.wakeups.change(|cohorts| cohorts.forget_lease(&self.lease, now));
         }
         // Only now may `close` stop waiting for the lease, as its releases have been handed to the nodes.
         if self.is_registered {
-            self.shared.held().remove(&self.lease.owner());
+            self.epoch.held().remove(&self.lease.owner());
         }
         self.counted = None;
         if let Some(loss) = loss {

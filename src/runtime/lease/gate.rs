@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::runtime::Handle;
 
-use super::renewal::LeaseHandle;
+use super::handle::LeaseHandle;
 use crate::runtime::epoch::watched::Lost;
 
 /// A writer's hold on the gate. The gate is renewed until this value is dropped or the writer's lock ends. So a writer

@@ -11,7 +11,7 @@ use crate::protocol::lock::fencing::{Carry, Fence};
 use crate::protocol::lock::lease::{Event, Failure, Lease, Options, Params, Resumed};
 use crate::protocol::lock::message::{Key, Owner};
 use crate::protocol::lock::round::Round;
-use crate::runtime::epoch::{Counted, Shared};
+use crate::runtime::epoch::{Counted, Epoch};
 
 /// A validated request to resume a lock.
 pub(crate) struct Request {
@@ -43,26 +43,26 @@ pub(crate) enum NotResumed {
 /// # Cancellation safety
 ///
 /// Dropping the future drops the driver, which releases the lock.
-pub(crate) async fn resume(shared: &Arc<Shared>, request: Request) -> Result<Driver, NotResumed> {
-    let counted = Counted::new(shared.clone());
-    if shared.closing.is_cancelled() {
+pub(crate) async fn resume(epoch: &Arc<Epoch>, request: Request) -> Result<Driver, NotResumed> {
+    let counted = Counted::new(epoch.clone());
+    if epoch.closing.is_cancelled() {
         return Err(NotResumed::Closed);
     }
-    if shared.has_ended() {
+    if epoch.has_ended() {
         return Err(NotResumed::RuntimeEnded);
     }
     let Request { key, owner, params, keeping, carry, resumed } = request;
     let resumed = resumed.ok_or(NotResumed::Unknowable)?;
-    let queues = shared.ranks(&key).map(|ranks| shared.queues(&ranks));
-    let now = shared.clock.now();
+    let queues = epoch.ranks(&key).map(|ranks| epoch.queues(&ranks));
+    let now = epoch.clock.now();
     if now >= resumed.before {
         return Err(NotResumed::Expired);
     }
     let fence = carry.map(Fence::Carry);
-    let contended = shared.contended_keys.contains(&key);
+    let contended = epoch.contended_keys.contains(&key);
     let options = Options { max_hold: keeping.max_hold, queues, contended, fence, ..Options::default() };
-    let lease = Lease::resume(params.adapted(shared.slowest()), key, owner, resumed, options, now);
-    let mut driver = Driver::start(lease, shared.clone(), counted, None);
+    let lease = Lease::resume(params.adapted(epoch.slowest()), key, owner, resumed, options, now);
+    let mut driver = Driver::start(lease, epoch.clone(), counted, None);
     match driver.event().await {
         Event::Failed(Failure::Unavailable) => {
             let round = driver.round();

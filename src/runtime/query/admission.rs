@@ -6,7 +6,7 @@
 use crate::protocol::load::admission::{Demand, Pass, Use};
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{NotSent, Reply};
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::epoch::backlog::Backlogged;
 
 /// Runs `query` when its pass comes. It costs a node about as much as so many `attempts`.
@@ -15,46 +15,46 @@ use crate::runtime::epoch::backlog::Backlogged;
 ///
 /// The replies of [`unasked`], if no pass came within the quorum timeout.
 pub(crate) async fn admitted<F: Future>(
-    shared: &Shared,
+    epoch: &Epoch,
     attempts: u32,
     query: impl FnOnce() -> F,
 ) -> Result<F::Output, Vec<Reply>> {
-    admitted_by(shared, Instant::FAR_FUTURE, attempts, query).await
+    admitted_by(epoch, Instant::FAR_FUTURE, attempts, query).await
 }
 
 /// Like [`admitted`], but also gives up at `deadline`.
 pub(crate) async fn admitted_by<F: Future>(
-    shared: &Shared,
+    epoch: &Epoch,
     deadline: Instant,
     attempts: u32,
     query: impl FnOnce() -> F,
 ) -> Result<F::Output, Vec<Reply>> {
-    let timeout = shared.clock.now().after(shared.timeouts().longest());
-    let pass = wait_for_pass(shared, attempts, deadline.min(timeout)).await;
-    if pass.is_none() && !shared.stop_waiting.is_cancelled() {
-        return Err(unasked(shared));
+    let timeout = epoch.clock.now().after(epoch.timeouts().longest());
+    let pass = wait_for_pass(epoch, attempts, deadline.min(timeout)).await;
+    if pass.is_none() && !epoch.stop_waiting.is_cancelled() {
+        return Err(unasked(epoch));
     }
-    Ok(run(shared, pass, query).await)
+    Ok(run(epoch, pass, query).await)
 }
 
 /// One reply for each node, which says that it was not asked.
-pub(super) fn unasked(shared: &Shared) -> Vec<Reply> {
-    vec![Reply::NotSent(NotSent::Backlog); shared.nodes.len()]
+pub(super) fn unasked(epoch: &Epoch) -> Vec<Reply> {
+    vec![Reply::NotSent(NotSent::Backlog); epoch.nodes.len()]
 }
 
 /// Waits without a limit. This is for queries that have no error, so that a refusal would look like "nothing found".
 pub(crate) async fn admitted_eventually<F: Future>(
-    shared: &Shared,
+    epoch: &Epoch,
     attempts: u32,
     query: impl FnOnce() -> F,
 ) -> F::Output {
-    let pass = wait_for_pass(shared, attempts, Instant::FAR_FUTURE).await;
-    run(shared, pass, query).await
+    let pass = wait_for_pass(epoch, attempts, Instant::FAR_FUTURE).await;
+    run(epoch, pass, query).await
 }
 
 /// A client that stops ends all waits without a pass. The query itself then finds out whether the nodes still reply.
-async fn run<F: Future>(shared: &Shared, pass: Option<Pass>, query: impl FnOnce() -> F) -> F::Output {
-    let mut held = pass.map(|pass| HeldPass { shared, pass, used: Use::Wasted });
+async fn run<F: Future>(epoch: &Epoch, pass: Option<Pass>, query: impl FnOnce() -> F) -> F::Output {
+    let mut held = pass.map(|pass| HeldPass { epoch, pass, used: Use::Wasted });
     // Boxed, so that a call in the backlog needs no room for it.
     let output = Box::pin(query()).await;
     if let Some(held) = &mut held {
@@ -63,10 +63,10 @@ async fn run<F: Future>(shared: &Shared, pass: Option<Pass>, query: impl FnOnce(
     output
 }
 
-async fn wait_for_pass(shared: &Shared, attempts: u32, until: Instant) -> Option<Pass> {
-    let Shared { query_backlog: backlog, clock, .. } = shared;
+async fn wait_for_pass(epoch: &Epoch, attempts: u32, until: Instant) -> Option<Pass> {
+    let Epoch { query_backlog: backlog, clock, .. } = epoch;
     // Queries need no order, not even those for one key.
-    let demand = Demand { key: shared.random.number(), attempts, follows_outage: false };
+    let demand = Demand { key: epoch.random.number(), attempts, follows_outage: false };
     let now = clock.now();
     let ticket = match backlog.change(None, |admission| admission.enter(demand, now)) {
         Ok(pass) => return Some(pass),
@@ -79,17 +79,15 @@ async fn wait_for_pass(shared: &Shared, attempts: u32, until: Instant) -> Option
 
 /// Returns its pass when it is dropped.
 struct HeldPass<'a> {
-    shared: &'a Shared,
+    epoch: &'a Epoch,
     pass: Pass,
     used: Use,
 }
 
 impl Drop for HeldPass<'_> {
     fn drop(&mut self) {
-        let delay = self.shared.quorum_delay();
-        let now = self.shared.clock.now();
-        self.shared
-            .query_backlog
-            .change(None, |admission| admission.finish(self.pass, self.used, delay, now));
+        let delay = self.epoch.quorum_delay();
+        let now = self.epoch.clock.now();
+        self.epoch.query_backlog.change(None, |admission| admission.finish(self.pass, self.used, delay, now));
     }
 }

@@ -10,11 +10,11 @@ use crate::protocol::load::admission::shedding::Traffic;
 use crate::protocol::lock::message::{Auxiliary, CallId, Key, Operation, Reply, Unknown};
 use crate::protocol::lock::{NodeSet, Timeouts};
 use crate::registry::Mailbox;
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 
 /// A request that has been handed to the nodes. Dropping it only discards the replies.
 pub(crate) struct Broadcast<'a> {
-    shared: &'a Shared,
+    epoch: &'a Epoch,
     mailbox: std::sync::Arc<Mailbox>,
     pending: NodeSet,
     /// One reply per node. Each starts as a timeout, and is replaced when the node replies.
@@ -26,8 +26,8 @@ pub(crate) struct Broadcast<'a> {
 
 impl<'a> Broadcast<'a> {
     /// Sends an auxiliary request to these nodes.
-    pub(crate) fn send(shared: &'a Shared, nodes: NodeSet, key: &Key, request: Auxiliary) -> Self {
-        let Timeouts { reply, limit } = shared.timeouts();
+    pub(crate) fn send(epoch: &'a Epoch, nodes: NodeSet, key: &Key, request: Auxiliary) -> Self {
+        let Timeouts { reply, limit } = epoch.timeouts();
         // A scan step and a wait for replicas take a server longer than a lock command does, and no validity depends on them.
         let least = Duration::from_secs(2);
         let timeouts = match request {
@@ -39,37 +39,37 @@ impl<'a> Broadcast<'a> {
             }
             _ => Timeouts { reply, limit },
         };
-        Self::start(shared, nodes, &Operation::Auxiliary { key: key.clone(), request }, timeouts)
+        Self::start(epoch, nodes, &Operation::Auxiliary { key: key.clone(), request }, timeouts)
     }
 
     /// Sends a non-auxiliary operation to these nodes. The operation must need no cleanup.
-    pub(crate) fn operation(shared: &'a Shared, nodes: NodeSet, operation: &Operation) -> Self {
-        Self::start(shared, nodes, operation, shared.timeouts())
+    pub(crate) fn operation(epoch: &'a Epoch, nodes: NodeSet, operation: &Operation) -> Self {
+        Self::start(epoch, nodes, operation, epoch.timeouts())
     }
 
     /// Asks every node for the state of a key.
-    pub(crate) fn inspect(shared: &'a Shared, key: &Key) -> Self {
+    pub(crate) fn inspect(epoch: &'a Epoch, key: &Key) -> Self {
         let operation = Operation::Inspect { key: key.clone() };
-        Self { voters_only: false, ..Self::start(shared, shared.quorum.all(), &operation, shared.timeouts()) }
+        Self { voters_only: false, ..Self::start(epoch, epoch.quorum.all(), &operation, epoch.timeouts()) }
     }
 
-    fn start(shared: &'a Shared, nodes: NodeSet, operation: &Operation, timeouts: Timeouts) -> Self {
+    fn start(epoch: &'a Epoch, nodes: NodeSet, operation: &Operation, timeouts: Timeouts) -> Self {
         let mailbox = Mailbox::new();
-        let mut replies = vec![Reply::Unknown(Unknown::Timeout(timeouts.reply)); shared.nodes.len()];
+        let mut replies = vec![Reply::Unknown(Unknown::Timeout(timeouts.reply)); epoch.nodes.len()];
         let mut pending = NodeSet::EMPTY;
-        for node in nodes & shared.quorum.all() {
+        for node in nodes & epoch.quorum.all() {
             let call = Outgoing {
                 operation: operation.clone(),
                 cleanup: None,
                 mailbox: mailbox.clone(),
                 call: CallId::default(),
             };
-            match shared.send(node, Traffic::of(operation), call) {
+            match epoch.send(node, Traffic::of(operation), call) {
                 Ok(_) => pending.insert(node),
                 Err(reason) => replies[node.index()] = Reply::NotSent(reason),
             }
         }
-        Self { shared, mailbox, pending, replies, timeouts, voters_only: true }
+        Self { epoch, mailbox, pending, replies, timeouts, voters_only: true }
     }
 
     /// Waits the full timeout for the remaining nodes, even after a quorum has replied.
@@ -91,7 +91,7 @@ impl<'a> Broadcast<'a> {
     /// Not generic, so that it is compiled once.
     async fn collect(mut self, enough: &(dyn Fn(&[Reply]) -> bool + Sync)) -> Vec<Reply> {
         consume_budget().await;
-        let clock = &self.shared.clock;
+        let clock = &self.epoch.clock;
         let started = clock.now();
         let mut quorum_replied = None;
         while !self.pending.is_empty() && !enough(&self.replies) {
@@ -108,7 +108,7 @@ impl<'a> Broadcast<'a> {
                     answer.reply
                 };
             }
-            let quorum = self.shared.quorum;
+            let quorum = self.epoch.quorum;
             let replied = quorum.all().filter(|node| self.replies[node.index()].is_an_answer()).collect();
             quorum_replied = quorum.is_reached_by(replied).then(|| clock.now().since(started));
         }

@@ -11,7 +11,7 @@ use super::running::Running;
 use crate::metrics;
 use crate::protocol::lock::Instant;
 use crate::protocol::request::{AdmissionState, Outcome, Spec};
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 
 /// Acquires the leases of a request whose wait began at `started`.
 ///
@@ -19,7 +19,7 @@ use crate::runtime::epoch::Shared;
 ///
 /// Dropping the future at any point undoes its attempts and leaves the queue.
 pub(crate) fn acquire(
-    shared: &Arc<Shared>,
+    epoch: &Arc<Epoch>,
     places: &SharedPlaces,
     admission: AdmissionState,
     spec: Spec,
@@ -27,7 +27,7 @@ pub(crate) fn acquire(
     metrics_kind: metrics::Kind,
     started: Instant,
 ) -> impl Future<Output = Result<Leases, NotAcquired>> {
-    let mut running = Running::start(shared, admission, spec, metrics_kind, started);
+    let mut running = Running::start(epoch, admission, spec, metrics_kind, started);
     async move {
         // Without a connected node a request fails immediately. Yield, so that a retry loop cannot starve the tasks
         // that reconnect.
@@ -43,10 +43,10 @@ pub(crate) fn acquire(
                 request.has_place()
             };
             was_shared =
-                shares && shared.clock.now() < request.wait_end() && !shared.stop_waiting.is_cancelled();
+                shares && epoch.clock.now() < request.wait_end() && !epoch.stop_waiting.is_cancelled();
             if was_shared {
                 // Boxed, because most requests never queue.
-                running = Box::pin(places.wait(running, shared, metadata)).await;
+                running = Box::pin(places.wait(running, epoch, metadata)).await;
                 continue;
             }
             let Running { request, host } = &mut *running;
@@ -61,9 +61,9 @@ pub(crate) fn acquire(
             let Running { request, host } = &mut *running;
             tokio::select! {
                 biased;
-                () = shared.stop_waiting.cancelled(), if request.is_waiting() => host.interrupt(),
+                () = epoch.stop_waiting.cancelled(), if request.is_waiting() => host.interrupt(),
                 () = poll_fn(|cx| host.poll_input(request, cx)) => {}
-                () = timer.wait(&shared.clock) => host.handle_timeouts(request),
+                () = timer.wait(&epoch.clock) => host.handle_timeouts(request),
             }
         }
     }

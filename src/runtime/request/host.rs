@@ -29,7 +29,7 @@ use crate::protocol::waiting::strategy::End;
 use crate::protocol::waiting::waiter::ToSend;
 use crate::registry::{Attempt, Listening, Mailbox};
 use crate::runtime::epoch::timer::Timer;
-use crate::runtime::epoch::{Counted, Shared};
+use crate::runtime::epoch::{Counted, Epoch};
 use crate::runtime::lease::driver::Driver;
 use crate::runtime::query::broadcast::Broadcast;
 
@@ -54,7 +54,7 @@ pub(crate) enum NotAcquired {
 }
 
 pub(super) struct RequestHost {
-    shared: Arc<Shared>,
+    epoch: Arc<Epoch>,
     metrics_kind: metrics::Kind,
     leases: SmallVec<[Option<RunningLease>; 1]>,
     /// Makes `close` wait for the newest owner. It is created with that owner, and then moves to the owner's lease or
@@ -85,11 +85,11 @@ struct Waiting {
 }
 
 impl RequestHost {
-    pub(crate) fn new(shared: &Arc<Shared>, metrics_kind: metrics::Kind) -> Self {
-        shared.update_slow_nodes();
+    pub(crate) fn new(epoch: &Arc<Epoch>, metrics_kind: metrics::Kind) -> Self {
+        epoch.update_slow_nodes();
         let leases = SmallVec::new();
         Self {
-            shared: shared.clone(),
+            epoch: epoch.clone(),
             metrics_kind,
             leases,
             ticket: None,
@@ -116,7 +116,7 @@ impl RequestHost {
 
     /// Ends the wait, because the client closes or its runtime has ended.
     pub(super) fn interrupt(&mut self) {
-        self.stop(if self.shared.closing.is_cancelled() {
+        self.stop(if self.epoch.closing.is_cancelled() {
             NotAcquired::Closed
         } else {
             NotAcquired::RuntimeEnded
@@ -143,7 +143,7 @@ impl RequestHost {
     /// tasks write any unsent undos.
     pub(crate) async fn error(&mut self, spec: &Spec, index: usize, end: End) -> NotAcquired {
         if self.leases.iter().flatten().any(|running| running.driver.lease().has_unwritten_undo()) {
-            self.shared.clock.yield_to_io().await;
+            self.epoch.clock.yield_to_io().await;
         }
         NotAcquired::Failed(spec.target.key(index), end)
     }
@@ -172,7 +172,7 @@ impl RequestHost {
         let mut progress = Poll::Pending;
         if let Some(ticket) = request.ticket() {
             self.ticket = Some(ticket);
-            if self.shared.backlog.poll_admitted(ticket, None, cx).is_ready() {
+            if self.epoch.backlog.poll_admitted(ticket, None, cx).is_ready() {
                 self.ticket = None;
                 request.handle_admitted(self);
                 progress = Poll::Ready(());
@@ -211,8 +211,8 @@ impl RequestHost {
         let key = self.lease(index)?.key();
         match event {
             // A closing client gets no new lock.
-            _ if self.shared.closes() => return Some(NotAcquired::Closed),
-            Event::Failed(_) if self.shared.has_ended() => return Some(NotAcquired::RuntimeEnded),
+            _ if self.epoch.closes() => return Some(NotAcquired::Closed),
+            Event::Failed(_) if self.epoch.has_ended() => return Some(NotAcquired::RuntimeEnded),
             Event::Failed(failure) => tracing::debug!(%key, %failure, "not acquired"),
             Event::Held(validity) => {
                 tracing::debug!(%key, remaining = ?validity.remaining(self.now()), "acquired")
@@ -223,17 +223,17 @@ impl RequestHost {
     }
 
     fn report_position(&mut self, key: &Key, position: &Position) {
-        let shared = &self.shared;
+        let epoch = &self.epoch;
         let now = self.now();
-        shared.update_slow_nodes();
-        shared.check_holder_ttl(key, position.holder.as_ref());
+        epoch.update_slow_nodes();
+        epoch.check_holder_ttl(key, position.holder.as_ref());
         if let Some(holder) = &position.holder {
-            shared.check_holder_value(key, &holder.value);
+            epoch.check_holder_value(key, &holder.value);
         }
         if position.entered {
             metrics::queue_position(position.before.saturating_add(1));
         }
-        let is_own = || position.holder.as_ref().is_some_and(|holder| shared.holds(&holder.value));
+        let is_own = || position.holder.as_ref().is_some_and(|holder| epoch.holds(&holder.value));
         let Some(waiting) = &mut self.waiting else { return };
         if waiting.since.take_if(|since| now.since(*since) >= LONG_WAIT_FOR_OWN_LOCK && is_own()).is_some() {
             tracing::info!(
@@ -244,37 +244,37 @@ impl RequestHost {
     }
 
     fn node(&self, node: NodeId) -> Option<&Node> {
-        self.shared.nodes.get(node.index())
+        self.epoch.nodes.get(node.index())
     }
 }
 
 impl NodeStates for RequestHost {
     fn is_usable(&self, node: NodeId) -> bool {
-        self.shared.is_usable(node)
+        self.epoch.is_usable(node)
     }
 
     fn is_suspect(&self, node: NodeId) -> bool {
-        self.shared.is_suspect(node)
+        self.epoch.is_suspect(node)
     }
 }
 
 impl Host for RequestHost {
     fn now(&self) -> Instant {
-        self.shared.clock.now()
+        self.epoch.clock.now()
     }
 
     fn random(&mut self) -> u64 {
-        self.shared.random.number()
+        self.epoch.random.number()
     }
 
     fn new_owner(&mut self, kind: OwnerKind) -> Option<Owner> {
         // Count before checking `closing`, so that either `close` sees this owner or the check sees `close`.
-        self.counted = Some(Counted::new(self.shared.clone()));
-        match self.shared.random.unique_bytes() {
-            _ if self.shared.closing.is_cancelled() => self.stop(NotAcquired::Closed),
+        self.counted = Some(Counted::new(self.epoch.clone()));
+        match self.epoch.random.unique_bytes() {
+            _ if self.epoch.closing.is_cancelled() => self.stop(NotAcquired::Closed),
             Err(error) => self.stop(NotAcquired::NoRandomness(error.to_string())),
             Ok(mut bytes) => {
-                if let Some(slow_nodes) = self.shared.contended_keys.slow_nodes.any() {
+                if let Some(slow_nodes) = self.epoch.contended_keys.slow_nodes.any() {
                     slow_nodes.tag(&mut bytes);
                 }
                 return Some(kind.owner(bytes));
@@ -284,7 +284,7 @@ impl Host for RequestHost {
     }
 
     fn client(&self) -> ClientId {
-        self.shared.wakeups.client()
+        self.epoch.wakeups.client()
     }
 
     fn hears_wake_ups(&self, node: NodeId) -> bool {
@@ -293,58 +293,58 @@ impl Host for RequestHost {
 
     fn eligibility(&self, node: NodeId) -> Option<Eligibility> {
         let is_connected = matches!(*self.node(node)?.state().borrow(), State::Up | State::Suspect);
-        let eligibility = self.shared.node_table.last_eligibility(node);
+        let eligibility = self.epoch.node_table.last_eligibility(node);
         (is_connected || eligibility == Eligibility::Unconfirmed).then_some(eligibility)
     }
 
     fn slowest(&self) -> RoundTrip {
-        self.shared.slowest()
+        self.epoch.slowest()
     }
 
     fn delay(&self, node: NodeId) -> Option<Delay> {
-        self.shared.delay(node)
+        self.epoch.delay(node)
     }
 
     fn quorum_delay(&self) -> Option<Delay> {
-        self.shared.quorum_delay()
+        self.epoch.quorum_delay()
     }
 
     fn slow_nodes(&self) -> NodeSet {
-        self.shared.contended_keys.slow_nodes.nodes()
+        self.epoch.contended_keys.slow_nodes.nodes()
     }
 
     fn ranks(&self, key: &Key) -> Option<Ranks> {
-        self.shared.ranks(key)
+        self.epoch.ranks(key)
     }
 
     fn is_contended(&self, key: &Key) -> bool {
-        self.shared.contended_keys.contains(key)
+        self.epoch.contended_keys.contains(key)
     }
 
     fn attempts_in_flight(&self, queue: &Key) -> u32 {
-        self.shared.contended_keys.attempts_in_flight(queue)
+        self.epoch.contended_keys.attempts_in_flight(queue)
     }
 
     fn fencing(&mut self) -> Options {
-        let candidate = self.shared.candidate();
-        let retention = self.shared.config.retention();
-        let near = self.shared.is_near(candidate);
-        let expected = self.shared.max_plausible();
+        let candidate = self.epoch.candidate();
+        let retention = self.epoch.config.retention();
+        let near = self.epoch.is_near(candidate);
+        let expected = self.epoch.max_plausible();
         Options { fence: Some(Fence::Advance { candidate, retention }), near, expected, ..Options::default() }
     }
 
     fn start_lease(&mut self, index: usize, lease: Lease, queue: Option<&Key>) {
-        let shared = &self.shared;
+        let epoch = &self.epoch;
         let owner = lease.owner();
-        let counted = self.counted.take().unwrap_or_else(|| Counted::new(shared.clone()));
-        let mut driver = Driver::start(lease, shared.clone(), counted, self.metrics_kind);
+        let counted = self.counted.take().unwrap_or_else(|| Counted::new(epoch.clone()));
+        let mut driver = Driver::start(lease, epoch.clone(), counted, self.metrics_kind);
         if let Some(waiting) = &mut self.waiting {
             driver.listen(waiting.listening.take_if(|listening| listening.owner() == owner));
         }
         if self.leases.len() <= index {
             self.leases.resize_with(index + 1, || None);
         }
-        let in_flight = queue.map(|queue| shared.contended_keys.attempt(queue));
+        let in_flight = queue.map(|queue| epoch.contended_keys.attempt(queue));
         self.leases[index] = Some(RunningLease { driver, in_flight });
     }
 
@@ -367,8 +367,8 @@ impl Host for RequestHost {
     fn listen(&mut self, owner: Owner, key: &Key, node: NodeId) {
         let mailbox = Mailbox::new();
         let now = self.now();
-        let listening = Some(self.shared.wakeups.listen(owner, key.clone(), mailbox.clone()));
-        self.shared.contended_keys.note(key, node);
+        let listening = Some(self.epoch.wakeups.listen(owner, key.clone(), mailbox.clone()));
+        self.epoch.contended_keys.note(key, node);
         let since = self.waiting.as_ref().map_or(Some(now), |earlier| {
             earlier.mailbox.end();
             earlier.since
@@ -390,27 +390,27 @@ impl Host for RequestHost {
     ) -> Result<ConnectionId, NotSent> {
         let mailbox = self.waiting.as_ref().ok_or(NotSent::Closed)?.mailbox.clone();
         let cleanup = cleanup.map(Box::new);
-        self.shared.send(node, Traffic::of(&operation), Outgoing { operation, cleanup, mailbox, call })
+        self.epoch.send(node, Traffic::of(&operation), Outgoing { operation, cleanup, mailbox, call })
     }
 
     fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T {
-        self.shared.wakeups.change(change)
+        self.epoch.wakeups.change(change)
     }
 
     fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T {
         // A request that is in the backlog changes the admission only to stop waiting.
-        self.shared.backlog.change(self.ticket.take(), change)
+        self.epoch.backlog.change(self.ticket.take(), change)
     }
 
     fn query(&mut self, nodes: NodeSet, operation: Operation) {
-        let quorum = self.shared.quorum;
-        let shared = self.shared.clone();
+        let quorum = self.epoch.quorum;
+        let epoch = self.epoch.clone();
         let replied = move |replies: &[Reply]| {
             nodes == quorum.all() && quorum.is_reached_by(nodes_where(replies, Reply::is_an_answer))
         };
         self.query =
             Some(Box::pin(
-                async move { Broadcast::operation(&shared, nodes, &operation).until(replied).await },
+                async move { Broadcast::operation(&epoch, nodes, &operation).until(replied).await },
             ));
     }
 
@@ -422,7 +422,7 @@ impl Host for RequestHost {
             }
             Observation::QueueLeft => self.waiting = None,
             Observation::Availability(availability) => {
-                self.shared.log_restart_delay_wait(availability, self.now())
+                self.epoch.log_restart_delay_wait(availability, self.now())
             }
             Observation::QueueEntered(_) => {}
         }

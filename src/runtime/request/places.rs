@@ -17,7 +17,7 @@ use crate::protocol::lock::Instant;
 use crate::protocol::request::Spec;
 use crate::protocol::waiting::places::{Id, Places, Removed, cede_timeout};
 use crate::protocol::waiting::strategy::Wait;
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::epoch::timer::Timer;
 
 /// All groups of one epoch.
@@ -113,7 +113,7 @@ impl SharedPlaces {
     pub(super) async fn wait(
         &self,
         running: Box<Running>,
-        shared: &Shared,
+        epoch: &Epoch,
         metadata: Option<&str>,
     ) -> Box<Running> {
         let wait = running.request.wait();
@@ -124,14 +124,14 @@ impl SharedPlaces {
                 poll_fn(|cx| caller.poll_borrow(cx, |request| request.request.change_caller(wait))).await;
             let had_won = place.running.request.has_won();
             let wait_end = place.running.request.wait_end();
-            let now = shared.clock.now();
+            let now = epoch.clock.now();
             if now >= wait_end && !had_won {
                 // Any news that it had are left for its next caller.
                 place.waker.wake_by_ref();
                 caller.give_back(place);
                 let mut newest = poll_fn(|cx| caller.poll_leave(cx)).await;
                 newest.request.change_caller(wait);
-                newest.recheck_grant(shared);
+                newest.recheck_grant(epoch);
                 return newest;
             }
             let timer = if place.step(is_due) {
@@ -139,10 +139,10 @@ impl SharedPlaces {
             } else {
                 caller.cede(&place, now).map(|until| Timer::new(Some(until), true))
             };
-            let Some(timer) = timer.filter(|_| now < wait_end && !shared.stop_waiting.is_cancelled()) else {
+            let Some(timer) = timer.filter(|_| now < wait_end && !epoch.stop_waiting.is_cancelled()) else {
                 let mut running = caller.finish(place);
                 if had_won {
-                    running.recheck_grant(shared);
+                    running.recheck_grant(epoch);
                 }
                 return running;
             };
@@ -151,9 +151,9 @@ impl SharedPlaces {
             caller.give_back(place);
             is_due = tokio::select! {
                 biased;
-                () = shared.stop_waiting.cancelled() => false,
+                () = epoch.stop_waiting.cancelled() => false,
                 () = poll_fn(|cx| caller.poll_news(cx)) => false,
-                () = timer.wait(&shared.clock) => true,
+                () = timer.wait(&epoch.clock) => true,
             };
         }
     }

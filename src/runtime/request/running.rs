@@ -6,7 +6,7 @@ use super::host::RequestHost;
 use crate::metrics;
 use crate::protocol::lock::Instant;
 use crate::protocol::request::{AdmissionState, Request, Spec};
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::epoch::timer::Timer;
 
 /// A request that is abandoned when it is dropped. It holds no timer, so any caller's task can drive it.
@@ -17,19 +17,19 @@ pub(super) struct Running {
 
 impl Running {
     pub(super) fn start(
-        shared: &Arc<Shared>,
+        epoch: &Arc<Epoch>,
         admission: AdmissionState,
         spec: Spec,
         metrics_kind: metrics::Kind,
         started: Instant,
     ) -> Box<Self> {
-        let mut host = RequestHost::new(shared, metrics_kind);
+        let mut host = RequestHost::new(epoch, metrics_kind);
         Box::new(Self { request: Request::start(admission, spec, started, &mut host), host })
     }
 
     /// Repeats the checks of a grant, for a request that may have won some time ago.
-    pub(super) fn recheck_grant(&mut self, shared: &Shared) {
-        if self.request.has_won() && shared.closes() {
+    pub(super) fn recheck_grant(&mut self, epoch: &Epoch) {
+        if self.request.has_won() && epoch.closes() {
             self.host.interrupt();
         } else {
             self.request.recheck_validity(&mut self.host);

@@ -5,27 +5,27 @@ use std::sync::{Arc, Weak};
 use crate::node::{Node, State};
 use crate::protocol::lock::message::NodeFault;
 use crate::protocol::lock::{NodeId, Quorum};
-use crate::runtime::epoch::Shared;
+use crate::runtime::epoch::Epoch;
 use crate::runtime::executor::Releases;
 
 /// A view of an epoch that does not keep it alive.
 #[derive(Debug)]
 pub(super) struct LastReleases {
-    shared: Weak<Shared>,
-    /// The epoch's tasks keep these after `shared` is gone, until the last reply.
+    epoch: Weak<Epoch>,
+    /// The epoch's tasks keep these after `epoch` is gone, until the last reply.
     nodes: Weak<[Node]>,
     quorum: Quorum,
 }
 
 impl LastReleases {
-    pub(crate) fn of(shared: &Arc<Shared>) -> Self {
-        Self { shared: Arc::downgrade(shared), nodes: Arc::downgrade(&shared.nodes), quorum: shared.quorum }
+    pub(crate) fn of(epoch: &Arc<Epoch>) -> Self {
+        Self { epoch: Arc::downgrade(epoch), nodes: Arc::downgrade(&epoch.nodes), quorum: epoch.quorum }
     }
 }
 
 impl Releases for LastReleases {
     fn is_dropped(&self) -> bool {
-        self.shared.strong_count() == 0
+        self.epoch.strong_count() == 0
     }
 
     fn has_ended(&self) -> bool {
@@ -33,15 +33,15 @@ impl Releases for LastReleases {
     }
 
     fn are_more_to_come(&self) -> bool {
-        self.shared.upgrade().is_some_and(|shared| shared.has_unreleased_leases())
+        self.epoch.upgrade().is_some_and(|epoch| epoch.has_unreleased_leases())
     }
 
     fn have_reached_all(&self) -> bool {
-        self.shared.upgrade().is_none_or(|shared| shared.has_sent_releases())
+        self.epoch.upgrade().is_none_or(|epoch| epoch.has_sent_releases())
     }
 
     fn have_reached_quorum(&self) -> bool {
-        if self.shared.upgrade().is_some_and(|shared| shared.has_unsent_releases()) {
+        if self.epoch.upgrade().is_some_and(|epoch| epoch.has_unsent_releases()) {
             return false;
         }
         let Some(nodes) = self.nodes.upgrade() else { return true };
@@ -50,11 +50,11 @@ impl Releases for LastReleases {
     }
 
     fn warn_of_leftovers(&self) {
-        let Some(shared) = self.shared.upgrade().filter(|shared| !shared.closes()) else { return };
-        if shared.holds_valid_locks() {
-            shared.leftovers.warn("the program has ended while locks are held");
+        let Some(epoch) = self.epoch.upgrade().filter(|epoch| !epoch.closes()) else { return };
+        if epoch.holds_valid_locks() {
+            epoch.leftovers.warn("the program has ended while locks are held");
         } else if !self.have_reached_quorum() {
-            shared.leftovers.warn("the program has ended before the release of some locks was confirmed");
+            epoch.leftovers.warn("the program has ended before the release of some locks was confirmed");
         }
     }
 }

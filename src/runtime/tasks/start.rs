@@ -28,7 +28,7 @@ use crate::registry::{Backlog, CleanupChannel, ContendedKeys, ListsInUse, NodeTa
 use crate::runtime::epoch::backlog;
 use crate::runtime::epoch::leftovers::Leftovers;
 use crate::runtime::epoch::random::Random;
-use crate::runtime::epoch::{Held, Shared};
+use crate::runtime::epoch::{Epoch, Held};
 use crate::runtime::executor::Executor;
 use crate::runtime::lease::renewal::{self, Renewal};
 
@@ -68,7 +68,7 @@ pub(crate) struct ClientSettings {
     pub(crate) clock: Clock,
     pub(crate) executor: Executor,
     pub(crate) client_name: String,
-    /// See [`Shared::has_warned_of_data`].
+    /// See [`Epoch::has_warned_of_data`].
     pub(crate) has_warned_of_data: Arc<AtomicBool>,
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn start(
     settings: &ClientSettings,
     client_name: &str,
     held: Held,
-) -> (Arc<Shared>, Arc<Renewal>) {
+) -> (Arc<Epoch>, Arc<Renewal>) {
     let config = settings.config.clone();
     let delay = settings.delay;
     let clock = settings.clock.clone();
@@ -161,11 +161,11 @@ pub(crate) fn start(
     let query_backlog = Arc::new(Backlog::new(config.max_in_flight));
     tasks.add(backlog::run(query_backlog.clone(), clock.clone(), stop_waiting.clone()));
     let (renewal, orders) = Renewal::channel(clock.clone());
-    tasks.add(renewal::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
+    tasks.add(renewal::task::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
     let watching =
         data_loss::run(nodes.clone(), node_table.clone(), renewal.clone(), clock.clone(), shutdown.clone());
     tasks.add(watching);
-    let shared = Shared {
+    let epoch = Epoch {
         nodes,
         quorum,
         config,
@@ -195,8 +195,8 @@ pub(crate) fn start(
         leftovers,
         executor: settings.executor.clone(),
     };
-    let shared = Arc::new(shared);
-    settings.executor.register(LastReleases::of(&shared));
+    let epoch = Arc::new(epoch);
+    settings.executor.register(LastReleases::of(&epoch));
     settings.executor.spawn_all(tasks.futures);
-    (shared, renewal)
+    (epoch, renewal)
 }

@@ -35,24 +35,24 @@ impl Driver {
     pub(crate) fn withdraw_description(&mut self) {
         if let Some((key, _)) = self.extras.as_mut().and_then(|extras| extras.record.take()) {
             let write = Auxiliary::WriteRecord { value: (*b"-").into(), ttl: self.lease.longest_ttl() };
-            Broadcast::send(&self.shared, self.shared.quorum.all(), &key, write);
+            Broadcast::send(&self.epoch, self.epoch.quorum.all(), &key, write);
         }
     }
 
     fn set_record(&mut self, metadata: &str, is_waiting: bool) {
         let token = self.lease.fencing_token();
-        let acquired = self.shared.clock.wall_micros() / 1_000;
+        let acquired = self.epoch.clock.wall_micros() / 1_000;
         let record = HolderRecord { token, acquired, metadata: metadata.to_owned(), is_waiting };
-        let key = auxiliary_key(self.lease.key(), &self.shared.config.prefix, HOLDER_SUFFIX);
+        let key = auxiliary_key(self.lease.key(), &self.epoch.config.prefix, HOLDER_SUFFIX);
         self.extras.get_or_insert_default().record = Some((key, record.encode(self.lease.owner()).into()));
         self.publish();
     }
 
     /// Reads the holder record that another process stored for this owner, and keeps publishing it.
     pub(crate) async fn adopt_record(&mut self) {
-        let shared = &*self.shared;
+        let epoch = &*self.epoch;
         let owner = self.lease.owner();
-        let key = auxiliary_key(self.lease.key(), &shared.config.prefix, HOLDER_SUFFIX);
+        let key = auxiliary_key(self.lease.key(), &epoch.config.prefix, HOLDER_SUFFIX);
         let find = |replies: &[Reply]| {
             replies.iter().find_map(|reply| match reply {
                 Reply::Data(Data::Record(stored)) => {
@@ -61,7 +61,7 @@ impl Driver {
                 _ => None,
             })
         };
-        let read = Broadcast::send(shared, shared.quorum.all(), &key, Auxiliary::ReadRecord);
+        let read = Broadcast::send(epoch, epoch.quorum.all(), &key, Auxiliary::ReadRecord);
         let record = find(&read.until(|replies| find(replies).is_some()).await);
         self.extras.get_or_insert_default().record = record.map(|record| (key, record));
         self.publish();
@@ -70,24 +70,24 @@ impl Driver {
     pub(super) fn publish(&self) {
         if let Some((key, value)) = self.extras.as_ref().and_then(|extras| extras.record.as_ref()) {
             let write = Auxiliary::WriteRecord { value: value.clone(), ttl: self.lease.longest_ttl() };
-            Broadcast::send(&self.shared, self.shared.quorum.all(), key, write);
+            Broadcast::send(&self.epoch, self.epoch.quorum.all(), key, write);
         }
     }
 
     /// Sets a minimum hold of `duration` from now, capped at the lock's current validity. If the driver is dropped
     /// earlier, a task on `runtime` releases the lock when the minimum hold ends.
     pub(crate) fn hold_at_least(&mut self, duration: Duration, runtime: &Handle) {
-        self.lease.hold_until(self.shared.clock.now().after(duration));
+        self.lease.hold_until(self.epoch.clock.now().after(duration));
         self.extras.get_or_insert_default().runtime = Some(runtime.clone());
         if let Some(until) = self.release_postponed() {
             // `change_nodes` must wait for the minimum hold, even after the guard is dropped.
-            self.shared.note_transfer(until);
+            self.epoch.note_transfer(until);
         }
     }
 
     /// The end of the minimum hold, if it is still ahead.
     pub(crate) fn release_postponed(&self) -> Option<Instant> {
-        self.extras.as_ref().and_then(|_| self.lease.release_postponed(self.shared.clock.now()))
+        self.extras.as_ref().and_then(|_| self.lease.release_postponed(self.epoch.clock.now()))
     }
 
     /// During a minimum hold, passes the lease to a task that releases it when the hold ends. The task does not keep
@@ -97,24 +97,24 @@ impl Driver {
         let Some(runtime) = self.extras.take().and_then(|extras| extras.runtime) else { return };
         let lease = self.lease.clone();
         let owner = lease.owner();
-        self.shared.minimum_holds().insert(owner, until);
+        self.epoch.minimum_holds().insert(owner, until);
         self.mutate(|lease, _| lease.transfer());
         let mailbox = self.mailbox.take();
         let hold = std::mem::take(&mut self.hold);
-        let shared = Arc::downgrade(&self.shared);
-        let clock = self.shared.clock.clone();
-        let shutdown = self.shared.shutdown.clone();
+        let epoch = Arc::downgrade(&self.epoch);
+        let clock = self.epoch.clock.clone();
+        let shutdown = self.epoch.shutdown.clone();
         crate::task::spawn(
             &runtime,
             Box::pin(async move {
                 if shutdown.run_until_cancelled(clock.sleep_until(until)).await.is_none() {
                     return;
                 }
-                let Some(shared) = shared.upgrade() else { return };
-                let mut driver = Self::new(lease, hold, shared.clone());
+                let Some(epoch) = epoch.upgrade() else { return };
+                let mut driver = Self::new(lease, hold, epoch.clone());
                 driver.mailbox = mailbox;
                 drop(driver);
-                shared.minimum_holds().remove(&owner);
+                epoch.minimum_holds().remove(&owner);
             }),
         );
     }

@@ -32,7 +32,7 @@ impl Driver {
         if self.is_renewed.is_none() || self.is_loss_logged || std::thread::panicking() {
             return None;
         }
-        let why = self.watched.lost_by(self.shared.clock.now()).filter(|why| *why != Lost::Released)?;
+        let why = self.watched.lost_by(self.epoch.clock.now()).filter(|why| *why != Lost::Released)?;
         self.is_loss_logged = true;
         Some(Loss { why, cause: self.extension_failure() })
     }
@@ -48,14 +48,14 @@ impl Driver {
 
     /// Warns of the first expired guard in an interval, and counts the others in a summary at its end.
     fn log_expired_guard(&self) {
-        if self.shared.expired_guards.fetch_add(1, Ordering::Relaxed) > 0 {
+        if self.epoch.expired_guards.fetch_add(1, Ordering::Relaxed) > 0 {
             return;
         }
-        let expired_guards = Arc::clone(&self.shared.expired_guards);
-        let clock = self.shared.clock.clone();
-        let shutdown = self.shared.shutdown.clone();
+        let expired_guards = Arc::clone(&self.epoch.expired_guards);
+        let clock = self.epoch.clock.clone();
+        let shutdown = self.epoch.shutdown.clone();
         let interval_end = clock.now().after(WARNING_INTERVAL);
-        self.shared.executor.spawn(async move {
+        self.epoch.executor.spawn(async move {
             shutdown.run_until_cancelled(clock.doze_until(interval_end)).await;
             let count = expired_guards.swap(0, Ordering::Relaxed) - 1;
             if count > 0 {
@@ -72,9 +72,9 @@ impl Driver {
     /// Warns that the lock cannot be released, because connections have ended with the caller's runtime.
     pub(super) fn report_unreleased(&self) {
         let is_valid =
-            self.lease.validity().is_some_and(|validity| validity.holds_at(self.shared.clock.now()));
-        if is_valid && !self.shared.closing.is_cancelled() {
-            self.shared.leftovers.warn("the client's runtime has ended before some locks were released");
+            self.lease.validity().is_some_and(|validity| validity.holds_at(self.epoch.clock.now()));
+        if is_valid && !self.epoch.closing.is_cancelled() {
+            self.epoch.leftovers.warn("the client's runtime has ended before some locks were released");
         }
     }
 }

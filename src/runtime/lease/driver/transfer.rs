@@ -15,20 +15,19 @@ impl Driver {
     ///
     /// As with [`Driver::event`].
     pub(crate) async fn prepare_transfer(&mut self) {
-        let shared = self.shared.clone();
-        let timeout = shared.timeouts().reply;
-        let deadline = shared.clock.now().after(timeout);
+        let epoch = self.epoch.clone();
+        let timeout = epoch.timeouts().reply;
+        let deadline = epoch.clock.now().after(timeout);
         self.lease.stop_healing();
         let nodes = self.lease.queue_entries();
         if !nodes.is_empty() {
-            let request =
-                Auxiliary::LeaveQueue { owner: self.lease.owner(), client: shared.wakeups.client() };
-            let leaving = Broadcast::send(&shared, nodes, self.lease.key(), request);
+            let request = Auxiliary::LeaveQueue { owner: self.lease.owner(), client: epoch.wakeups.client() };
+            let leaving = Broadcast::send(&epoch, nodes, self.lease.key(), request);
             tokio::select! {
                 biased;
                 replies = leaving.all() => self.lease.handle_left_queues(nodes_where(&replies, Reply::is_granted)),
                 // The script's first use on a server takes a second round trip.
-                () = shared.clock.sleep_until(deadline.after(timeout)) => {}
+                () = epoch.clock.sleep_until(deadline.after(timeout)) => {}
             }
         }
         let mailbox = self.mailbox();
@@ -37,7 +36,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 mut answers = poll_fn(|cx| mailbox.poll_replies(cx, None)) => self.handle(&mut answers),
-                () = shared.clock.sleep_until(deadline) => return,
+                () = epoch.clock.sleep_until(deadline) => return,
             }
         }
     }

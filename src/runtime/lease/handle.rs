@@ -1,0 +1,178 @@
+//! Where a guard keeps its lease's driver: behind a mutex, which it shares with the renewal task.
+//!
+//! The task wakes watchers and waiters while it holds this mutex. Some executors run a woken task at once, on the same
+//! thread, and that task may use the guard. So a guard never waits for the mutex inside the renewal task.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::driver::Driver;
+use super::renewal::{Order, Renewal};
+use crate::clock::Clock;
+use crate::node::redis::LINGER;
+use crate::protocol::lock::lease::Event;
+use crate::protocol::lock::{Ttl, renewal};
+use crate::runtime::epoch::watched::{Lost, Watched};
+
+/// A guard's handle on its lease. Dropping it releases the lock.
+pub(crate) struct LeaseHandle {
+    slot: Arc<Slot>,
+    watched: Arc<Watched>,
+}
+
+impl LeaseHandle {
+    /// Registers a lease as held by this client. With `renew_to`, the renewal task keeps extending it to that TTL.
+    pub(crate) fn new(renewal: &Arc<Renewal>, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
+        let id = LeaseId(renewal.next.fetch_add(1, Ordering::Relaxed));
+        let schedule = renew_to.map(|ttl| renewal::Renewal::new(driver.lease(), ttl, driver.jitter()));
+        let watched = driver.watched().clone();
+        let started = driver.lease().round().started();
+        driver.register();
+        let driver = Mutex::new(Some(driver));
+        let slot = Arc::new(Slot { id, is_renewed: schedule.is_some(), renewal: renewal.clone(), driver });
+        match schedule {
+            Some(schedule) => renewal.order(Order::Renew { slot: slot.clone(), schedule }),
+            None => drop(renewal.unrenewed().insert(id, Arc::downgrade(&slot))),
+        }
+        // `check_all` stores its time first, so either its order covers this lease or the lease sees that time.
+        if started < renewal.data_loss_seen() {
+            renewal.check(&slot);
+        }
+        Self { slot, watched }
+    }
+
+    /// The lease's published validity.
+    pub(crate) fn watched(&self) -> &Arc<Watched> {
+        &self.watched
+    }
+
+    /// `None` if the driver is in use.
+    pub(crate) fn with_driver<T>(&self, read: impl FnOnce(&Driver) -> T) -> Option<T> {
+        self.slot.lock_for_guard()?.as_ref().map(read)
+    }
+
+    /// Extends the lease to `ttl` now. `None` if the lease is auto-renewed, and the renewal task has ended or does not
+    /// respond. `reply_timeout` is that of one round.
+    ///
+    /// # Cancellation safety
+    ///
+    /// If the future is dropped, the extension and the renewal continue.
+    pub(crate) async fn extend(&mut self, ttl: Ttl, reply_timeout: Duration, clock: &Clock) -> Option<Event> {
+        if !self.slot.is_renewed {
+            let mut borrowed = Borrowed { driver: self.take().await, slot: &self.slot };
+            let driver = borrowed.driver.as_mut()?;
+            driver.take_answers();
+            driver.mutate(|lease, clock| lease.extend(ttl, clock.now()));
+            return Some(driver.event().await);
+        }
+        let (result_sender, event) = oneshot::channel();
+        self.slot.renewal.order(Order::Extend { id: self.slot.id, ttl, result_sender });
+        // Allow for two rounds: with too many extensions in flight, this one has to wait for others to finish.
+        let longest = reply_timeout.saturating_mul(2).saturating_add(LINGER);
+        tokio::select! {
+            biased;
+            event = event => event.ok(),
+            () = clock.pause(longest) => None,
+        }
+    }
+
+    /// Takes the driver out of the slot, so that the renewal task sends nothing more for it. This waits only if it is
+    /// polled inside that task.
+    pub(crate) async fn take(&self) -> Option<Driver> {
+        loop {
+            if let Some(mut locked) = self.slot.lock_for_guard() {
+                return locked.take();
+            }
+            let (sender, unlocked) = oneshot::channel();
+            self.slot.renewal.order(Order::Ping(sender));
+            let _ = unlocked.await;
+        }
+    }
+
+    /// Like dropping the handle, but waits for a renewal task on another thread instead of leaving the release to it.
+    pub(crate) fn release_now(self) {
+        let driver = self.slot.lock_for_guard().and_then(|mut locked| locked.take());
+        drop(driver);
+    }
+}
+
+impl Drop for LeaseHandle {
+    fn drop(&mut self) {
+        if !self.slot.is_renewed {
+            self.slot.renewal.unrenewed().remove(&self.slot.id);
+        }
+        // Release here if possible, because the runtime may end before the renewal task runs again.
+        let driver = self.slot.try_lock().map(|mut locked| locked.take());
+        if self.slot.is_renewed || driver.is_none() {
+            // End the validity before the release, which may be sent later by the task. One that has run out is a loss.
+            self.watched.has_ended(self.slot.renewal.clock.now());
+            self.watched.over(Lost::Released);
+        }
+        drop(driver);
+        if Arc::strong_count(&self.slot) > 1 {
+            self.slot.renewal.order(Order::Release { id: self.slot.id });
+        }
+    }
+}
+
+/// A driver that returns to its slot when this value is dropped.
+struct Borrowed<'a> {
+    driver: Option<Driver>,
+    slot: &'a Arc<Slot>,
+}
+
+impl Drop for Borrowed<'_> {
+    fn drop(&mut self) {
+        let Some(driver) = self.driver.take() else { return };
+        let started = driver.lease().round().started();
+        // The task wakes nobody while it holds an empty slot, so this cannot deadlock.
+        *self.slot.lock() = Some(driver);
+        // The task may have found the slot empty when it wanted to check the lease.
+        let renewal = &self.slot.renewal;
+        if started < renewal.data_loss_seen() || Arc::strong_count(self.slot) > 1 {
+            renewal.check(self.slot);
+        }
+    }
+}
+
+tokio::task_local! {
+    /// Set while this thread polls a renewal task.
+    pub(super) static IN_RENEWAL_TASK: ();
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(super) struct LeaseId(pub(super) u64);
+
+/// A held lease. The slot is empty while the guard uses the driver itself, and once it has taken it for good.
+pub(super) struct Slot {
+    pub(super) id: LeaseId,
+    pub(super) is_renewed: bool,
+    /// The orders of the renewal task of the lease's epoch.
+    renewal: Arc<Renewal>,
+    driver: Mutex<Option<Driver>>,
+}
+
+pub(super) type Locked<'a> = MutexGuard<'a, Option<Driver>>;
+
+impl Slot {
+    pub(super) fn lock(&self) -> Locked<'_> {
+        // A panic in the protocol leaves the lease in a sound state, so poisoning can be ignored.
+        self.driver.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn try_lock(&self) -> Option<Locked<'_>> {
+        match self.driver.try_lock() {
+            Ok(locked) => Some(locked),
+            Err(TryLockError::Poisoned(error)) => Some(error.into_inner()),
+            Err(TryLockError::WouldBlock) => None,
+        }
+    }
+
+    /// Locks the slot for its guard. `None` if the renewal task may hold the mutex on this thread.
+    fn lock_for_guard(&self) -> Option<Locked<'_>> {
+        if IN_RENEWAL_TASK.try_with(|()| ()).is_ok() { self.try_lock() } else { Some(self.lock()) }
+    }
+}
