@@ -286,7 +286,7 @@ impl Redlock {
     /// Deletions sent to an unresponsive node are counted once the client has given up the connection, which takes
     /// about 2 s with the default settings.
     pub fn pending_cleanups(&self) -> usize {
-        self.epochs.all().iter().map(|running| running.epoch.balance.borrow().open).sum()
+        self.epochs.all().iter().map(|running| running.epoch.open_work.balance.borrow().open).sum()
     }
 }
 

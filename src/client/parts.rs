@@ -90,7 +90,7 @@ impl LockParts {
     pub(crate) fn of(lease: &Lease, epoch: &Epoch) -> Option<Self> {
         let now = epoch.clock.now();
         let validity = lease.validity().filter(|validity| validity.holds_at(now))?;
-        epoch.note_transfer(validity.until());
+        epoch.open_work.note_transfer(validity.until());
         let until = epoch.clock.to_machine(validity.until());
         let until = |clock| Until { clock, nanos: until.as_nanos() };
         Some(Self {

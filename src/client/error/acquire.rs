@@ -350,7 +350,7 @@ impl AcquireError {
         };
         let last = match (Self::of_failure(&last, key, params, epoch), holder) {
             (Self::Held { key, report }, Some((node, holder))) => {
-                let is_own = epoch.holds(&holder.value);
+                let is_own = epoch.open_work.holds(&holder.value);
                 let report = report.with_hint(super::hint::of_holder(&holder.value));
                 let report = report.with_holder(node, holder, waited.unwrap_or_default());
                 Self::Held { key, report: report.of_own_lock(is_own) }
@@ -387,7 +387,7 @@ impl AcquireError {
                 if let Some(value) = holder {
                     epoch.check_holder_value(&key, value);
                 }
-                let is_own = holder.is_some_and(|holder| epoch.holds(holder));
+                let is_own = holder.is_some_and(|holder| epoch.open_work.holds(holder));
                 Self::Held { key, report: report.of_own_lock(is_own) }
             }
             Failure::Unavailable if failed.tokens_exhausted() => Self::TokensExhausted { key, report },

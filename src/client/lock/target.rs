@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use tracing::Instrument;
 
@@ -10,7 +10,7 @@ use super::guard::LockGuard;
 use super::options::Options;
 use crate::client::error::AcquireError;
 use crate::client::nodes::epochs::{Epochs, RunningEpoch};
-use crate::config::{InvalidRequest, KeepAlive};
+use crate::config::InvalidRequest;
 use crate::metrics;
 use crate::protocol::lock::message::{GATE_SUFFIX, auxiliary_key};
 use crate::protocol::lock::{Instant, Ttl};
@@ -20,7 +20,7 @@ use crate::protocol::request::{self, AdmissionState, MAX_KEYS, Spec};
 use crate::protocol::waiting::backoff::Backoff;
 use crate::protocol::waiting::strategy::Wait;
 use crate::runtime::epoch::Epoch;
-use crate::runtime::epoch::backlog::{self, Backlogged};
+use crate::runtime::epoch::backlog;
 use crate::runtime::lease::driver::Driver;
 use crate::runtime::lease::gate::Gate;
 use crate::runtime::lease::handle::LeaseHandle;
@@ -52,15 +52,6 @@ pub(crate) enum Kind {
     Write,
 }
 
-/// The held leases of a request, and what their guards need.
-struct Granted {
-    leases: Leases,
-    /// See [`request::Target::first_guarded`].
-    first_guarded: usize,
-    ttl: Ttl,
-    is_renewed: bool,
-}
-
 /// The locks that a request has acquired.
 pub(crate) struct Acquired {
     pub(crate) first: LockGuard,
@@ -83,30 +74,18 @@ impl Target {
         let mut metered = metrics::Acquire::begin(self.options.metrics_kind, || started);
         loop {
             let running = epochs.present();
-            let epoch = &running.epoch;
-            let acquiring = 'start: {
-                let (ticket, until) = {
-                    let (spec, keeping) = self.check(epoch).inspect_err(|_| metered.dismiss())?;
-                    match backlog::enter(epoch, &spec, started) {
-                        AdmissionState::Waiting { ticket, until } => (ticket, until),
-                        admission => break 'start self.start(admission, spec, keeping, started, &running),
-                    }
-                };
-                let backlogged = Backlogged { backlog: &epoch.backlog, clock: &epoch.clock, ticket };
-                backlogged.wait(until).await;
-                // Building it again costs less than keeping it for each call in the backlog.
-                let (spec, keeping) = self.check(epoch)?;
-                backlogged.keep_ticket();
-                self.start(AdmissionState::Waiting { ticket, until }, spec, keeping, started, &running)
-            };
-            let granted = match acquiring.await {
+            let (spec, is_renewed) = self.check(&running.epoch).inspect_err(|_| metered.dismiss())?;
+            let ttl = spec.params.ttl;
+            let first_guarded = spec.target.first_guarded();
+            let admission = backlog::enter(&running.epoch, &spec, started).await;
+            let leases = self.start(admission, spec, started, &running).await;
+            if matches!(leases, Err(AcquireError::Closed)) && epochs.is_after(&running) {
                 // The nodes were changed during the wait, so the request starts again on the new ones.
-                Err(AcquireError::Closed) if epochs.is_after(&running) => continue,
-                granted => granted,
-            };
-            let lease = granted.as_ref().map(|granted| granted.leases[granted.first_guarded].lease());
+                continue;
+            }
+            let lease = leases.as_ref().map(|leases| leases[first_guarded].lease());
             metered.end(lease.map_err(AcquireError::label), || epochs.clock().now());
-            return Ok(self.guards(granted?, &running, epochs));
+            return Ok(self.guards(leases?, ttl, is_renewed, &running));
         }
     }
 
@@ -114,56 +93,47 @@ impl Target {
     fn start<'a>(
         &'a self,
         admission: AdmissionState,
-        spec: Spec,
-        keeping: KeepAlive,
+        spec: Box<Spec>,
         started: Instant,
-        running: &'a RunningEpoch,
-    ) -> BoxFuture<'a, Result<Granted, AcquireError>> {
-        let RunningEpoch { epoch, places, .. } = running;
+        RunningEpoch { epoch, places, .. }: &'a RunningEpoch,
+    ) -> BoxFuture<'a, Result<Leases, AcquireError>> {
         let params = spec.params;
-        let first_guarded = spec.target.first_guarded();
         let metadata = self.metadata.as_deref();
         let span = tracing::debug_span!("acquire", key = %spec.target.key(0));
         let acquiring = span.in_scope(|| {
-            acquire(epoch, places, admission, spec, metadata, self.options.metrics_kind, started)
+            acquire(epoch, places, admission, *spec, metadata, self.options.metrics_kind, started)
         });
-        Box::pin(acquiring.instrument(span).map(move |acquired| match acquired {
-            Ok(leases) => Ok(Granted { leases, first_guarded, ttl: params.ttl, is_renewed: keeping.alive }),
-            Err(why) => {
-                let mut error = AcquireError::of(why, &params, epoch);
-                if let Kind::Slots(_) = self.kind {
-                    error.mark_as_semaphore();
-                }
-                Err(error)
+        Box::pin(acquiring.instrument(span).map_err(move |why| {
+            let mut error = AcquireError::of(why, &params, epoch);
+            if let Kind::Slots(_) = self.kind {
+                error.mark_as_semaphore();
             }
+            error
         }))
     }
 
-    fn guards(&self, granted: Granted, running: &RunningEpoch, epochs: &Epochs) -> Acquired {
-        let Granted { mut leases, ttl, is_renewed, .. } = granted;
+    fn guards(&self, mut leases: Leases, ttl: Ttl, is_renewed: bool, running: &RunningEpoch) -> Acquired {
+        let runtime = running.epoch.executor.handle();
         let guard = |mut driver: Driver| {
             if let Some(metadata) = &self.metadata {
                 driver.describe(metadata);
             }
             if !self.options.min_hold.is_zero() {
-                driver.hold_at_least(self.options.min_hold, epochs.runtime());
+                driver.hold_at_least(self.options.min_hold, runtime);
             }
             LockGuard::new(running, driver, is_renewed.then_some(ttl))
         };
         let gate = matches!(self.kind, Kind::Write).then(|| leases.remove(0));
         let mut first = guard(leases.remove(0));
         if let Some(driver) = gate {
-            first.gate = Some(Gate::new(
-                LeaseHandle::new(&running.renewal, driver, Some(ttl)),
-                first.lost(),
-                epochs.runtime(),
-            ));
+            let handle = LeaseHandle::new(&running.renewal, driver, Some(ttl));
+            first.gate = Some(Gate::new(handle, first.lost(), runtime));
         }
         Acquired { first, rest: leases.into_iter().map(guard).collect() }
     }
 
-    /// Validates the request against the client's settings.
-    fn check(&self, epoch: &Epoch) -> Result<(Spec, KeepAlive), InvalidRequest> {
+    /// Validates the request against the client's settings. Also returns whether its lock is to be renewed.
+    fn check(&self, epoch: &Epoch) -> Result<(Box<Spec>, bool), InvalidRequest> {
         let config = &epoch.config;
         let options = &self.options;
         let name = match &self.kind {
@@ -218,6 +188,7 @@ impl Target {
             contended: is_campaign,
             is_job: matches!(self.kind, Kind::Job),
         };
-        Ok((spec, keeping))
+        // Boxed, so that the caller's future needs no room for it during a long wait.
+        Ok((Box::new(spec), keeping.alive))
     }
 }

@@ -8,8 +8,6 @@ use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 use std::time::Duration;
 
-use tokio::runtime::Handle;
-
 use super::connect::{connected, first_attempts};
 use super::node_lists::Lists;
 use crate::client::error::{ChangeError, NodeTroubles};
@@ -74,7 +72,7 @@ struct InUse {
 impl RunningEpoch {
     /// Starts the tasks of an epoch.
     fn start(settings: &ClientSettings, lists: Lists, before: Option<&Self>) -> Self {
-        let held = before.map(|before| before.epoch.held.clone()).unwrap_or_default();
+        let held = before.map(|before| before.epoch.open_work.held.clone()).unwrap_or_default();
         let node_table = match before {
             Some(before) => before.epoch.node_table.next(lists.quorum, &lists.indices_in(&before.lists)),
             None => NodeTable::new(lists.quorum),
@@ -88,23 +86,23 @@ impl RunningEpoch {
     /// Returns whether nothing was left.
     async fn end(&self, until: Instant) -> bool {
         let epoch = &self.epoch;
-        let mut idle = epoch.is_idle(until);
+        let mut idle = epoch.open_work.is_idle(until);
         let mut pauses = Pauses::new();
         // Waiting is pointless once the client's tasks have ended with their runtime.
         while !idle
             && !epoch.has_ended()
-            && !epoch.only_silent_nodes_remain(until)
+            && !epoch.open_work.only_silent_nodes_remain(until, epoch.clock.now())
             && epoch.clock.now() < until
         {
             pauses.next(&epoch.clock).await;
-            idle = epoch.is_idle(until);
+            idle = epoch.open_work.is_idle(until);
         }
         // Work that stops when it is told drops its guard now, and that release needs the connections. So does one that a late
         // wake-up causes. The wait is bounded, since other work may go on until its validity ends.
         let released = async {
             let mut pauses = Pauses::new();
             let may_end_idle = self.renewal.close().await || idle;
-            while may_end_idle && !epoch.is_idle(until) {
+            while may_end_idle && !epoch.open_work.is_idle(until) {
                 pauses.next(&epoch.clock).await;
             }
             may_end_idle
@@ -112,10 +110,10 @@ impl RunningEpoch {
         let idle = tokio::select! {
             biased;
             idle = released => idle,
-            () = epoch.clock.pause(LINGER) => epoch.is_idle(until),
+            () = epoch.clock.pause(LINGER) => epoch.open_work.is_idle(until),
         };
         epoch.shutdown.cancel();
-        idle && epoch.minimum_holds().is_empty()
+        idle && epoch.open_work.minimum_holds().is_empty()
     }
 }
 
@@ -151,10 +149,6 @@ impl Epochs {
     /// The name of the connections for new locks.
     pub(crate) fn client_name(&self) -> String {
         name(&self.settings.client_name, &self.present().lists, &self.config().prefix)
-    }
-
-    pub(crate) fn runtime(&self) -> &Handle {
-        self.settings.executor.handle()
     }
 
     pub(crate) fn clock(&self) -> &Clock {
@@ -239,7 +233,8 @@ impl Epochs {
     fn has_earlier_locks(&self, kind: impl Fn(&RunningEpoch) -> bool) -> Result<bool, ChangeError> {
         let in_use = self.in_use();
         still_serves(&in_use.present)?;
-        Ok(in_use.earlier.iter().any(|running| kind(running) && running.epoch.has_locks()))
+        let now = self.clock().now();
+        Ok(in_use.earlier.iter().any(|running| kind(running) && running.epoch.open_work.has_locks(now)))
     }
 
     /// Waits until no earlier epoch that matches `kind` has locks.
@@ -308,7 +303,7 @@ impl Epochs {
     async fn see_off(epochs: Weak<Self>, running: Arc<RunningEpoch>) {
         running.end(Instant::FAR_FUTURE).await;
         // Locks that were turned into parts may be valid until then, and must block an incompatible change.
-        running.epoch.clock.sleep_until(running.epoch.transferred_until()).await;
+        running.epoch.clock.sleep_until(running.epoch.open_work.transferred_until()).await;
         if let Some(epochs) = epochs.upgrade() {
             epochs.in_use_mut().earlier.retain(|earlier| !Arc::ptr_eq(earlier, &running));
         }

@@ -18,40 +18,37 @@ use crate::registry::Backlog;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Asks for the first pass of a request whose wait began at `started`.
-pub(crate) fn enter(epoch: &Epoch, spec: &Spec, started: Instant) -> AdmissionState {
+/// Asks for the first pass of a request whose wait began at `started`. Sleeps until the pass has come, the wait is over, or
+/// the client stops. The request must start at once with the result, and finds out which.
+pub(crate) async fn enter(epoch: &Epoch, spec: &Spec, started: Instant) -> AdmissionState {
     let now = epoch.clock.now();
     let wait_end = spec.wait.deadline(started);
-    epoch.backlog.change(None, |admission| AdmissionState::enter(spec, wait_end, false, admission, now))
+    let state = epoch.backlog.change(None, |it| AdmissionState::enter(spec, wait_end, false, it, now));
+    if let AdmissionState::Waiting { ticket, until } = state {
+        let mut backlogged =
+            Backlogged { backlog: &epoch.backlog, clock: &epoch.clock, ticket: Some(ticket) };
+        poll_fn(|cx| epoch.backlog.poll_admitted(ticket, Some(until), cx)).await;
+        backlogged.ticket.take();
+    }
+    state
 }
 
-/// A ticket that no request has yet. Dropping this gives it up.
+/// Gives its ticket up when it is dropped, unless a request has taken the ticket over.
 pub(crate) struct Backlogged<'a> {
     pub(crate) backlog: &'a Backlog,
     pub(crate) clock: &'a Clock,
-    pub(crate) ticket: Ticket,
-}
-
-impl Backlogged<'_> {
-    /// Sleeps until the pass has come, `until` has passed, or the client stops. The request finds out which.
-    pub(crate) fn wait(&self, until: Instant) -> impl Future<Output = ()> {
-        poll_fn(move |cx| self.backlog.poll_admitted(self.ticket, Some(until), cx))
-    }
-
-    /// Leaves the ticket to a request that starts with it now.
-    pub(crate) fn keep_ticket(self) {
-        std::mem::forget(self);
-    }
+    pub(crate) ticket: Option<Ticket>,
 }
 
 impl Drop for Backlogged<'_> {
     fn drop(&mut self) {
+        let Some(ticket) = self.ticket else { return };
         let now = self.clock.now();
-        self.backlog.change(Some(self.ticket), |admission| admission.leave(self.ticket, now));
+        self.backlog.change(Some(ticket), |admission| admission.leave(ticket, now));
     }
 }
 
-/// Ends every present and later [`Backlogged::wait`] when it is dropped, as nobody keeps their time any more.
+/// Ends every present and later wait for a pass when it is dropped, as nobody keeps their time any more.
 struct Timekeeper(Arc<Backlog>);
 
 impl Drop for Timekeeper {

@@ -4,9 +4,10 @@
 
 pub(crate) mod backlog;
 pub(crate) mod leftovers;
+pub(crate) mod open_work;
 pub(crate) mod random;
 mod state;
 pub(crate) mod timer;
 pub(crate) mod watched;
 
-pub(crate) use self::state::{Counted, DATA_HINT, Epoch, Held};
+pub(crate) use self::state::{Counted, DATA_HINT, Epoch};

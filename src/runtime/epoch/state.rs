@@ -1,54 +1,33 @@
-//! The state that a client's clones and guards share during one *epoch*: the time in which the client uses one set of
-//! nodes. `change_nodes` starts a new epoch.
+//! The state that a client's clones, guards and tasks share during one epoch.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use smallvec::SmallVec;
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::leftovers::Leftovers;
+use super::open_work::OpenWork;
 use super::random::Random;
-use super::watched::{Lost, Watched};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::node::{Node, Outgoing, State};
 use crate::protocol::load::admission::shedding::Traffic;
 use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::fencing;
-use crate::protocol::lock::holder_view::HolderView;
-use crate::protocol::lock::in_doubt::CleanupCounts;
 use crate::protocol::lock::lease::QueueNodes;
-use crate::protocol::lock::message::{ConnectionId, Holder, HolderValue, Key, NotSent, Owner};
+use crate::protocol::lock::message::{ConnectionId, Holder, HolderValue, Key, NotSent};
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
 use crate::protocol::nodes::rank::{self, Ranks};
 use crate::protocol::nodes::restart::RestartDelay;
 use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::request::NodeStates;
 use crate::protocol::waiting::strategy::Availability;
-use crate::registry::{Backlog, CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
+use crate::registry::{Backlog, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::executor::Executor;
 
 /// Only a guess, since some libraries lock with a value such as `1`. So such a key still counts as held.
 pub(crate) const DATA_HINT: &str = "its value does not look like a lock's: if the key holds data, give locks a prefix, or names of their own";
-
-/// The locks that guards hold, by owner.
-pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
-
-/// A lock that a guard holds, or held until its validity ended.
-pub(crate) struct HeldLock {
-    watched: Arc<Watched>,
-    /// The [`Epoch::id`] of the epoch in which it was acquired.
-    epoch: usize,
-}
-
-impl HeldLock {
-    fn is_released(&self) -> bool {
-        self.watched.view() == HolderView::Over(Lost::Released)
-    }
-}
 
 /// The state of one epoch. Dropping the last reference stops its tasks.
 pub(crate) struct Epoch {
@@ -74,18 +53,7 @@ pub(crate) struct Epoch {
     pub(crate) replaced: AtomicBool,
     /// Stops the background tasks.
     pub(crate) shutdown: CancellationToken,
-    /// Leases that are being acquired or held.
-    pub(crate) leases: AtomicUsize,
-    /// The locks that this client's guards hold, in all epochs. Errors use this to report that the client waits for a
-    /// lock that it holds itself.
-    pub(crate) held: Held,
-    /// The latest deadline, in nanoseconds, of any lock that has outlived its guard because it was transferred or is in
-    /// a minimum hold.
-    pub(crate) transferred_until: AtomicU64,
-    /// When the locks of dropped guards reach the end of their minimum holds. Each stays until its release has been sent.
-    pub(crate) minimum_holds: Mutex<HashMap<Owner, Instant>>,
-    pub(crate) cleanups: Arc<CleanupChannel>,
-    pub(crate) balance: watch::Receiver<CleanupCounts>,
+    pub(crate) open_work: OpenWork,
     /// The admission of attempts, and that of [queries](crate::runtime::query::admission).
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) query_backlog: Arc<Backlog>,
@@ -221,51 +189,6 @@ impl Epoch {
         self.closing.cancel();
     }
 
-    /// Records that a lock outlives its guard until this time.
-    pub(crate) fn note_transfer(&self, until: Instant) {
-        self.transferred_until.fetch_max(until.as_nanos(), Ordering::SeqCst);
-    }
-
-    /// The latest deadline of a lock that has outlived its guard.
-    pub(crate) fn transferred_until(&self) -> Instant {
-        Instant::from_nanos(self.transferred_until.load(Ordering::SeqCst))
-    }
-
-    /// Whether any lock of this epoch is being acquired, is held, or has outlived its guard. A lost lock does not
-    /// count, even if its guard still exists.
-    pub(crate) fn has_locks(&self) -> bool {
-        let now = self.clock.now();
-        let (leases, over) = {
-            let held = self.held();
-            let here = held.values().filter(|lock| lock.epoch == self.id()).map(|lock| &lock.watched);
-            let over: Vec<_> = here.filter(|watched| watched.lost_by(now).is_some()).cloned().collect();
-            // Read the count while holding the mutex. A lease is removed from the map before the count is decremented,
-            // so every lease in `over` is still counted.
-            (self.leases.load(Ordering::SeqCst), over)
-        };
-        // Call `has_ended` only after unlocking, because it wakes watchers.
-        let ended = over.iter().filter(|watched| watched.has_ended(now)).count();
-        leases > ended || now < self.transferred_until()
-    }
-
-    fn id(&self) -> usize {
-        std::ptr::from_ref(self).addr()
-    }
-
-    /// Whether a guard of this client holds the lock with this value.
-    pub(crate) fn holds(&self, value: &HolderValue) -> bool {
-        matches!(value, HolderValue::Owner(owner) if self.held().contains_key(owner))
-    }
-
-    /// Records that this client holds the lock of `owner`, until its entry is removed from `held`.
-    pub(crate) fn register(&self, owner: Owner, watched: Arc<Watched>) {
-        self.held().insert(owner, HeldLock { watched, epoch: self.id() });
-    }
-
-    pub(crate) fn held(&self) -> std::sync::MutexGuard<'_, HashMap<Owner, HeldLock>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Warns once if a value that keeps a request from its lock seems to be an application's data. A caller that skips its work,
     /// or waits for ever, never sees the error's hint.
     pub(crate) fn check_holder_value(&self, key: &Key, value: &HolderValue) {
@@ -305,63 +228,6 @@ impl Epoch {
         };
         tracing::info!(%remaining, "locks wait until enough nodes may vote: after a restart that takes one restart delay");
     }
-
-    pub(crate) fn minimum_holds(&self) -> std::sync::MutexGuard<'_, HashMap<Owner, Instant>> {
-        self.minimum_holds.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Whether no lease, call or cleanup is open, no minimum hold ends by `until`, and no cleanup was discarded.
-    ///
-    /// The checks must run in the order leases, minimum holds, calls, cleanups, since each can leave the next behind. That is
-    /// counted before its predecessor ends, so this order misses nothing.
-    pub(crate) fn is_idle(&self, until: Instant) -> bool {
-        self.only_cleanups_remain(until) && !self.cleanups.were_left() && self.balance.borrow().open == 0
-    }
-
-    /// Whether no call or cleanup is outstanding. Locks may still be held.
-    pub(crate) fn has_cleaned_up(&self) -> bool {
-        self.nodes.iter().all(Node::is_idle)
-            && self.cleanups.under_way() == 0
-            && self.balance.borrow().open == 0
-    }
-
-    /// Whether the release of every dropped guard has had its reply, or must wait for a node that is away.
-    pub(crate) fn has_sent_releases(&self) -> bool {
-        !self.has_unsent_releases()
-            && self.nodes.iter().all(Node::is_idle)
-            && (self.has_cleaned_up() || self.has_ended() || !self.nodes.iter().all(Node::is_usable))
-    }
-
-    /// Whether a dropped guard has left its release to the renewal task, which was using the lease.
-    pub(crate) fn has_unsent_releases(&self) -> bool {
-        self.held().values().any(HeldLock::is_released)
-    }
-
-    /// Whether a guard or a request still has a lease.
-    pub(crate) fn has_unreleased_leases(&self) -> bool {
-        let held = self.held();
-        !held.values().all(HeldLock::is_released) || self.leases.load(Ordering::SeqCst) > held.len()
-    }
-
-    /// Whether any guard of this client is valid.
-    pub(crate) fn holds_valid_locks(&self) -> bool {
-        let now = self.clock.now();
-        self.held().values().any(|lock| lock.watched.lost_by(now).is_none())
-    }
-
-    /// Whether only cleanups remain, and their nodes have been silent for a key's whole lifetime.
-    pub(crate) fn only_silent_nodes_remain(&self, until: Instant) -> bool {
-        let CleanupCounts { open, worth_waiting, .. } = *self.balance.borrow();
-        self.only_cleanups_remain(until) && open > 0 && worth_waiting <= self.clock.now()
-    }
-
-    /// Whether nothing is outstanding except cleanups in the janitor's queue, and minimum holds that outlast `until`.
-    fn only_cleanups_remain(&self, until: Instant) -> bool {
-        self.leases.load(Ordering::SeqCst) == 0
-            && self.minimum_holds().values().all(|end| *end > until)
-            && self.nodes.iter().all(Node::is_idle)
-            && self.cleanups.under_way() == 0
-    }
 }
 
 impl NodeStates for Epoch {
@@ -386,14 +252,14 @@ pub(crate) struct Counted(Arc<Epoch>);
 impl Counted {
     pub(crate) fn new(epoch: Arc<Epoch>) -> Self {
         epoch.executor.follow_caller();
-        epoch.leases.fetch_add(1, Ordering::SeqCst);
+        epoch.open_work.leases.fetch_add(1, Ordering::SeqCst);
         Self(epoch)
     }
 }
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.0.leases.fetch_sub(1, Ordering::SeqCst);
+        self.0.open_work.leases.fetch_sub(1, Ordering::SeqCst);
         self.0.executor.follow_caller();
     }
 }

@@ -90,7 +90,7 @@ impl Driver {
     /// Registers the lock as one that this client holds.
     pub(crate) fn register(&mut self) {
         self.is_registered = true;
-        self.epoch.register(self.lease.owner(), self.watched.clone());
+        self.epoch.open_work.register(self.lease.owner(), self.watched.clone());
     }
 
     fn mailbox(&mut self) -> Arc<Mailbox> {
@@ -354,7 +354,7 @@ impl Drop for Driver {
         }
         // Only now may `close` stop waiting for the lease, as its releases have been handed to the nodes.
         if self.is_registered {
-            self.epoch.held().remove(&self.lease.owner());
+            self.epoch.open_work.held().remove(&self.lease.owner());
         }
         self.counted = None;
         if let Some(loss) = loss {

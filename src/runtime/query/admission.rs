@@ -72,8 +72,8 @@ async fn wait_for_pass(epoch: &Epoch, attempts: u32, until: Instant) -> Option<P
         Ok(pass) => return Some(pass),
         Err(ticket) => ticket,
     };
-    let backlogged = Backlogged { backlog, clock, ticket };
-    backlogged.wait(until).await;
+    let _backlogged = Backlogged { backlog, clock, ticket: Some(ticket) };
+    std::future::poll_fn(|cx| backlog.poll_admitted(ticket, Some(until), cx)).await;
     backlog.change(None, |admission| admission.take(ticket))
 }
 

@@ -233,7 +233,7 @@ impl RequestHost {
         if position.entered {
             metrics::queue_position(position.before.saturating_add(1));
         }
-        let is_own = || position.holder.as_ref().is_some_and(|holder| epoch.holds(&holder.value));
+        let is_own = || position.holder.as_ref().is_some_and(|holder| epoch.open_work.holds(&holder.value));
         let Some(waiting) = &mut self.waiting else { return };
         if waiting.since.take_if(|since| now.since(*since) >= LONG_WAIT_FOR_OWN_LOCK && is_own()).is_some() {
             tracing::info!(

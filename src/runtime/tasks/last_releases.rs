@@ -33,15 +33,15 @@ impl Releases for LastReleases {
     }
 
     fn are_more_to_come(&self) -> bool {
-        self.epoch.upgrade().is_some_and(|epoch| epoch.has_unreleased_leases())
+        self.epoch.upgrade().is_some_and(|epoch| epoch.open_work.has_unreleased_leases())
     }
 
     fn have_reached_all(&self) -> bool {
-        self.epoch.upgrade().is_none_or(|epoch| epoch.has_sent_releases())
+        self.epoch.upgrade().is_none_or(|epoch| epoch.open_work.has_sent_releases(epoch.has_ended()))
     }
 
     fn have_reached_quorum(&self) -> bool {
-        if self.epoch.upgrade().is_some_and(|epoch| epoch.has_unsent_releases()) {
+        if self.epoch.upgrade().is_some_and(|epoch| epoch.open_work.has_unsent_releases()) {
             return false;
         }
         let Some(nodes) = self.nodes.upgrade() else { return true };
@@ -51,7 +51,7 @@ impl Releases for LastReleases {
 
     fn warn_of_leftovers(&self) {
         let Some(epoch) = self.epoch.upgrade().filter(|epoch| !epoch.closes()) else { return };
-        if epoch.holds_valid_locks() {
+        if epoch.open_work.holds_valid_locks(epoch.clock.now()) {
             epoch.leftovers.warn("the program has ended while locks are held");
         } else if !self.have_reached_quorum() {
             epoch.leftovers.warn("the program has ended before the release of some locks was confirmed");

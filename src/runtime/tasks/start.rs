@@ -25,10 +25,10 @@ use crate::protocol::lock::in_doubt::CleanupCounts;
 use crate::protocol::lock::message::ClientId;
 use crate::protocol::nodes::restart::RestartDelay;
 use crate::registry::{Backlog, CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
-use crate::runtime::epoch::backlog;
 use crate::runtime::epoch::leftovers::Leftovers;
+use crate::runtime::epoch::open_work::{Held, OpenWork};
 use crate::runtime::epoch::random::Random;
-use crate::runtime::epoch::{Epoch, Held};
+use crate::runtime::epoch::{Epoch, backlog};
 use crate::runtime::executor::Executor;
 use crate::runtime::lease::renewal::{self, Renewal};
 
@@ -165,6 +165,15 @@ pub(crate) fn start(
     let watching =
         data_loss::run(nodes.clone(), node_table.clone(), renewal.clone(), clock.clone(), shutdown.clone());
     tasks.add(watching);
+    let open_work = OpenWork {
+        leases: AtomicUsize::new(0),
+        held,
+        transferred_until: AtomicU64::new(0),
+        minimum_holds: Default::default(),
+        nodes: nodes.clone(),
+        cleanups,
+        balance: balance_seen,
+    };
     let epoch = Epoch {
         nodes,
         quorum,
@@ -180,12 +189,7 @@ pub(crate) fn start(
         stop_waiting,
         replaced: AtomicBool::new(false),
         shutdown,
-        leases: AtomicUsize::new(0),
-        held,
-        transferred_until: AtomicU64::new(0),
-        minimum_holds: Default::default(),
-        cleanups,
-        balance: balance_seen,
+        open_work,
         backlog,
         query_backlog,
         wakeups,
