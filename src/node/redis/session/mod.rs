@@ -186,6 +186,7 @@ impl<'a> Session<'a> {
         self.link.connected.io.will_poll();
         self.prober.poll_triggers(cx);
         let callers_gone = self.take_calls(cx)?;
+        // This writes to the socket what `Wire::flush` has queued, and reads the replies.
         self.link.connected.io.poll(cx);
         self.deliver_replies(cx)?;
         self.check_connection(cx)?;
