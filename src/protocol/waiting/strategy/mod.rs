@@ -325,6 +325,7 @@ impl WaitStrategy {
         self.allow_for_delay(failed.failure);
         let is_final = failed.is_final();
         let failure = failed.failure;
+        self.may_be_claimed = false;
         self.last = Some(Box::new(failed));
         if is_final {
             self.state = State::Over { waited: None };

@@ -46,7 +46,9 @@ impl WaitStrategy {
     pub fn plan_to_ask_again(&mut self, reservation: Duration, now: Instant) {
         let end = self.started.after(reservation);
         let is_unproven = self.state == State::Queueing && !self.can_prove_contention(now);
-        if is_unproven && self.may_be_claimed && (self.deadline..end).contains(&now) {
+        // After an outage, only an attempt can show the present cause.
+        let may_be_claimed = self.may_be_claimed && !self.follows_outage();
+        if is_unproven && may_be_claimed && (self.deadline..end).contains(&now) {
             // A claim that took some time to reach the nodes stays there for as long, so this pause cannot miss it.
             let pause = (now.since(self.deadline) / 2).max(MIN_PAUSE);
             self.asks_again_at.get_or_insert(now.after(pause).min(end));
