@@ -455,7 +455,9 @@ impl Request {
     /// known to have waiters, so as not to overtake them.
     fn try_next(&mut self, limit: usize, host: &mut impl Host) -> bool {
         let first = self.parts.len();
-        let end = if self.races_for_first_key(host) { 1 } else { self.spec.target.leases() };
+        // Tries that asked for all keys at once could each win some, and all give up. So the first key picks the winner.
+        let end =
+            if self.held == 0 && self.spec.is_multi_key_try(host) { 1 } else { self.spec.target.leases() };
         for index in (first..end).take(limit) {
             if self.spec.is_contended(self.spec.target.role(index), host) {
                 break;
@@ -465,14 +467,6 @@ impl Request {
             self.parts.push(Part::Trying(KeyRequest::start(index, start, self.started, &self.spec, host)));
         }
         self.parts.len() > first
-    }
-
-    /// Whether a multi-key request lacks its first key, and has no time to queue for a later one. Rivals that asked for all keys at once
-    /// could then each win some and all give up. So only the winner of the first key asks for the others.
-    fn races_for_first_key(&self, host: &impl Host) -> bool {
-        matches!(self.spec.target, Target::All(_))
-            && self.held == 0
-            && self.deadline() <= self.started.after(host.slowest().timeout())
     }
 
     fn wait_for_next(&mut self, refused: bool, host: &mut impl Host) {

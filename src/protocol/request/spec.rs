@@ -149,6 +149,13 @@ impl Spec {
         self.contended || host.is_contended(role.queue())
     }
 
+    /// Whether the request is for several keys, and its wait is too short to queue for one.
+    pub(super) fn is_multi_key_try(&self, host: &impl Host) -> bool {
+        let now = host.now();
+        matches!(self.target, Target::All(_))
+            && self.wait.deadline(now) <= now.after(host.slowest().timeout())
+    }
+
     /// The parameters of a lease that starts now.
     pub(super) fn params(&self, role: Role<'_>, host: &impl Host) -> Params {
         let mut params = self.params;

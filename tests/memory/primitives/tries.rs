@@ -170,3 +170,28 @@ async fn a_refusal_takes_one_round_trip_although_the_queue_node_is_down() {
         assert!(refused.unwrap_err().is_contention() && took == RTT, "key {key}: {took:?}");
     }
 }
+
+/// Releases before 0.1.6 ask for all keys at once, so one that has lost the first key has the second until its undo arrives.
+#[tokio::test(start_paused = true)]
+async fn the_winner_of_the_first_key_outlasts_a_losers_hold_on_the_second() {
+    let (_cluster, [redlock, loser]) = start().await;
+    let second = loser.try_acquire("b").await.unwrap();
+    let tried = tokio::spawn(redlock.lock_all(["a", "b"]).without_waiting().into_future());
+    sleep(2 * RTT).await;
+    drop(second);
+
+    assert!(tried.await.unwrap().unwrap().is_valid());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_for_several_keys_asks_only_once_more_for_a_later_key_that_is_held() {
+    // For the second key: the first key, an attempt, a pause, another attempt, and the release of the first key.
+    for (held, round_trips) in [("a", 1), ("b", 5)] {
+        let (_cluster, [redlock, holder]) = start().await;
+        let _held = holder.try_acquire(held).await.unwrap();
+
+        let (refused, took) = timed(redlock.lock_all(["a", "b"]).without_waiting()).await;
+
+        assert!(refused.unwrap_err().is_contention() && took <= round_trips * RTT, "{held}: {took:?}");
+    }
+}

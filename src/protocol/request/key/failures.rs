@@ -53,6 +53,15 @@ impl KeyRequest {
                 let until = now.after(split_vote::time_for_undo(round_trip));
                 self.activity = Activity::AwaitingUndos { failed: Box::new(failed), rivals, until };
             }
+            // The key's owner may have asked for all keys at once, as waiting requests and releases before 0.1.6 do. It has then
+            // lost the first key to this request, and its undo is under way.
+            Verdict::GiveUp
+                if self.index > 0 && !self.has_split_the_vote() && spec.is_multi_key_try(host) =>
+            {
+                self.split_retries += 1;
+                self.activity =
+                    Activity::PausingAfterSplit { until: now.after(split_vote::time_for_undo(round_trip)) };
+            }
             Verdict::GiveUp | Verdict::CheckRivals(_) => self.repeat_or_wait(failed, spec, host),
             Verdict::AwaitVotes => {
                 self.activity = Activity::AwaitingVotes { failed: Box::new(failed), until }

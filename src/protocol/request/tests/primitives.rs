@@ -87,14 +87,14 @@ fn the_parallel_attempts_of_a_request_are_limited() {
 
 #[test]
 fn a_failure_waits_for_the_other_keys_attempts_and_releases() {
-    let mut run = Client::new(&["b"]).start(all("abc", Wait::No));
+    let mut run = Client::new(&["a"]).start(all("ab", Wait::AtMost(ms(5))));
+    run.tick(at(5));
+    run.reply(|call, usual| (*call.operation.key() == "a").then_some(usual));
+    assert_eq!((run.failure(), run.released()), (None, vec!["a".into()]));
     run.round_trip();
-    run.reply(|call, usual| (*call.operation.key() == "b").then_some(usual));
     assert_eq!((run.failure(), run.released()), (None, vec!["b".into()]));
     run.round_trip();
-    assert_eq!((run.failure(), run.released()), (None, vec!["a".into(), "c".into()]));
-    run.round_trip();
-    assert_eq!(run.failure(), Some((1, Failure::Contended, None)));
+    assert_eq!(run.failure(), Some((0, Failure::Contended, Some(ms(5)))));
 }
 
 #[test]

@@ -498,7 +498,10 @@ impl World {
         // With several keys, other parts of the request have rounds of their own.
         let is_single = acquiring.target.as_ref().is_some_and(|target| target.leases() == 1);
         acquiring.rounds[index].was_cut_off = is_attempt && lease.round().cut_off().is_some();
-        let is_split = failure == Failure::Contended && !has_one_holder;
+        // A rival that has lost the first key may have all of a later one.
+        let is_later_key = index > 0 && matches!(acquiring.target, Some(Target::All(_)));
+        let may_be_losers = is_later_key && acquiring.rounds[index].split_retries == 0;
+        let is_split = failure == Failure::Contended && (!has_one_holder || may_be_losers);
         acquiring.rounds[index].was_split = is_split;
         let may_settle_split = is_split && acquiring.deadline <= now.after(self.plan.timeouts().longest());
         let must_go_on = is_single && is_attempt && !may_settle_split;
