@@ -17,6 +17,9 @@ impl Redlock {
     /// already holds another lock. Each key is an ordinary lock, and others see those of a waiting request as held.
     /// `max_hold` counts from the key that was acquired first.
     ///
+    /// A request that does not wait takes two round trips, because it asks for its first key in sorted order alone. So one
+    /// of several simultaneous tries wins, if their first keys are the same.
+    ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// let guard = redlock.lock_all(["account:2", "account:1"]).fenced().keep_alive().await?;
