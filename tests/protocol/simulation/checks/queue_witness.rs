@@ -486,6 +486,8 @@ impl World {
         let client = self.waiters[waiter].client;
         let now = self.client_now(client);
         let resumed = self.clients[client].clock.at(self.clients[client].paused_until);
+        // The waiter could not act in the time that its clock has skipped.
+        let resumed = resumed.max(self.clients[client].clock_advanced);
         let Queued { node, key, takes_turns, had_turn, .. } = self.waiters[waiter];
         // While its client lacks a quorum, a waiter's claims fail before a better node can reply to them.
         let quorum = self.plan.quorums[client];

@@ -47,6 +47,8 @@ pub struct Client {
     pub deaf: bool,
     /// When a node's name last changed, which may have changed the ranking.
     pub ranked: Instant,
+    /// When it last advanced its clock, to make up for a pause.
+    pub clock_advanced: Instant,
     /// Its process was killed.
     pub dead: bool,
     /// Its id in the queues.
@@ -82,6 +84,7 @@ impl Client {
             in_queue,
             deaf,
             ranked: Instant::default(),
+            clock_advanced: Instant::default(),
             dead: false,
             id,
             cohorts,

@@ -306,6 +306,7 @@ impl World {
             note!(self, "c{client}: the clock stood still for {:?}", stood.by());
             self.counters.add(Seen::ClockPaused);
             self.clients[client].clock.step(stood.by().as_nanos() as i64);
+            self.clients[client].clock_advanced = self.client_now(client);
             self.wake_all(client);
         }
         if let (Some(stood), true) = (self.clients[client].client_clock.paused(), goes_on) {
