@@ -75,9 +75,19 @@ impl Lock<'_> {
                 }
                 fault.nodes.contains(&left.node) && overlap(&away, &sending)
             };
+            // After an unconfirmed resume the keys belong to the parts, and a hung node starts their TTL only when it returns.
+            let extends_parts = |fault: &Fault| {
+                let has_met_it = |call: &&Call| {
+                    call.client == client && call.has_left_parts() && overlap(&call.life(), &fault.during)
+                };
+                fault.failure == Failure::Hang
+                    && fault.nodes.contains(&left.node)
+                    && left.during.end == fault.during.end + TTL
+                    && self.calls.iter().any(has_met_it)
+            };
             let is_excused = history.is_killed(client, sending.end)
                 || history.closes.iter().any(|close| close.client == client && close.ended <= sending.end)
-                || history.faults_for(client).any(hinders);
+                || history.faults_for(client).any(|fault| hinders(fault) || extends_parts(fault));
             verdicts.add(Check::KeyLeftBehind, &sending, require(is_excused, || format!("{left:?}")));
         }
     }
