@@ -195,6 +195,8 @@ impl Queued {
             // This reader has waited its turn in the queue, so it need not yield to waiting writers.
             lease.share(None);
         }
+        // An offer does not keep a newcomer from its slot. A distant waiter's retries can then outlast the offer, and tries
+        // overtake that waiter until it has entered the queue again.
         if reservation.retries_refusals {
             lease.retry_refusals();
         }
