@@ -98,13 +98,19 @@ impl KeyRequest {
         let role = spec.target.role(index);
         let now = host.now();
         let is_single = spec.wait.deadline(started) <= now;
+        let slot = match role {
+            Role::Permit(semaphore) if is_single => {
+                Some(semaphore.slot(semaphore.random_slot(host.random())))
+            }
+            _ => None,
+        };
         let is_crowded = |crowd: u32| spec.contended || host.attempts_in_flight(role.queue()) >= crowd;
         let contended = match (start, role) {
             // Concurrent readers do not contend with each other; they queue only behind a writer.
             (Start::Leading | Start::Following, _) | (_, Role::Reader { .. }) => false,
             (Start::Waiting { refused }, _) if refused || host.is_contended(role.queue()) => true,
-            // Only waiters must not be overtaken.
-            _ if is_single => false,
+            // Only waiters must not be overtaken. One that has been offered this slot is no longer in the queue.
+            _ if is_single => slot.as_ref().is_some_and(|slot| host.is_contended(slot)),
             // Allow at least as many concurrent attempts as the semaphore has slots. They may all be free, and queueing
             // costs far more than a direct attempt.
             (_, Role::Permit(semaphore)) => {
@@ -126,6 +132,9 @@ impl KeyRequest {
             queued: None,
             candidates: None,
         };
+        if let Step::Attempt(asking) = request.strategy.step() {
+            request.attempt(asking, slot, spec, host);
+        }
         request.advance(spec, host);
         request
     }

@@ -195,3 +195,27 @@ async fn a_try_for_several_keys_asks_only_once_more_for_a_later_key_that_is_held
         assert!(refused.unwrap_err().is_contention() && took <= round_trips * RTT, "{held}: {took:?}");
     }
 }
+
+/// An offer leaves its slot's key free, and a release of the other slot finds nobody in the queue.
+#[tokio::test(start_paused = true)]
+async fn a_loop_of_tries_for_a_spare_permit_leaves_a_waiter_its_slot() {
+    let cluster = MemoryCluster::with_seed(3, 1);
+    let (near, _) = client_at(&cluster, NEAR, TTL).await;
+    let (distant, _) = client_at(&cluster, [ms(200); 3], TTL).await;
+    let permits = near.semaphore("k", 2);
+    let (offered, spare) = (permits.acquire().await.unwrap(), permits.acquire().await.unwrap());
+    let waiter = tokio::spawn(distant.semaphore("k", 2).acquire().into_future());
+    sleep(SECOND).await;
+    let spare_slot = spare.slot();
+    offered.release().await.unwrap();
+    spare.release().await.unwrap();
+
+    for _ in 0..30 {
+        sleep(ms(5)).await;
+        let permit = permits.try_acquire().await.unwrap();
+        assert_eq!(permit.slot(), spare_slot);
+        permit.release().await.unwrap();
+    }
+
+    assert_ne!(waiter.await.unwrap().unwrap().slot(), spare_slot);
+}
