@@ -52,6 +52,7 @@ fn alike(text: &str) -> String {
         // Which nodes reply before the result is decided varies, and servers before 7.0 do not name the
         // holder.
         (r"held by (HOLDER|another) in TIME|not waited for", "ANSWER"),
+        (r"most 1 other\b", "most 1 others"),
         (r", [0-9] pending of", " of"),
         (r"([^0-9.(])[0-9]+(\.[0-9]+)?\b", "${1}NUMBER"),
         (r"\s+", " "),
