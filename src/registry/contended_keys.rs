@@ -68,6 +68,10 @@ impl ContendedKeys {
         self.count.load(Ordering::Relaxed) > 0 && self.lock().contains(key)
     }
 
+    pub(crate) fn was_handed_over(&self, key: &Key) -> bool {
+        self.count.load(Ordering::Relaxed) > 0 && self.lock().was_handed_over(key)
+    }
+
     /// See [`contended_keys::ContendedKeys::released`].
     pub(crate) fn released(&self, key: &Key, node: NodeId, reply: &Reply) {
         // Only these two replies can add a key. For the others, skip the mutex if there is no key to remove.

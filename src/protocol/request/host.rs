@@ -73,6 +73,9 @@ pub trait Host: NodeStates {
     /// Whether the client has recently seen waiters for the key.
     fn is_contended(&self, key: &Key) -> bool;
 
+    /// Whether the key is contended, and a release of this client has passed it to a waiter.
+    fn was_handed_over(&self, key: &Key) -> bool;
+
     /// How many of the client's direct attempts are in flight for this `queue` key, as passed to [`Host::start_lease`].
     fn attempts_in_flight(&self, queue: &Key) -> u32;
 

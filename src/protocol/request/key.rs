@@ -110,7 +110,7 @@ impl KeyRequest {
             (Start::Leading | Start::Following, _) | (_, Role::Reader { .. }) => false,
             (Start::Waiting { refused }, _) if refused || host.is_contended(role.queue()) => true,
             // Only waiters must not be overtaken. One that has been offered this slot is no longer in the queue.
-            _ if is_single => slot.as_ref().is_some_and(|slot| host.is_contended(slot)),
+            _ if is_single => slot.as_ref().is_some_and(|slot| host.was_handed_over(slot)),
             // Allow at least as many concurrent attempts as the semaphore has slots. They may all be free, and queueing
             // costs far more than a direct attempt.
             (_, Role::Permit(semaphore)) => {

@@ -321,6 +321,10 @@ impl Host for RequestHost {
         self.epoch.contended_keys.contains(key)
     }
 
+    fn was_handed_over(&self, key: &Key) -> bool {
+        self.epoch.contended_keys.was_handed_over(key)
+    }
+
     fn attempts_in_flight(&self, queue: &Key) -> u32 {
         self.epoch.contended_keys.attempts_in_flight(queue)
     }

@@ -190,6 +190,10 @@ impl Host for Actor<'_> {
         self.client.queues(self.scope)
     }
 
+    fn was_handed_over(&self, _: &Key) -> bool {
+        self.client.queues(self.scope)
+    }
+
     fn attempts_in_flight(&self, _: &Key) -> u32 {
         0
     }

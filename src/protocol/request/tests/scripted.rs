@@ -166,6 +166,10 @@ impl Host for Client {
         is_among(key, &self.contended)
     }
 
+    fn was_handed_over(&self, key: &Key) -> bool {
+        is_among(key, &self.contended)
+    }
+
     fn attempts_in_flight(&self, _: &Key) -> u32 {
         self.attempts_in_flight
     }

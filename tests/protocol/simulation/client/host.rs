@@ -286,6 +286,10 @@ impl Host for Actor<'_> {
         self.world.clients[self.client].contended_keys.contains(key)
     }
 
+    fn was_handed_over(&self, key: &Key) -> bool {
+        self.world.clients[self.client].contended_keys.was_handed_over(key)
+    }
+
     fn attempts_in_flight(&self, queue: &Key) -> u32 {
         match self.world.broken {
             Some(Bug::CrowdUnnoticed) => 0,
