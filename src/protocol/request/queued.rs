@@ -44,7 +44,8 @@ impl Queued {
     }
 
     /// Prepares to enter the queue of a single slot instead of the semaphore's queue. Plain locks and older client
-    /// versions wait in a slot's own queue, and their releases hand over only to waiters there.
+    /// versions wait in a slot's own queue, and their releases hand over only to waiters there. Waiters are then in
+    /// order only within each slot.
     pub(super) fn for_slot(
         spec: &Spec,
         role: Role<'_>,
@@ -194,9 +195,9 @@ impl Queued {
         if let Role::Reader { .. } = role {
             // This reader has waited its turn in the queue, so it need not yield to waiting writers.
             lease.share(None);
+            self.waiter.extend_reservation();
+            self.send(host);
         }
-        // An offer does not keep a newcomer from its slot. A distant waiter's retries can then outlast the offer, and tries
-        // overtake that waiter until it has entered the queue again.
         if reservation.retries_refusals {
             lease.retry_refusals();
         }

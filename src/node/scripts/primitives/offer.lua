@@ -12,8 +12,9 @@ local function read_offer(polls, number)
     if text then return sub(text, 1, 32), sub(text, 33, 64), sub(text, 65, 77), sub(text, 78) end
 end
 
-local function write_offer(request, number, entry, ttl)
-    redis.call('HSET', request.polls, '@' .. number, string.format('%s%.0f%.0f', entry, request.now, request.now + ttl))
+local function write_offer(request, number, entry, ttl, began)
+    local text = string.format('%s%.0f%.0f', entry, began or request.now, request.now + ttl)
+    redis.call('HSET', request.polls, '@' .. number, text)
 end
 
 -- Returns the owner and client of a slot's offer, and its remaining ms. An expired offer is removed,

@@ -27,7 +27,14 @@ if redis.pcall('EXISTS', KEYS[5]) ~= 0 then
         end
         local held, failed = read_holder(slot)
         if failed or held and held ~= owner or redis.pcall('EXISTS', KEYS[2]) == 1 then return end
-        local _, recipient = offered(polls, number, request.now)
+        local waiter, recipient, began, ends = read_offer(polls, number)
+        -- The waiter could not use its offer while this owner had the slot, so the offer's time starts
+        -- again. That stops after SILENT_AFTER (3000 ms), or newcomers could keep a dead waiter's offer alive.
+        if held and waiter and request.now - began <= 3000 then
+            write_offer(request, number, waiter .. recipient, math.max(tonumber(request.ttl), ends - request.now), began)
+        elseif waiter and not offered(polls, number, request.now) then
+            recipient = nil
+        end
         if recipient and string.find(recipient, '^0+$') then
             redis.call('HDEL', polls, '@' .. number)
             recipient = nil

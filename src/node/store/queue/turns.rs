@@ -10,6 +10,7 @@ use crate::protocol::lock::message::{ClientId, Holder, HolderValue, Key, Owner, 
 use crate::protocol::lock::{Instant, Ttl};
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::primitives::slots::Semaphore;
+use crate::protocol::waiting::SILENT_AFTER;
 
 /// These limits mirror those in `slot_queue.lua`, `offer.lua` and `wake_readers.lua`.
 const MAX_ENTRIES_EXAMINED: usize = 16;
@@ -49,6 +50,15 @@ impl WaitQueue {
             self.suspend(offer.client?, 0);
         }
         (offer.ends >= now).then_some(offer)
+    }
+
+    /// Restarts the time of a recent offer, whose waiter could not use it while another owner had the slot.
+    fn renew_offer(&mut self, slot: u8, length: Ttl, now: u64) {
+        if let Some(offer) = self.offers.get_mut(&slot)
+            && Duration::from_millis(now.saturating_sub(offer.began)) <= SILENT_AFTER
+        {
+            offer.ends = offer.ends.max(now + length.as_millis());
+        }
     }
 }
 
@@ -219,6 +229,9 @@ impl Store {
         let held = self.holder(key, now).map(|holder| holder.value == HolderValue::Owner(member.0));
         let mut is_offered = false;
         if held != Some(false) && self.waiting(key, now) == 0 {
+            if held == Some(true) {
+                queue.renew_offer(slot, length, millis(now));
+            }
             is_offered = queue.offered(slot, millis(now)).is_some_and(|offer| offer.client.is_some());
             if !is_offered {
                 queue.offers.remove(&slot);

@@ -1,11 +1,11 @@
-//! What a waiter does after a failed claim: keep its reservation and retry, or give it up.
+//! What becomes of a waiter's reservation during a claim, and after a failed one: the waiter keeps it and retries, or gives it up.
 
 use std::time::Duration;
 
 use super::state::{Blocker, State, Want};
 use super::{FOREIGN_HOLDER_POLL_INTERVAL, STRAY_CLAIM_INTERVAL, Waiter};
 use crate::protocol::lock::in_doubt::Doubt;
-use crate::protocol::lock::lease::HOLDER_SCORE;
+use crate::protocol::lock::lease::{HOLDER_SCORE, MIN_RESERVATION};
 use crate::protocol::lock::message::{Holder, HolderValue, Operation, Reply};
 use crate::protocol::lock::round::Round;
 use crate::protocol::lock::{Instant, NodeId, Ttl};
@@ -48,6 +48,18 @@ pub struct ClaimFailure {
 }
 
 impl Waiter {
+    /// Makes the reservation outlast a reader's claim. Other claims do that by themselves, but a reader claims another key.
+    /// The last holder chose the reservation's TTL by its own round trip, which is too short only for a distant waiter.
+    pub fn extend_reservation(&mut self) {
+        let ttl = self.settings.hand_over;
+        if ttl.duration() > MIN_RESERVATION {
+            self.push(
+                Operation::Extend { key: self.key.clone(), owner: self.own.owner, ttl, carry: None },
+                None,
+            );
+        }
+    }
+
     pub fn claim_failure(&self, round: &Round) -> ClaimFailure {
         let answered =
             |node: NodeId| round.vote(node).and_then(|vote| vote.reply).is_some_and(Reply::is_an_answer);
