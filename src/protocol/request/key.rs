@@ -476,7 +476,7 @@ impl KeyRequest {
             }
             (Some(WaiterEvent::Queued { position, dropped }), _) => {
                 queued.join_cohort(&position, dropped, host);
-                self.strategy.handle_queued(queued.waiter.node(), position);
+                self.strategy.handle_queued(queued.waiter.node(), position, queued.waiter.asked());
                 if self.strategy.wants_confirmation(host.now()) {
                     self.confirm_holder(spec, host);
                 }

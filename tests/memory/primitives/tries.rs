@@ -219,3 +219,115 @@ async fn a_loop_of_tries_for_a_spare_permit_leaves_a_waiter_its_slot() {
 
     assert_ne!(waiter.await.unwrap().unwrap().slot(), spare_slot);
 }
+
+/// A newcomer knows of no queue, and takes the lock for `hold` just after it was handed to a distant waiter. Returns how often
+/// the newcomer's loop of tries then got the lock again before the waiter.
+async fn repeated_overtakes<W: Guard, T: Guard>(
+    wait: Make<W>,
+    take: Make<T>,
+    round_trip: Duration,
+    hold: Duration,
+) -> usize {
+    let cluster = MemoryCluster::with_seed(3, 1);
+    let (holder, _) = client_at(&cluster, NEAR, TTL).await;
+    let (newcomer, _) = client_at(&cluster, NEAR, TTL).await;
+    let (distant, _) = client_at(&cluster, [round_trip; 3], TTL).await;
+    let held = take(&holder).await.unwrap();
+    let waiter = tokio::spawn(wait(&distant).into_future());
+    sleep(ms(1_700)).await;
+    held.release().await.unwrap();
+    sleep(ms(5)).await;
+    let first = take(&newcomer).without_waiting().await.unwrap();
+    sleep(hold).await;
+    first.release().await.unwrap();
+
+    let mut overtakes = 0;
+    while !waiter.is_finished() {
+        sleep(ms(1)).await;
+        if let Ok(guard) = take(&newcomer).without_waiting().await {
+            overtakes += 1;
+            sleep(ms(20)).await;
+            guard.release().await.unwrap();
+        }
+    }
+    waiter.await.unwrap().unwrap();
+    overtakes
+}
+
+/// The holds end at each step of the waiter's claim: before it, during its retries, and after it has failed.
+async fn assert_one_overtake<W: Guard, T: Guard>(wait: Make<W>, take: Make<T>) {
+    let mut failures = Vec::new();
+    for round_trip in [ms(100), ms(200)] {
+        for hold in (1..16).map(|step| step * round_trip * 9 / 20) {
+            let count = repeated_overtakes(wait, take, round_trip, hold).await;
+            failures.extend((count > 0).then(|| format!("{count} at {round_trip:?} after {hold:?}")));
+        }
+    }
+    assert!(failures.is_empty(), "{failures:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_overtakes_a_waiter_for_a_lock_only_once() {
+    assert_one_overtake(|client| client.lock("k"), |client| client.lock("k")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_overtakes_a_waiter_for_a_permit_only_once() {
+    let permit: Make<_> = |client| client.semaphore("k", 1).acquire();
+    assert_one_overtake(permit, permit).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_overtakes_a_waiting_reader_only_once() {
+    assert_one_overtake(|client| client.rw_lock("k").read(), |client| client.rw_lock("k").write()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_overtakes_a_waiting_writer_only_once() {
+    assert_one_overtake(|client| client.rw_lock("k").write(), |client| client.rw_lock("k").write()).await;
+}
+
+/// Each newcomer takes the offered slot, and its release renews the offer.
+#[tokio::test(start_paused = true)]
+async fn newcomers_do_not_keep_a_hung_waiters_offer_alive() {
+    let cluster = MemoryCluster::with_seed(3, 1);
+    let permit: Make<_> = |client| client.semaphore("k", 1).acquire();
+    let (holder, _) = client_at(&cluster, NEAR, TTL).await;
+    let (hung, routes) = client_at(&cluster, NEAR, TTL).await;
+    let (next, _) = client_at(&cluster, NEAR, TTL).await;
+    let held = permit(&holder).await.unwrap();
+    let _first = waiting(permit(&hung)).await;
+    let second = waiting(permit(&next)).await;
+    routes.iter().for_each(|route| route.set_distance(TTL));
+    held.release().await.unwrap();
+
+    let mut newcomers = 0;
+    while !second.is_finished() && newcomers < 50 {
+        let (newcomer, _) = client_at(&cluster, NEAR, TTL).await;
+        drop(permit(&newcomer).without_waiting().await);
+        newcomers += 1;
+        sleep(ms(200)).await;
+    }
+
+    assert!((3..=20).contains(&newcomers), "{newcomers}");
+}
+
+/// The lock is handed to the distant waiter 100 ms before the other wait ends. Some of these waits poll in between.
+#[tokio::test(start_paused = true)]
+async fn a_long_wait_does_not_end_by_overtaking_a_claim() {
+    for wait in (600..2_400).step_by(50).map(ms) {
+        let cluster = MemoryCluster::with_seed(3, 1);
+        let (holder, _) = client_at(&cluster, NEAR, TTL).await;
+        let (near, _) = client_at(&cluster, NEAR, TTL).await;
+        let (distant, _) = client_at(&cluster, [ms(200); 3], TTL).await;
+        let held = holder.try_acquire("k").await.unwrap();
+        let first = tokio::spawn(distant.lock("k").into_future());
+        sleep(SECOND).await;
+        let second = tokio::spawn(near.lock("k").wait(wait).into_future());
+        sleep(wait - ms(100)).await;
+        held.release().await.unwrap();
+
+        assert!(second.await.unwrap().is_err_and(|error| error.is_contention()), "a wait of {wait:?}");
+        assert!(first.await.unwrap().is_ok());
+    }
+}

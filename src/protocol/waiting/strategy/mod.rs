@@ -165,8 +165,8 @@ pub struct WaitStrategy {
     holder: Option<(NodeId, Holder)>,
     /// Whether another waiter goes first. A wait assumes so until the queue node has replied.
     is_behind_a_waiter: bool,
-    /// Whether the queue node may have given its key to a waiter that has yet to claim the other nodes.
-    may_be_claimed: bool,
+    /// Since when the queue node has shown a key that may belong to a waiter which has yet to claim the other nodes.
+    possible_claim_since: Option<Instant>,
     /// See [`WaitStrategy::plan_to_ask_again`].
     asks_again_at: Option<Instant>,
     /// When other nodes last confirmed that the key is taken.
@@ -221,7 +221,7 @@ impl WaitStrategy {
             last: None,
             holder: None,
             is_behind_a_waiter: !is_single,
-            may_be_claimed: false,
+            possible_claim_since: None,
             asks_again_at: None,
             confirmed_at: None,
         }
@@ -325,7 +325,7 @@ impl WaitStrategy {
         self.allow_for_delay(failed.failure);
         let is_final = failed.is_final();
         let failure = failed.failure;
-        self.may_be_claimed = false;
+        self.possible_claim_since = None;
         self.last = Some(Box::new(failed));
         if is_final {
             self.state = State::Over { waited: None };

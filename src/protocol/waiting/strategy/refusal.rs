@@ -2,6 +2,10 @@
 //!
 //! The queue node's key alone proves no holder. A waiter may be about to claim the other nodes, or a release may have missed
 //! the queue node. Both leave the same data there, so only time tells them apart.
+//!
+//! Two false refusals remain, each for at most a TTL. A dead client's key on one node passes for a holder's if a second
+//! node replies late. And a dead waiter stays ahead in the queue if the release that would have removed it misses the queue
+//! node.
 
 use std::time::Duration;
 
@@ -11,8 +15,8 @@ use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::waiting::waiter::POLL_INTERVAL;
 
 impl WaitStrategy {
-    /// Records what the queue node reported.
-    pub fn handle_queued(&mut self, node: NodeId, position: Position) {
+    /// Records what the queue node reported, in reply to a poll that was sent at `polled_at`.
+    pub fn handle_queued(&mut self, node: NodeId, position: Position, polled_at: Instant) {
         if self.state != State::Queueing {
             return;
         }
@@ -22,7 +26,13 @@ impl WaitStrategy {
             // A stray value may never expire, and single attempts would keep the dead entries behind it for as long.
             Some(holder) => position.before > 0 && (has_owner || holder.value.is_shared() || !self.is_single),
         };
-        self.may_be_claimed = has_owner && position.was_in_use;
+        let earlier_value = self.holder.as_ref().map(|(_, holder)| &holder.value);
+        let is_same_key = earlier_value == position.holder.as_ref().map(|holder| &holder.value);
+        if !has_owner || !position.was_in_use {
+            self.possible_claim_since = None;
+        } else if !is_same_key || self.possible_claim_since.is_none() {
+            self.possible_claim_since = Some(polled_at);
+        }
         self.holder = position.holder.map(|holder| (node, holder));
     }
 
@@ -42,13 +52,14 @@ impl WaitStrategy {
     }
 
     /// Puts off the last attempt of a wait that is over, if that attempt could take the key from a claiming waiter. The request
-    /// asks the nodes again instead, until it is as old as a `reservation`. Call this before [`WaitStrategy::handle_timeout`].
+    /// asks the nodes again instead, until it has seen that key for one `reservation`, and at most that long past its deadline.
+    /// Call this before [`WaitStrategy::handle_timeout`].
     pub fn plan_to_ask_again(&mut self, reservation: Duration, now: Instant) {
-        let end = self.started.after(reservation);
+        let Some(since) = self.possible_claim_since else { return };
+        let end = since.min(self.deadline).after(reservation);
         let is_unproven = self.state == State::Queueing && !self.can_prove_contention(now);
         // After an outage, only an attempt can show the present cause.
-        let may_be_claimed = self.may_be_claimed && !self.follows_outage();
-        if is_unproven && may_be_claimed && (self.deadline..end).contains(&now) {
+        if is_unproven && !self.follows_outage() && (self.deadline..end).contains(&now) {
             // A claim that took some time to reach the nodes stays there for as long, so this pause cannot miss it.
             let pause = (now.since(self.deadline) / 2).max(MIN_PAUSE);
             self.asks_again_at.get_or_insert(now.after(pause).min(end));

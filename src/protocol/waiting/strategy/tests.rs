@@ -209,7 +209,7 @@ fn a_single_attempt_on_a_contended_key_believes_the_queue_only_about_a_waiter() 
     ] {
         let mut strategy = begun(Rules { wait: Wait::No, contended: true, is_single: true, ..rules() });
         assert_eq!(strategy.step(), Step::Queue { until: at(1_000) });
-        strategy.handle_queued(NodeId::new(0), position);
+        strategy.handle_queued(NodeId::new(0), position, at(1_000));
         strategy.handle_timeout(at(1_002));
         assert_eq!(strategy.step(), expected);
     }
@@ -225,9 +225,27 @@ fn a_single_attempt_asks_again_for_one_reservation_if_the_key_may_be_a_waiters()
         (false, 1_100, SET),
     ] {
         let mut strategy = begun(Rules { wait: Wait::No, contended: true, is_single: true, ..rules() });
-        strategy.handle_queued(NodeId::new(0), Position { was_in_use, ..behind(0, Some(holder(7, None))) });
+        strategy.handle_queued(
+            NodeId::new(0),
+            Position { was_in_use, ..behind(0, Some(holder(7, None))) },
+            at(1_000),
+        );
         strategy.plan_to_ask_again(ms(500), at(now));
         strategy.handle_timeout(at(now));
+        assert_eq!(strategy.step(), expected);
+    }
+}
+
+#[test]
+fn a_long_wait_asks_again_only_about_a_key_that_is_new() {
+    for (last_owner, expected) in [(7, SET), (8, Step::Queue { until: at(3_001) })] {
+        let mut strategy = begun(Rules { wait: Wait::AtMost(ms(2_000)), contended: true, ..rules() });
+        for (owner, polled_at) in [(7, 1_900), (last_owner, 2_900)] {
+            let position = Position { was_in_use: true, ..behind(0, Some(holder(owner, None))) };
+            strategy.handle_queued(NodeId::new(0), position, at(polled_at));
+        }
+        strategy.plan_to_ask_again(ms(500), at(3_000));
+        strategy.handle_timeout(at(3_000));
         assert_eq!(strategy.step(), expected);
     }
 }
@@ -257,7 +275,7 @@ fn exhausted_fencing_tokens_are_not_retried() {
     strategy.handle_failure(spent(), 0, at(1_002));
     assert_eq!(strategy.step(), Step::Fail);
     let mut claiming = queueing();
-    claiming.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))));
+    claiming.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), at(1_000));
     claiming.handle_claim_failed(spent(), at(1_500));
     assert_eq!(claiming.step(), Step::Fail);
     for end in [strategy.into_end(), claiming.into_end()] {
@@ -351,7 +369,7 @@ fn a_queue_failure_before_the_first_attempt_backs_off_as_for_a_held_lock() {
 fn a_timeout_reports_the_holder_that_the_queue_node_named() {
     let told = |last: Option<Failed>, holder: Option<Holder>| {
         let mut strategy = begun(Rules { contended: true, ..rules() });
-        strategy.handle_queued(NodeId::new(1), behind(1, holder));
+        strategy.handle_queued(NodeId::new(1), behind(1, holder), at(1_000));
         if let Some(last) = last {
             strategy.handle_claim_failed(last, at(2_000));
         }
@@ -373,9 +391,9 @@ fn a_timeout_reports_the_holder_that_the_queue_node_named() {
 #[test]
 fn the_holder_is_not_reported_after_leaving_the_queue() {
     let mut strategy = queueing();
-    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))));
+    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), at(1_000));
     strategy.handle_unable(&lost(), 0, at(2_000));
-    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))));
+    strategy.handle_queued(NodeId::new(1), behind(1, Some(holder(7, None))), at(1_000));
     strategy.handle_timeout(at(3_000));
     strategy.handle_failure(contended(), 0, at(7_000));
     assert_eq!(strategy.into_end().holder, None);

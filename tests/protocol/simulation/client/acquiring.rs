@@ -56,7 +56,6 @@ pub struct Acquiring {
     /// own data.
     pub waits: bool,
     pub deadline: Instant,
-    pub started: Instant,
     /// Until when it may ask again, because the queue node has shown a key that a waiter may be claiming.
     pub may_ask_until: Instant,
     /// The attempts and claims of each lease, how many of them were not immediate retries, and how many of those began
@@ -152,8 +151,7 @@ impl World {
             contended: false,
             is_job: false,
         };
-        let acquiring =
-            Acquiring { target: Some(target), waits, deadline, started: now, ..Acquiring::default() };
+        let acquiring = Acquiring { target: Some(target), waits, deadline, ..Acquiring::default() };
         let actor = &mut self.tasks[task];
         (actor.state, actor.acquiring, actor.reads, actor.polled_from) =
             (State::Acquiring, acquiring, reads, 0);

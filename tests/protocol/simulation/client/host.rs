@@ -183,8 +183,9 @@ impl Actor<'_> {
         }
         if place.was_in_use && place.before == 0 && place.holder.is_some() {
             let acquiring = &mut world.tasks[self.task].acquiring;
+            let seen_at = waiter.asked().min(acquiring.deadline);
             acquiring.may_ask_until =
-                acquiring.may_ask_until.max(acquiring.started.after(waiter.hand_over().duration()));
+                acquiring.may_ask_until.max(seen_at.after(waiter.hand_over().duration()));
         }
         if dropped {
             world.counters.add(Seen::PlaceGivenBack);
