@@ -1,5 +1,8 @@
 //! Torture: several client processes use five real servers, with faults of all kinds between them. An independent checker
 //! then reads the clients' notes. docs/testing.md lists the environment variables that change a run.
+//!
+//! Overtaking counts only between waiters in the same queue, and not during a fault, a failover, or a stall longer than the
+//! reply timeout. Outside `make soak`, the clients limit their rate, to leave CPU time for the servers.
 
 #![cfg(target_os = "linux")]
 

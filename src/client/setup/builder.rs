@@ -289,7 +289,8 @@ impl RedlockBuilder {
 
 /// # Long TTLs and restarts
 impl RedlockBuilder {
-    /// The longest TTL that a request or an extension may ask for. Default: the client's TTL.
+    /// The longest TTL that a request or an extension may ask for. Default: the client's TTL. A client without a restart
+    /// delay accepts any TTL up to its [`fencing_retention`](Self::fencing_retention).
     ///
     /// This is also the default restart delay, so a larger value keeps a restarted node from voting for longer, on all
     /// of this client's locks. For long work, prefer a short TTL with [`keep_alive`](Self::keep_alive).

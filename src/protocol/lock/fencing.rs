@@ -5,6 +5,13 @@
 //! granting nodes. The lock is held only once Q nodes have both that counter value and this owner's key. Any later
 //! holder's quorum includes one of those nodes, so the later token is greater. Clocks matter only if a node has lost
 //! its counters.
+//!
+//! A first attempt sends `SET` and `ZADD GT`, which is cheaper than a script. A script increments the counter only if it
+//! was not below the candidate. The two commands need not be atomic: a rival can take the key between them only if it has
+//! expired, and the attempt then has no validity left.
+//!
+//! The client caps its candidate by the most advanced node clock. If each node capped it by its own clock, nodes with slow
+//! clocks would issue tokens below earlier ones after a data loss.
 
 use std::fmt;
 use std::time::Duration;

@@ -8,6 +8,7 @@
 //!
 //! Requests do not always win in order: an entry may be delayed or refused, and a newcomer may find the key free meanwhile.
 //! So a caller that has won *cedes* its place to the caller that began first, and goes on waiting if that one takes it.
+//! That is cheaper than sending every request through the queue.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;

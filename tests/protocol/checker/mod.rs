@@ -5,6 +5,10 @@
 //! a violation is a shortest one.
 //!
 //! `docs/testing.md` says how to run it and what the scopes leave out.
+//!
+//! The search uses symmetry and partial-order reduction. States are equal if they differ only in measured latencies or in
+//! the votes of failed attempts. Most scopes for primitives other than the plain lock deliver each reply right after its
+//! request.
 
 mod client;
 mod coverage;

@@ -15,6 +15,8 @@
 //! - A node that reserves its key for the same waiter twice has made one reservation.
 //! - A node between the two commands of a fenced set has not closed that connection.
 //! - No client can notice a foreign delete between those two commands.
+//!
+//! A holder may rely on any deadline that its guard has ever reported, so a lock counts as held until the latest of them.
 
 pub mod checks;
 mod client;

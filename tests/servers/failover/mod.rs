@@ -1,4 +1,6 @@
 //! Replicated groups as nodes, on real primaries, replicas, Sentinels and clusters.
+//!
+//! To cut a server off, these tests withdraw the permissions with which the other servers reach it. They drop no packets.
 
 mod cluster;
 mod contender;

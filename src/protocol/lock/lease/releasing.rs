@@ -1,4 +1,7 @@
 //! Ending a lease: releases, the undo of a failed round, and the cleanups that they leave. Rules 2 to 4.
+//!
+//! A release whose round has failed awaits further replies only to choose its error: "lost" or "unconfirmed". So does a
+//! resume.
 
 use super::{End, Event, Failure, Lease, Phase, Purpose, Released};
 use crate::protocol::lock::in_doubt::Cleanup;

@@ -6,6 +6,9 @@
 //! granted under them, have expired. That wait is measured from the start of the successor's [`Term`].
 //!
 //! Implements rules G1 to G5 of `docs/design/groups.md`, which has the safety argument. The node layer sends the commands.
+//!
+//! The short wait of G5 relies on the lock's deadline. A `resume` on another machine cannot check that deadline, so it
+//! waits as long as a grant does.
 
 mod confirmer;
 pub mod discovery;

@@ -4,6 +4,11 @@
 //! no other primary can be confirmed then. A *link* is a replica's connection to the primary. A replica is loyal for as
 //! long as one link lasts. Between two links it may have followed another primary, unless there is evidence that it has
 //! not.
+//!
+//! The record has five fields, joined by `:`: the primary's replication ID, the number of links so far, the term's start in
+//! microseconds of Unix time, the number of full synchronisations, and the newest link's ID. Clients of 0.1.1 write only
+//! the first three. No link counts from before the client first saw this server as the primary, unless the record covers
+//! it: the replica may have connected while this server was itself a replica.
 
 use std::time::Duration;
 

@@ -15,6 +15,9 @@
 //! | `identity` | Which nodes are the same server, or have a replicated marker |
 //! | `client_clock` | Whether a clock jump was the node's or the client's |
 //! | `loss_watch` | When held leases must be checked |
+//!
+//! Scripts are not replicated, so a marker without the canary script suggests a promoted replica. In doubt the client
+//! waits: after `SCRIPT FLUSH`, a primary that once had replicas costs a new client one restart delay.
 
 mod adoption;
 mod client_clock;

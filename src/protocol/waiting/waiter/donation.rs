@@ -2,6 +2,8 @@
 //!
 //! On an overloaded key the next waiter is about to give up too, and so is the one after it. The newest has most of its
 //! wait left. It takes the donor's position, so nobody waits for more turns than there were entries before its own.
+//!
+//! A turn is donated only once, or newcomers could pass it among themselves for ever.
 
 use std::time::Duration;
 

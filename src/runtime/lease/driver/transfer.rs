@@ -9,7 +9,8 @@ use crate::runtime::query::broadcast::Broadcast;
 
 impl Driver {
     /// Tries to make the lease [portable](crate::protocol::lock::lease::Lease::is_portable): removes its queue entries, and
-    /// waits for the replies to its writes.
+    /// waits for the replies to its writes. A holder that has waited on several nodes may still be in one node's queue, and
+    /// that node could write its key again as a reservation.
     ///
     /// # Cancellation safety
     ///
