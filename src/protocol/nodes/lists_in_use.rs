@@ -323,7 +323,7 @@ impl Record {
     }
 
     /// Whether clients have begun to move to the next list of `mine`: the most recently active client with a single
-    /// list uses exactly that list.
+    /// list uses exactly that list. Waiters then move to a queue node of that list, to be in one queue with those clients.
     pub fn is_next_in_use(&self, mine: &NodeLists) -> bool {
         let single = self.entries.iter().filter(|entry| entry.kind == Kind::Use && entry.lists.0.len() == 1);
         let theirs = single.max_by_key(|entry| entry.at).and_then(|entry| entry.lists.0.first());
