@@ -137,6 +137,8 @@ pub struct StoredKey {
     pub client: Option<usize>,
     /// Whether a queue gave it to a waiter that never claimed it.
     pub is_reservation: bool,
+    /// When any node first executed a release of this value, or [`NEVER`].
+    pub released: Time,
     pub during: Range<Time>,
 }
 

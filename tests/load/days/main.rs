@@ -24,7 +24,7 @@ use self::checker::{Verdict, check};
 use self::history::History;
 use self::plan::Plan;
 use self::run::{DAY_BEGAN, run};
-use self::score::{DAYS, Score};
+use self::score::{Check, DAYS, Score};
 
 /// Stamps each log line with the time of the day, which is zero while the clients connect.
 struct TimeOfDay;
@@ -112,5 +112,14 @@ fn two_rare_days_starve_no_waiter() {
     for seed in [51_139, 30_002_810] {
         let violations = failures(&run(Plan::basic(seed)));
         assert!(violations.is_empty(), "day {seed}: {violations:?}");
+    }
+}
+
+/// In both, a release missed a node that was away, and its client had another call for that lock when the node returned.
+#[test]
+fn a_released_key_is_not_counted_against_a_later_call() {
+    for seed in [2_200_003_208, 2_200_006_624] {
+        let violations = failures(&run(Plan::draw(seed)));
+        assert!(violations.iter().all(|it| it.check != Check::KeyLeftBehind), "day {seed}: {violations:?}");
     }
 }

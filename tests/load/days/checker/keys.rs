@@ -38,7 +38,8 @@ pub(super) fn leftover(history: &History, key: &StoredKey, calls: &[&Call]) -> O
     if key.during.end <= key.during.start + grace {
         return None;
     }
-    let unused = last_use(key, calls, grace);
+    // No later call of the client can use an owner that has been released (rule 2).
+    let unused = last_use(key, calls, grace).min(key.released.max(key.during.start));
     (key.during.end > unused + grace).then(|| StoredKey { during: unused..key.during.end, ..key.clone() })
 }
 

@@ -12,6 +12,10 @@ pub struct Journal {
     pub polls: Vec<Poll>,
     pub commands: u64,
     clients: HashMap<Owner, usize>,
+    /// See [`StoredKey::released`].
+    releases: HashMap<Owner, Time>,
+    /// The indices in `keys` of each owner that has not been released.
+    unreleased: HashMap<Owner, Vec<usize>>,
     /// For each node and key, its present value and that value's index in `keys`.
     present: HashMap<(usize, Key), (HolderValue, usize)>,
 }
@@ -29,6 +33,12 @@ impl Journal {
         let Some(owner) = operation.owner() else { return };
         if operation.creates() {
             self.clients.insert(owner, client);
+        }
+        if operation.releases() {
+            self.releases.entry(owner).or_insert(now);
+            for index in self.unreleased.remove(&owner).unwrap_or_default() {
+                self.keys[index].released = now;
+            }
         }
         if let Operation::Queue { key, .. } = operation {
             self.polls.push(Poll {
@@ -51,10 +61,25 @@ impl Journal {
             self.present.remove(&place);
         }
         let Some(Holder { value, .. }) = holder else { return };
-        let client = if let HolderValue::Owner(owner) = &value { Some(self.clients[owner]) } else { None };
+        let mut client = None;
+        let mut released = NEVER;
+        if let HolderValue::Owner(owner) = value {
+            client = Some(self.clients[&owner]);
+            match self.releases.get(&owner) {
+                Some(at) => released = *at,
+                None => self.unreleased.entry(owner).or_default().push(self.keys.len()),
+            }
+        }
         let key = String::from_utf8_lossy(operation.key().as_bytes()).into_owned();
         self.present.insert(place, (value, self.keys.len()));
-        self.keys.push(StoredKey { key, node, client, is_reservation: is_queues, during: now..expires });
+        self.keys.push(StoredKey {
+            key,
+            node,
+            client,
+            is_reservation: is_queues,
+            released,
+            during: now..expires,
+        });
     }
 
     pub fn wipe(&mut self, node: usize, now: Time) {
