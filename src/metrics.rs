@@ -137,7 +137,7 @@ mod on {
             | Reply::Offered { .. }
             | Reply::Reserved => "granted",
             Reply::CounterExhausted => "tokens_exhausted",
-            Reply::Held(_) => "held",
+            Reply::Held(_) | Reply::HeldWithWaiters(_) => "held",
             Reply::Absent | Reply::NotOurs => "not_ours",
             Reply::Queued(_)
             | Reply::SlotQueuesInUse

@@ -81,6 +81,10 @@ fn draw(scene: Scene, random: &mut StdRng) -> Operation {
             ttl: Ttl::unchecked(HOUR * (2 + u32::from(slot))),
             fence: None,
         },
+        // The undo of a refused attempt.
+        7 if number < 3 => {
+            Operation::HandOver { key, owner: Owner::from_bytes([0x30; 16]), client, hand_over }
+        }
         7 => Operation::HandOver { key, owner: holder, client, hand_over },
         8 => {
             // Before all entries, or among them.
@@ -146,13 +150,14 @@ fn semaphore_and_writer_queues_match_the_in_memory_store() {
             seen.extend(match reply {
                 Reply::Offered { .. } => Some("offered"),
                 Reply::Granted if operation.owner().is_none() => Some("donated"),
+                Reply::HeldWithWaiters(_) if scene == Scene::Semaphore => Some("waiters reported"),
                 Reply::SlotQueuesInUse => Some("slot queues"),
                 Reply::HandedOver if scene == Scene::Semaphore => Some("slot handed over"),
                 _ => (scene == Scene::Gate && woken.len() > 1).then_some("readers together"),
             });
         }
     }
-    assert_eq!(seen.len(), 5, "{seen:?}");
+    assert_eq!(seen.len(), 6, "{seen:?}");
 }
 
 #[test]

@@ -527,7 +527,8 @@ impl Outcome {
                 Self::TooYoung { remaining: (*until != Instant::FAR_FUTURE).then(|| until.since(answered)) }
             }
             Reply::Uncounted(why) => Self::NonVoting(why.to_string()),
-            Reply::Held(Holder { value, remaining }) => {
+            Reply::Held(Holder { value, remaining })
+            | Reply::HeldWithWaiters(Holder { value, remaining }) => {
                 let holder = (*value != HolderValue::Unnamed).then(|| value.to_string());
                 Self::Held { holder, remaining: *remaining }
             }

@@ -3,7 +3,8 @@
 -- KEYS: key, queue, polls.
 -- ARGV: owner, client, reservation TTL in ms, wake-up channel prefix, maximum dead entries to skip.
 --   If that many are skipped, the key stays free, and a waiter's next poll continues the search.
--- Returns 1 if deleted, 2 if handed over, 0 if the key was absent, or { holder, -1 }.
+-- Returns 1 if deleted, 2 if handed over, 0 if the key was absent, or { holder, -1 }. A third
+-- element, 1, tells an owner that was not queued that others wait.
 -- nobody_waits.lua runs first, and sets `mine` (whether the key has this owner) and `exists`
 -- (the reply to EXISTS on the queue: 0, 1 or an error). Reading them again would cost two commands.
 -- luacheck: read globals mine exists
@@ -38,7 +39,7 @@ if held and held ~= owner then
     -- If the server temporarily rejects writes, the entry is still queued, so the client must retry.
     local refused, find = type(removed) == 'table' and removed.err, string.find
     local is_temporary = refused and (find(refused, 'MISCONF') or find(refused, 'NOREPLICAS') or find(refused, 'READONLY'))
-    return is_temporary and removed or { held, -1 }
+    return is_temporary and removed or { held, -1, removed == 0 and 1 or nil }
 end
 if not held and exists ~= 1 then
     -- Remove the record of an unclaimed hand-over.

@@ -384,13 +384,19 @@ impl Store {
         let mut queue = self.queues.remove(key).unwrap_or_default();
         queue.expire(at);
         let waiting = !queue.scores.is_empty();
-        if queue.remove((owner, client)).is_some() {
+        let was_queued = queue.remove((owner, client)).is_some();
+        if was_queued {
             queue.leave(client, 1);
         }
         match held {
             Some(Holder { value, .. }) if !ours => {
                 self.store_queue(key, queue);
-                return Reply::Held(Holder { value, remaining: None });
+                let holder = Holder { value, remaining: None };
+                return if waiting && !was_queued {
+                    Reply::HeldWithWaiters(holder)
+                } else {
+                    Reply::Held(holder)
+                };
             }
             None if !waiting => return Reply::Absent,
             _ => {}

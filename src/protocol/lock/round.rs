@@ -137,6 +137,7 @@ impl Round {
         if !matches!(vote.reply, None | Some(Reply::Unknown(_))) {
             return false;
         }
+        let reply = if let Reply::HeldWithWaiters(holder) = reply { Reply::Held(holder) } else { reply };
         self.cast(node, reply, at.since(self.started));
         self.decide()
     }

@@ -22,9 +22,11 @@ pub const MAX_DIRECT_ATTEMPTS: u32 = 16;
 /// Interprets a queue node's reply to a release as a hint for [`ContendedKeys::released`].
 ///
 /// If the queue node lacked the holder's key, this client has probably overtaken a waiter with a reservation there, which
-/// that waiter may have yielded since. The client then queues next time. The release of a failed attempt is exempt.
+/// that waiter may have yielded since. The client then queues next time. The release of a failed attempt counts only if
+/// the node reports waiters. A client whose tries are all refused has no other way to learn of them.
 pub fn as_hint(call: CallId, reply: &Reply) -> &Reply {
     match reply {
+        Reply::HeldWithWaiters(_) => &Reply::Awaited,
         Reply::Held(_) | Reply::NotOurs | Reply::Absent if call != UNDO => &Reply::Awaited,
         _ => reply,
     }

@@ -58,7 +58,7 @@ impl SlowNodes {
     /// Looks for other clients' owners in a node's reply about `key`.
     pub fn handle_reply(&mut self, key: &Key, reply: &Reply, now: Instant) {
         let owners = match reply {
-            Reply::Held(holder) => [owner(holder), None],
+            Reply::Held(holder) | Reply::HeldWithWaiters(holder) => [owner(holder), None],
             Reply::Queued(position) => [position.holder.as_ref().and_then(owner), position.ahead],
             _ => return,
         };

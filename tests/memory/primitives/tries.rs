@@ -331,3 +331,54 @@ async fn a_long_wait_does_not_end_by_overtaking_a_claim() {
         assert!(first.await.unwrap().is_ok());
     }
 }
+
+/// A third client holds the lock, so only its refusals can show the queue to the client that tries.
+async fn assert_refusals_reveal_the_queue<W: Guard, T: Guard>(wait: Make<W>, take: Make<T>) {
+    let cluster = MemoryCluster::with_seed(3, 1);
+    let (holder, _) = client_at(&cluster, NEAR, TTL).await;
+    let (near, _) = client_at(&cluster, NEAR, TTL).await;
+    let (distant, _) = client_at(&cluster, [ms(100); 3], TTL).await;
+    let held = take(&holder).await.unwrap();
+    let waiter = tokio::spawn(wait(&distant).into_future());
+    sleep(SECOND).await;
+    assert!(take(&near).without_waiting().await.is_err());
+    sleep(ms(5)).await;
+    held.release().await.unwrap();
+    sleep(ms(5)).await;
+
+    assert!(take(&near).without_waiting().await.is_err_and(|error| error.is_contention()));
+    assert!(waiter.await.unwrap().is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_try_learns_of_waiters_for_a_lock() {
+    assert_refusals_reveal_the_queue(|client| client.lock("k"), |client| client.lock("k")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_try_learns_of_waiters_for_a_permit() {
+    let permit: Make<_> = |client| client.semaphore("k", 1).acquire();
+    assert_refusals_reveal_the_queue(permit, permit).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_try_learns_of_waiting_readers() {
+    assert_refusals_reveal_the_queue(
+        |client| client.rw_lock("k").read(),
+        |client| client.rw_lock("k").write(),
+    )
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_without_waiters_does_not_slow_the_next_try() {
+    let (_cluster, [redlock, holder]) = start().await;
+    let held = holder.try_acquire("k").await.unwrap();
+    redlock.try_acquire("k").await.unwrap_err();
+    held.release().await.unwrap();
+    sleep(SECOND).await;
+
+    let (granted, took) = timed(redlock.try_acquire("k")).await;
+
+    assert!(granted.is_ok() && took == RTT, "{took:?}");
+}

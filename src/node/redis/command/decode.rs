@@ -122,6 +122,9 @@ fn decode_script(operation: &Operation, value: &Value) -> Reply {
         (Operation::Inspect { .. }, _) => garbled(value),
         (Operation::Release { asks: true, .. }, Value::Int(2)) => Reply::Awaited,
         (Operation::HandOver { .. }, Value::Int(2)) => Reply::HandedOver,
+        (Operation::HandOver { .. }, Value::Array(parts)) if matches!(parts[..], [_, _, Value::Int(1)]) => {
+            holder(&parts[..2]).flatten().map_or_else(|| garbled(value), Reply::HeldWithWaiters)
+        }
         (Operation::SetFenced { .. } | Operation::Claim { fence: Some(_), .. }, Value::Int(0)) => {
             Reply::CounterExhausted
         }

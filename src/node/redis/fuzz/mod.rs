@@ -309,7 +309,7 @@ fn check_reply(operation: &Operation, reply: &Reply) {
         [false, true].into_iter().for_each(|polls| check_waiter(reply, polls));
     }
     match reply {
-        Reply::Held(holder) => {
+        Reply::Held(holder) | Reply::HeldWithWaiters(holder) => {
             assert!(!matches!(&holder.value, HolderValue::Foreign(value) if value.len() > 64))
         }
         Reply::Queued(_) => assert!(matches!(operation, Operation::Queue { .. })),

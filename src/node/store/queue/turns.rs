@@ -62,6 +62,10 @@ impl WaitQueue {
     }
 }
 
+fn is_permit_waiter(owner: &Owner) -> bool {
+    matches!(OwnerKind::of(*owner), OwnerKind::QueuedForPermit { .. })
+}
+
 impl Store {
     /// Polls a semaphore's queue, as `slot_queue.lua` does.
     pub(in crate::node::store) fn semaphore_queue(
@@ -70,9 +74,13 @@ impl Store {
         request: &PollRequest,
         now: Instant,
     ) -> Reply {
-        let is_foreign = |owner: &Owner| !matches!(OwnerKind::of(*owner), OwnerKind::QueuedForPermit { .. });
         for slot in semaphore.slots() {
-            if self.in_queue(&semaphore.slot(slot), now).iter().take(MAX_ENTRIES_EXAMINED).any(is_foreign) {
+            if !self
+                .in_queue(&semaphore.slot(slot), now)
+                .iter()
+                .take(MAX_ENTRIES_EXAMINED)
+                .all(is_permit_waiter)
+            {
                 return Reply::SlotQueuesInUse;
             }
         }
@@ -240,7 +248,11 @@ impl Store {
                     .is_some();
             }
         }
+        let others_wait = !queue.order.is_empty() && !is_permit_waiter(&member.0);
         self.store_queue(&name, queue);
+        if held == Some(false) && others_wait && self.waiting(key, now) == 0 {
+            return Some(Reply::HeldWithWaiters(Holder { remaining: None, ..self.holder(key, now)? }));
+        }
         (is_offered && held.is_some() && self.remove(key)).then_some(Reply::HandedOver)
     }
 

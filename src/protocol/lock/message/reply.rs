@@ -25,6 +25,8 @@ pub enum Reply {
     CounterExhausted,
     /// The key has another owner's value. Nothing was changed.
     Held(Holder),
+    /// A hand-over found another owner's value, and others waiting for the key. A round records this as [`Reply::Held`].
+    HeldWithWaiters(Holder),
     /// There is no such key (extend, release).
     Absent,
     /// The key is absent or another owner's; the server did not say which (native compare-and-delete).
@@ -92,7 +94,7 @@ impl Reply {
 
     /// Whether the key on the node certainly does not have this owner now.
     pub fn denies_ownership(&self) -> bool {
-        matches!(self, Self::Held(_) | Self::Absent | Self::NotOurs)
+        matches!(self, Self::Held(_) | Self::HeldWithWaiters(_) | Self::Absent | Self::NotOurs)
     }
 }
 
@@ -103,7 +105,7 @@ impl fmt::Display for Reply {
             Self::Fenced(token) => write!(f, "granted, with token {token}"),
             Self::Uncounted(why) => write!(f, "granted, but does not vote ({why})"),
             Self::CounterExhausted => f.write_str("no fencing token is left"),
-            Self::Held(holder) => write!(f, "held by {}", holder.value),
+            Self::Held(holder) | Self::HeldWithWaiters(holder) => write!(f, "held by {}", holder.value),
             Self::Absent | Self::NotOurs => f.write_str("not ours"),
             Self::Awaited => f.write_str("released, and another client may wait"),
             Self::HandedOver => f.write_str("handed over"),
