@@ -15,7 +15,7 @@ impl Waiter {
             && self.awaits_wake_up()
             && self.accept_offer(slot)
         {
-            self.claim(true);
+            self.claim_on_wake_up();
         }
         match signals.leads {
             // This waiter takes over the polling for its client. If a poll is overdue, send it now, because polls tell
@@ -42,12 +42,21 @@ impl Waiter {
     /// Handles a wake-up, which means that the queue node has probably reserved the key for this waiter.
     pub(super) fn handle_wake(&mut self) {
         if self.awaits_wake_up() {
-            self.claim(true);
+            self.claim_on_wake_up();
         }
     }
 
+    /// A wake-up can reach the waiter before the reply to the poll that has queued it.
     fn awaits_wake_up(&self) -> bool {
-        matches!(self.state, State::Queued { .. } | State::Polling { poll: Poll::Plain, .. })
+        matches!(self.state, State::Queued { .. } | State::Polling { .. })
+    }
+
+    fn claim_on_wake_up(&mut self) {
+        if let State::Polling { poll, .. } = self.state {
+            // The claim discards that poll's reply.
+            self.release_renamed(poll);
+        }
+        self.claim(true);
     }
 
     /// Polls at once, because the node may have dropped this waiter's entry, or this waiter has taken over the polling

@@ -990,6 +990,19 @@ fn a_wake_up_after_a_failed_claim_starts_no_claim() {
     assert_eq!((claimed(&mut waiter), waiter.wants_owner()), (None, true));
 }
 
+/// If a reply and a wake-up arrive in one read, the wake-up can reach the waiter first.
+#[test]
+fn a_wake_up_that_precedes_the_reply_to_a_yield_starts_a_claim() {
+    let mut waiter = voted();
+    let (claims, _) = claims_until_it_yields(&mut waiter, held_by_one()).expect("it yields");
+    waiter.handle_wake();
+
+    let sent = drain(&mut waiter, C1, at(4));
+    assert_eq!(claimed(&mut waiter), Some(true));
+    let [(_, release)] = &sent[..] else { panic!("{sent:?}") };
+    assert!(release.releases() && release.owner() == Some(owner(claims)), "{release:?}");
+}
+
 /// An offer removes the waiter's entry, so only its score keeps it ahead of those that arrive during the claim.
 #[test]
 fn a_waiter_that_is_offered_a_slot_on_arrival_keeps_its_position_after_a_failed_claim() {
