@@ -251,7 +251,15 @@ impl World {
                 self.tasks[task].acquiring.walks_away = true;
                 self.schedule(self.now, Event::RequestTimer(task));
             }
-            Some(task) => self.forget_lease(task),
+            Some(task) => {
+                // A guard for several keys is dropped as a whole.
+                if let State::Holding(last) = self.tasks[task].state
+                    && last != driver
+                {
+                    self.drop_driver(last);
+                }
+                self.forget_lease(task);
+            }
             None => {}
         }
     }
