@@ -84,7 +84,7 @@ impl Redlock {
     /// That usually takes one round trip. If clients try at the same moment, one of them wins, usually after two or three,
     /// and at most about twelve. A client that last saw waiters for the key asks their queue first, which takes one more.
     ///
-    /// A try, or a very short wait, can take about half a second if a release has left its key on the node that keeps the queue.
+    /// A try, or the end of a wait, can take about half a second if a release has left its key on the node that keeps the queue.
     /// Such a key looks like that of a waiter who is just taking the lock, so the client asks again until it can tell.
     ///
     /// If clients try at the same moment, and the work is shorter than a few round trips, the losers can find the lock free

@@ -115,10 +115,10 @@ fn two_rare_days_starve_no_waiter() {
     }
 }
 
-/// In both, a release missed a node that was away, and its client had another call for that lock when the node returned.
+/// In each, a release missed a node that was away, and its client had another call for that lock when the node returned.
 #[test]
 fn a_released_key_is_not_counted_against_a_later_call() {
-    for seed in [2_200_003_208, 2_200_006_624] {
+    for seed in [2_200_003_208, 2_200_006_624, 2_400_005_159] {
         let violations = failures(&run(Plan::draw(seed)));
         assert!(violations.iter().all(|it| it.check != Check::KeyLeftBehind), "day {seed}: {violations:?}");
     }

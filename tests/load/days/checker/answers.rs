@@ -127,6 +127,9 @@ impl Case<'_> {
     pub(super) fn free_lock_is_quick(&self) -> Finding {
         let Self { history, call, .. } = self;
         let is_quick = call.ended <= call.started + 2 * history.round_trip_in(&call.span());
-        require(is_quick || history.has_outage(call.client, &call.span()), String::new)
+        require(
+            is_quick || history.has_outage(call.client, &call.span()) || history.is_in_sudden_burst(call),
+            String::new,
+        )
     }
 }

@@ -68,8 +68,12 @@ impl Lock<'_> {
     pub(super) fn check_leftovers(&self, history: &History, verdicts: &mut Verdicts) {
         for left in &self.leftovers {
             let Some(client) = left.client else { continue };
-            let sending = left.during.start
-                ..left.during.start + RELEASE_ROUND_TRIPS * history.round_trip_in(&left.during);
+            let round_trip = history.round_trip_in(&left.during);
+            let mut sending = left.during.start..left.during.start + RELEASE_ROUND_TRIPS * round_trip;
+            if left.released == sending.start {
+                // That is when the release arrived on another node.
+                sending.start = sending.start.saturating_sub(round_trip / 2);
+            }
             let hinders = |fault: &Fault| {
                 let mut away = fault.during.clone();
                 if fault.failure == Failure::LostReplies {
