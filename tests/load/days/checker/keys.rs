@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::{Lock, Verdicts, require};
 use crate::allowances::*;
-use crate::history::{Call, Failure, Fault, History, Seen, StoredKey, TTL, Time};
+use crate::history::{Call, Failure, Fault, History, NEVER, Seen, StoredKey, TTL, Time};
 use crate::score::Check;
 
 /// When the last call ended that can have had a use for this key. A claim in flight can pass to another caller of its client.
@@ -89,7 +89,8 @@ impl Lock<'_> {
                 };
                 fault.failure == Failure::Hang
                     && fault.nodes.contains(&left.node)
-                    && left.during.end == fault.during.end + TTL
+                    && left.released == NEVER
+                    && left.during.end <= fault.during.end + TTL
                     && self.calls.iter().any(has_met_it)
             };
             let is_excused = history.is_killed(client, sending.end)
