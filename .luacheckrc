@@ -8,7 +8,7 @@ for _, name in ipairs({
     'read_clock', 'split_entry', 'read_poll', 'write_poll', 'suspend', 'wake',
     'forget_last', 'reserve',
     'read_request', 'enter', 'position',
-    'write_offer', 'offered', 'withdraw', 'offer',
+    'read_offer', 'write_offer', 'offered', 'withdraw', 'offer',
 }) do
     table.insert(read_globals, name)
     -- It may be unused in its own file.
