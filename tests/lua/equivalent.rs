@@ -11,7 +11,7 @@ pub struct Equivalent {
     pub why: &'static str,
 }
 
-pub const EQUIVALENT: [Equivalent; 10] = [
+pub const EQUIVALENT: [Equivalent; 11] = [
     Equivalent {
         from: "left >= tonumber(ttl)",
         to: &["left > tonumber(ttl)"],
@@ -38,6 +38,11 @@ pub const EQUIVALENT: [Equivalent; 10] = [
         from: "if not first[1] then break end",
         to: &[""],
         why: "the next line fails without an entry, which ends the hand-over as well",
+    },
+    Equivalent {
+        from: "if not first[1] then",
+        to: &["if not first[2] then"],
+        why: "ZPOPMIN returns an entry and its score, or neither",
     },
     Equivalent {
         from: "before - 1)[1]",
