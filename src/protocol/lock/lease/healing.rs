@@ -7,7 +7,7 @@
 //! A node that resumes after a pause executes its old requests. Their keys delay healing until their clients delete them, or
 //! for a TTL. An extension waits up to the quorum timeout for hung nodes before it asks such a node.
 //!
-//! So a renewed lock survives if, throughout the last half of its validity, some majority is reachable and may vote, has no
+//! A renewed lock survives if, throughout the last half of its validity, some majority is reachable and may vote, has no
 //! other client's key, and has the holder's key on at least one node.
 
 use super::{HOLDER_SCORE, Lease, QueueNodes};

@@ -48,7 +48,7 @@ pub struct ClaimFailure {
 }
 
 impl Waiter {
-    /// Makes the reservation outlast a reader's claim. Other claims do that by themselves, but a reader claims another key.
+    /// Makes the reservation outlast a reader's claim. A plain lock's claim extends it, but a reader claims another key.
     /// The last holder chose the reservation's TTL by its own round trip, which is too short only for a distant waiter.
     pub fn extend_reservation(&mut self) {
         let ttl = self.settings.hand_over;
