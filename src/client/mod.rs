@@ -115,6 +115,7 @@ impl Redlock {
 
     /// Whether a majority of the nodes is connected and eligible to vote. Always `false` after [`close`](Self::close).
     /// Sends nothing, so it suits a readiness probe. An idle client notices hung nodes only at its next probe.
+    /// Keep it out of a liveness probe, because restarting your service does not bring a node back.
     ///
     /// After an outage it becomes `true` again once enough nodes have reconnected and their restart delay has passed.
     ///

@@ -123,6 +123,9 @@ impl<T> From<WithLockError<T>> for Error {
 }
 
 /// Lets [`Redlock::run`](crate::Redlock::run) take work that returns [`io::Result`].
+///
+/// The crate's other error types do not convert into [`io::Error`] directly. Convert them into [`Error`] first, as in
+/// `guard.release().await.map_err(redquorum::Error::from)?`.
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         Self::other(error)

@@ -35,6 +35,7 @@ impl Redlock {
     ///
     /// It changes any short string with an expiry that equals `value`. On a server with other data, check
     /// [`Inspection::looks_like_lock`](crate::Inspection::looks_like_lock) before you pass on a value that you have read.
+    /// That check rules out counters, JSON and the like, but not other random text, such as a session token.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {

@@ -34,6 +34,9 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// As with [`tokio::spawn`], the work must own what it uses, and does not see the caller's task-local values.
     ///
+    /// If you limit your open requests with a [`tokio::sync::Semaphore`], move the permit into the work. It is then kept until
+    /// the work ends, even if the caller hangs up.
+    ///
     /// # The guard
     ///
     /// The lock is held whether or not the work keeps its guard. A clone of the guard, such as one that moves into

@@ -187,6 +187,9 @@ impl LockGuard {
     /// Releases the lock by deleting this holder's key on every node that may have it. Returns once a quorum has
     /// confirmed that the key is gone; the other deletions finish in the background.
     ///
+    /// In a serverless function, always call this instead of dropping the guard. The platform may freeze the process before a
+    /// background release is sent.
+    ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// let guard = redlock.lock("report").keep_alive().await?;

@@ -197,6 +197,9 @@ impl<G> LockRequest<G> {
     /// Renews the lock in the background, about every third of its TTL, until the guard is released or dropped, the
     /// lock is lost, or the client is closed. A failed renewal is retried while the lock is valid.
     ///
+    /// A client sends at most 2,000 renewals at a time. If all of those wait for a hung node, further renewals start late. So
+    /// if you hold thousands of locks, use a separate client for any whose TTL is only a few seconds.
+    ///
     /// Work that hangs keeps its lock until the process ends, unless you set [`max_hold`](Self::max_hold) here or on
     /// the client.
     ///
@@ -263,6 +266,9 @@ impl<G> LockRequest<G> {
     ///
     /// A paused holder may write after its lock has ended. If your database stores the greatest token that it has seen,
     /// it can refuse such a late write by its smaller token. See [`docs::fencing`](crate::docs::fencing).
+    ///
+    /// A replicated group with `confirm=0` can have two holders at once, on two primaries. Their tokens are then ordered by
+    /// their clocks, and your database refuses the lower token once it has seen the higher.
     ///
     /// A fenced acquire pipelines a counter update with its `SET`, so it usually still takes one round trip. It takes a
     /// second one if the nodes' counters disagree, as after a node was down. Each node keeps the counter for

@@ -65,6 +65,15 @@ impl Election {
     ///
     /// By default it waits without limit, and the leadership is kept alive regardless of the client's `max_hold`.
     /// A crashed leader is replaced after the TTL.
+    ///
+    /// # A leader whose thread is stuck
+    ///
+    /// The client renews on a thread of its own, so a leader that is stuck in a deadlock stays the leader. To have it replaced,
+    /// run its work on a current-thread Tokio runtime, and build a separate client there with
+    /// [`on_current_runtime`](crate::RedlockBuilder::on_current_runtime). Renewal then stops with the leader's thread, and
+    /// another candidate leads after one TTL. A multi-thread runtime could go on renewing on another thread.
+    ///
+    /// The price is that a healthy leader can lose its lock too, if any task blocks that thread for two thirds of the TTL.
     pub fn campaign(&self, value: impl Into<String>) -> LockRequest<Leadership> {
         let mut request =
             LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Campaign, |acquired| Leadership {

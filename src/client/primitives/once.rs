@@ -476,6 +476,9 @@ impl OnceGuard {
     /// Records the period as done, and returns whether a quorum confirmed it. It retries for the lock's remaining
     /// validity, and on a [replicated group](crate::docs::jobs#on-a-replicated-group) for 10 s more. If the future
     /// is dropped, the period may or may not be recorded.
+    ///
+    /// On a group with `confirm`, it waits for all replicas to copy the record. If one of two replicas is down, it goes on
+    /// without that replica after a few seconds.
     pub async fn mark_done(&self) -> bool {
         self.record(Ok(())).await
     }

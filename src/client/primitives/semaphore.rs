@@ -32,6 +32,9 @@ impl Redlock {
 ///
 /// Waiters share one queue and are served in the order of arrival, as for a lock. A released permit goes to the first of
 /// them. While plain locks wait for single slots, the order holds only for each slot.
+///
+/// In a Redis Cluster, the name or the prefix needs a hash tag, such as `{licences}`. Otherwise waiters retry instead of
+/// queueing.
 #[derive(Clone, Debug)]
 pub struct Semaphore {
     redlock: Redlock,

@@ -240,7 +240,7 @@ impl RedlockBuilder {
     /// The TTL of a lock whose request sets none, rounded down to milliseconds. Default: 10 s.
     ///
     /// A shorter TTL frees a crashed holder's lock sooner. A longer one survives longer pauses and outages, and needs
-    /// fewer renewals.
+    /// fewer renewals. Keep it above fifty network round trips: at least 1 s if a round trip takes 20 ms.
     ///
     /// Unless set separately, this is also [`max_ttl`](Self::max_ttl) and the restart delay. If other clients lock the
     /// same names with longer TTLs, set [`restart_delay`](Self::restart_delay) to the longest of them. The CLI uses 10
@@ -389,6 +389,8 @@ impl RedlockBuilder {
     ///
     /// A shorter time reports a wrong address sooner; a longer one allows for nodes that start after the service. A rejected
     /// password fails at once. To start regardless, use [`lazy`](Self::lazy).
+    ///
+    /// Raise it if many clients start together on a slow link: each uploads about 40 KB of scripts to a restarted server.
     pub fn startup_timeout(mut self, startup_timeout: Duration) -> Self {
         self.config.startup_timeout = Some(startup_timeout);
         self
@@ -399,6 +401,8 @@ impl RedlockBuilder {
     ///
     /// A shorter timeout gives up a stalled attempt sooner; a longer one allows for slow networks and TLS handshakes. If set,
     /// it is also the default [`startup_timeout`](Self::startup_timeout).
+    ///
+    /// Windows takes about 2 s to refuse a connection to a closed port, so a refusal can look like a timeout there.
     pub fn connect_timeout(mut self, connect_timeout: Duration) -> Self {
         self.config.connect_timeout = Some(connect_timeout);
         self
