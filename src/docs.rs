@@ -140,7 +140,7 @@ document! {
     defaults "../docs/defaults.md"
     /// Layers, rules and mechanisms.
     design "../docs/design.md" {
-        /// Serving at capacity under overload.
+        /// Limiting the requests in flight under overload.
         admission "../docs/design/admission.md"
         /// The handshake, timeouts and reconnection.
         connections "../docs/design/connections.md"
@@ -150,7 +150,7 @@ document! {
         fencing "../docs/design/fencing.md"
         /// Confirming the primary of a replicated group.
         groups "../docs/design/groups.md"
-        /// Releasing, renewal and resuming.
+        /// Renewal, the client's thread and resuming.
         guard "../docs/design/guard.md"
         /// How the primitives are built from leases.
         primitives "../docs/design/primitives.md"

@@ -12,6 +12,9 @@
 //!
 //! The client caps its candidate by the most advanced node clock. If each node capped it by its own clock, nodes with slow
 //! clocks would issue tokens below earlier ones after a data loss.
+//!
+//! Every extension and every heal also raises a node's counter to at least the holder's token. Unfenced locks leave the
+//! counter alone.
 
 use std::fmt;
 use std::time::Duration;

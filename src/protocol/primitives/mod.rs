@@ -1,5 +1,8 @@
 //! The decision logic of the primitives that are built on leases. Mutual exclusion always comes from the leases
 //! themselves.
+//!
+//! A minimum hold is only a postponed release. It is shorter than the TTL, so it needs no renewal. Metadata and job
+//! records block nobody, so they need no cleanup and may outlast any lock.
 
 pub mod holder;
 pub mod once;

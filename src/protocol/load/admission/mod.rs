@@ -6,6 +6,9 @@
 //! claims of queued waiters need none.
 //!
 //! Nothing here affects safety, since a lease starts only after its pass.
+//!
+//! During an outage, only a fixed number of requests retry in each period, and the first success wakes the rest. The traffic
+//! would otherwise grow with the number of callers.
 
 mod limit;
 pub mod shedding;

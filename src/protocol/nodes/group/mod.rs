@@ -9,6 +9,9 @@
 //!
 //! The short wait of G5 relies on the lock's deadline. A `resume` on another machine cannot check that deadline, so it
 //! waits as long as a grant does.
+//!
+//! Moving the locks' cluster slot to another shard also begins a new term. During the move, neither shard grants new
+//! locks, because the client follows no redirect and sends no `ASKING` (G7).
 
 mod confirmer;
 pub mod discovery;
