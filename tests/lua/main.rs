@@ -4,6 +4,9 @@
 //! Changed scripts are run as they are, so nothing is compiled for them. `make mutants-lua` runs all of them, and the normal
 //! tests a sample. `crowd.rs` looks at what they cost with many in the queue, and `costs.rs`
 //! measures what each costs.
+//!
+//! The scripts are also replayed in Lua 5.4, which some Redis-compatible servers use. Those in `batch/` are tested only on real
+//! servers: they are neither changed nor replayed. Those in `primitives/` are compared with the store, but not changed.
 
 #![cfg(unix)]
 

@@ -1,5 +1,9 @@
 //! Torture: several client processes use five real servers, with faults of all kinds between them. An independent checker
-//! then reads the clients' notes. docs/testing.md lists the environment variables that change a run.
+//! then reads the clients' notes. `settings.rs` lists the environment variables that change a run.
+//!
+//! A second test changes the nodes throughout. A third, `web_service`, holds renewed locks in two axum services with blocked
+//! workers, bursts and cancelled handlers, while two servers fail. `make soak` also runs the clients on one and on three
+//! Sentinel groups. Its runs of ten minutes or more must meet `Limits::SOAK` and `LEAST_SHARE`.
 //!
 //! Overtaking counts only between waiters in the same queue, and not during a fault, a failover, or a stall longer than the
 //! reply timeout. Outside `make soak`, the clients limit their rate, to leave CPU time for the servers.

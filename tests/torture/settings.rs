@@ -1,4 +1,15 @@
-//! The `REDQUORUM_TORTURE_*` environment variables, which docs/testing.md lists.
+//! The `REDQUORUM_TORTURE_*` environment variables.
+//!
+//! | Name | Effect |
+//! | --- | --- |
+//! | `SECONDS` | Sets the duration of a long test that is started without `make soak` |
+//! | `SEED` | Repeats another run's faults, but not their exact timing |
+//! | `KINDS` | Selects the faults, as in `Frozen,Wiped`; each must occur. An unknown name prints the list. Not for the Sentinel tests |
+//! | `UNGUARDED=1` | Disables the restart delay |
+//! | `HASTY=1` | In the test that changes nodes, takes each step without waiting for all clients |
+//! | `CONFIRM=0` | In the Sentinel tests, disables confirmation by replicas |
+//!
+//! The last three remove a safeguard, to show that the checker can find two holders.
 
 use std::env;
 use std::num::NonZeroU32;

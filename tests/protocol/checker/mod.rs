@@ -4,7 +4,11 @@
 //! event that is possible in each state. An invariant that passes therefore holds in the whole scope, and the trace of
 //! a violation is a shortest one.
 //!
-//! `docs/testing.md` says how to run it and what the scopes leave out.
+//! `docs/testing.md` says how to run it. No scope has these cases, which only the simulation samples:
+//!
+//! - clock drift, and retries after a split vote;
+//! - queues of primitives, a failing queue node, and several waiters in one client;
+//! - a lost connection while a client fences, queues or resumes.
 //!
 //! The search uses symmetry and partial-order reduction. States are equal if they differ only in measured latencies or in
 //! the votes of failed attempts. Most scopes for primitives other than the plain lock deliver each reply right after its

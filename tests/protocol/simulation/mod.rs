@@ -17,6 +17,10 @@
 //! - No client can notice a foreign delete between those two commands.
 //!
 //! A holder may rely on any deadline that its guard has ever reported, so a lock counts as held until the latest of them.
+//!
+//! Queue order and the use of free permits are checked only in histories without faults. If a client's clock was paused, the
+//! invariants ignore that client until it has had a chance to detect the pause. They also accept that a failover undoes a
+//! deletion or a revocation.
 
 pub mod checks;
 mod client;
