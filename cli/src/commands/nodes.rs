@@ -26,6 +26,7 @@ use crate::output::table::{Table, cell, plain};
 #[derive(clap::Args, Clone, Debug)]
 #[command(long_about = NODES_LONG)]
 pub struct Args {
+    // Each check causes about 70 cache misses, which show in the servers' monitoring.
     /// For health checks: prints nothing, and exits with 0 as soon as a quorum can vote
     #[arg(long)]
     pub check: bool,

@@ -35,6 +35,7 @@ pub struct WaitArgs {
     #[arg(short, long, visible_alias = "timeout", value_name = "TIME", value_parser = parse_wait, default_value_if("nonblock", "true", "0"))]
     pub(super) wait: Option<Wait>,
 
+    // Like `flock -n`, but without a short form, since `-n` means `--nodes`.
     /// Fails at once if the lock is held: the same as --wait 0
     #[arg(long, aliases = ["nb", "nonblocking"], conflicts_with = "wait")]
     nonblock: bool,

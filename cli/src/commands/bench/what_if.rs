@@ -1,4 +1,6 @@
 //! Predicts the quorum latency without some nodes, by replaying the measured per-node grant times.
+//!
+//! The prediction assumes that the remaining nodes stay as fast as they were.
 
 use std::time::Duration;
 
