@@ -49,6 +49,7 @@ impl NodeFault {
     fn of_code(code: &str) -> Option<Self> {
         match code {
             "WRONGPASS" | "NOAUTH" => Some(Self::LoginRefused),
+            // Upstash and Dragonfly report a full server with other errors, so they are not recognised as full.
             "OOM" => Some(Self::Full),
             "MISCONF" => Some(Self::DiskFailure),
             "ASK" | "TRYAGAIN" => Some(Self::SlotMigrating),
