@@ -243,7 +243,8 @@ async fn greet(
         // `HELLO` returns the connection ID. Pass the protocol version, because some servers would otherwise switch
         // back to RESP2.
         Some(command!("HELLO", if resp3 { 3 } else { 2 })),
-        // `OPTIN` limits tracking to the marker, and `NOLOOP` excludes this client's own writes.
+        // `OPTIN` limits tracking to the marker, and `NOLOOP` excludes this client's own writes. Each
+        // connection leaves 42 bytes in the server's tracking table until the server restarts.
         plan.tracked.then(|| command!("CLIENT", "TRACKING", "ON", "OPTIN", "NOLOOP")),
         // Tests the permission to load scripts.
         Some(command!("SCRIPT", "LOAD", "return 1")),
