@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::slow_nodes::SlowNodes;
-use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::{Key, Reply};
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::waiting::contended_keys;
+use crate::protocol::waiting::possible_waiters::{Clue, PossibleWaiters};
 
 #[derive(Debug)]
 pub(crate) struct ContendedKeys {
@@ -15,6 +16,7 @@ pub(crate) struct ContendedKeys {
     /// The attempts in flight, by the hash of their key.
     attempts: Box<[AtomicU32]>,
     keys: Mutex<contended_keys::ContendedKeys>,
+    possible_waiters: Mutex<PossibleWaiters>,
     pub(crate) slow_nodes: SlowNodes,
 }
 
@@ -25,6 +27,7 @@ impl Default for ContendedKeys {
             count: AtomicUsize::new(0),
             attempts,
             keys: Mutex::default(),
+            possible_waiters: Mutex::default(),
             slow_nodes: SlowNodes::default(),
         }
     }
@@ -68,22 +71,33 @@ impl ContendedKeys {
         self.count.load(Ordering::Relaxed) > 0 && self.lock().contains(key)
     }
 
-    pub(crate) fn was_handed_over(&self, key: &Key) -> bool {
-        self.count.load(Ordering::Relaxed) > 0 && self.lock().was_handed_over(key)
+    /// See [`PossibleWaiters::releasing`].
+    pub(crate) fn releasing(&self, key: &Key, nodes: NodeSet) {
+        self.possible_waiters().releasing(key, nodes);
+    }
+
+    /// See [`PossibleWaiters::clue`].
+    pub(crate) fn clue(&self, key: &Key, node: NodeId, now: Instant) -> Option<Clue> {
+        self.possible_waiters().clue(key, node, now)
     }
 
     /// See [`contended_keys::ContendedKeys::released`].
-    pub(crate) fn released(&self, key: &Key, node: NodeId, reply: &Reply) {
+    pub(crate) fn released(&self, key: &Key, node: NodeId, reply: &Reply, now: Instant) {
         // Only these two replies can add a key. For the others, skip the mutex if there is no key to remove.
         if matches!(reply, Reply::Awaited | Reply::HandedOver) || self.count.load(Ordering::Relaxed) > 0 {
             self.change(|keys| keys.released(key, node, reply));
         }
+        self.possible_waiters().released(key, node, reply, now);
     }
 
     fn change(&self, change: impl FnOnce(&mut contended_keys::ContendedKeys)) {
         let mut keys = self.lock();
         change(&mut keys);
         self.count.store(keys.count(), Ordering::Relaxed);
+    }
+
+    fn possible_waiters(&self) -> MutexGuard<'_, PossibleWaiters> {
+        self.possible_waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, contended_keys::ContendedKeys> {

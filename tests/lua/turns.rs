@@ -95,6 +95,15 @@ fn draw(scene: Scene, random: &mut StdRng) -> Operation {
     }
 }
 
+/// What a try asks before it keeps the gate or this slot.
+fn probe(scene: Scene, slot: u8) -> Operation {
+    if scene == Scene::Gate {
+        Operation::Auxiliary { key: Key::new(*b"{k}:redquorum:gate"), request: Auxiliary::ProbeQueue }
+    } else {
+        Operation::Auxiliary { key: Semaphore::queue_key(b"s"), request: Auxiliary::ProbeOffer(slot) }
+    }
+}
+
 /// Without the TTLs of keys. Among reservations and offers of the same length, either may be reported.
 fn comparable(mut reply: Reply, scene: Scene) -> Reply {
     if let Reply::Held(holder) | Reply::Queued(Position { holder: Some(holder), .. }) = &mut reply {
@@ -113,7 +122,7 @@ fn semaphore_and_writer_queues_match_the_in_memory_store() {
     let mut connection = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
     let mut listener = connection.as_pubsub();
     listener.subscribe(&[channel(client(1)), channel(client(2)), "end".into()]).unwrap();
-    let mut seen = BTreeSet::new();
+    let (mut seen, mut probes) = (BTreeSet::new(), BTreeSet::new());
     for seed in 0..harness::repeats(50, 150) {
         let (mut random, mut store) = (StdRng::seed_from_u64(seed), Store::default());
         let scene = [Scene::Semaphore, Scene::MixedSemaphore, Scene::Gate][seed as usize % 3];
@@ -135,6 +144,12 @@ fn semaphore_and_writer_queues_match_the_in_memory_store() {
             words.extend([&seconds, &micros, denied, "", "NOPERM", "", "", "0", "300"].map(Vec::from));
             let reply = comparable(script_reply(&operation, server.command(&words)), scene);
             assert_eq!(reply, expected, "seed {seed}, step {step}: {operation:?}");
+
+            let probe = probe(scene, step as u8 % 3);
+            let probed = script_reply(&probe, server.command(&script_command(std::slice::from_ref(&probe))));
+            let expected = store.execute(&probe, Instant::from_nanos(millis * 1_000_000));
+            assert_eq!(probed, expected, "seed {seed}, step {step}: {probe:?} after {operation:?}");
+            probes.insert((scene == Scene::Gate, probed == Reply::Awaited));
 
             server.command(&["PUBLISH", "end", ""]);
             let messages = std::iter::repeat_with(|| listener.get_message().unwrap());
@@ -158,6 +173,7 @@ fn semaphore_and_writer_queues_match_the_in_memory_store() {
         }
     }
     assert_eq!(seen.len(), 6, "{seen:?}");
+    assert_eq!(probes.len(), 4, "each probe must have had both replies: {probes:?}");
 }
 
 #[test]

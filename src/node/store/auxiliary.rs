@@ -52,6 +52,8 @@ impl Store {
             Auxiliary::Probe(keys) => {
                 Reply::Data(Data::Taken(keys.iter().map(|key| self.live(key, now).is_some()).collect()))
             }
+            Auxiliary::ProbeQueue => self.probe_queue(key, None, now),
+            Auxiliary::ProbeOffer(slot) => self.probe_queue(key, Some(*slot), now),
             Auxiliary::Scan { pattern, .. } => {
                 let mut keys = self.keys(now);
                 keys.retain(|each| {

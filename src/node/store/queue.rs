@@ -341,6 +341,17 @@ impl Store {
         Turn::Unfinished
     }
 
+    /// Whether the hash of polls exists, or has an offer for this `slot`.
+    pub(super) fn probe_queue(&self, key: &Key, slot: Option<u8>, now: Instant) -> Reply {
+        let is_awaited = match (self.queues.get(key).filter(|queue| millis(now) <= queue.polls_expire), slot)
+        {
+            (Some(queue), Some(slot)) => queue.offers.contains_key(&slot),
+            (Some(queue), None) => queue.is_in_use(),
+            (None, _) => false,
+        };
+        if is_awaited { Reply::Awaited } else { Reply::Absent }
+    }
+
     pub(super) fn leave_queue(&mut self, key: &Key, member: Member, now: Instant) -> Reply {
         let mut queue = self.queues.remove(key).unwrap_or_default();
         queue.expire(millis(now));

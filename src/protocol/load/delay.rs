@@ -57,6 +57,11 @@ impl Load {
     }
 }
 
+/// The longest delay that is not [`Load::Slow`] beside this usual one.
+pub fn slow_after(usual: Duration) -> Duration {
+    usual + usual / 2 + SLOW_MARGIN
+}
+
 impl Delay {
     /// The delay of the quickest quorum among the nodes that have one.
     pub fn of_quorum(quorum: Quorum, nodes: NodeSet, delay: impl Fn(NodeId) -> Option<Self>) -> Option<Self> {
@@ -88,6 +93,11 @@ impl Delay {
 
     pub fn is_harmful(self) -> bool {
         self.latest > HARMFUL_DELAY
+    }
+
+    /// Whether this node usually replies within two rounds that each `took` this long, and has not just turned slow.
+    pub fn keeps_up_with(self, took: Duration) -> bool {
+        self.shortest <= 2 * took && Load::of(self.latest, took) == Load::Normal
     }
 
     /// Whether this node has fallen behind a quorum that does not need it.

@@ -229,6 +229,12 @@ impl Round {
         has_replied.then(|| self.votes().map(|vote| vote.elapsed).max()).flatten()
     }
 
+    /// The time from the round's start to its latest grant.
+    pub fn time_of_last_grant(&self) -> Duration {
+        let granted = self.votes().filter(|vote| vote.reply == Some(&Reply::Granted));
+        granted.map(|vote| vote.elapsed).max().unwrap_or_default()
+    }
+
     /// The nodes that were disconnected, had stopped replying or awaited a probe, if the round could have succeeded with their
     /// grants. A retry may succeed once they are back. A flush of any database makes a node await a probe.
     pub fn cut_off(&self) -> Option<NodeSet> {

@@ -47,6 +47,11 @@ impl Semaphore {
         key.as_slot().map(|(name, number)| (Self::queue_key(name), number))
     }
 
+    /// The key under which waiters queue for `key`: its semaphore's if it is a slot, and otherwise `key` itself.
+    pub fn queue_of(key: &Key) -> Key {
+        Self::of_slot(key).map_or_else(|| key.clone(), |(queue, _)| queue)
+    }
+
     /// The key under which the semaphore's waiters queue.
     pub fn queue(&self) -> &Key {
         &self.queue

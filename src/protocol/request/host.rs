@@ -12,6 +12,7 @@ use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::waiting::cohort::Cohorts;
+use crate::protocol::waiting::possible_waiters::Clue;
 use crate::protocol::waiting::strategy::Availability;
 use crate::protocol::waiting::waiter::{ToSend, Waiter};
 
@@ -73,8 +74,8 @@ pub trait Host: NodeStates {
     /// Whether the client has recently seen waiters for the key.
     fn is_contended(&self, key: &Key) -> bool;
 
-    /// Whether the key is contended, and a release of this client has passed it to a waiter.
-    fn was_handed_over(&self, key: &Key) -> bool;
+    /// Why the key may have waiters on this node, although the client has seen none.
+    fn possible_waiters(&self, key: &Key, node: NodeId) -> Option<Clue>;
 
     /// How many of the client's direct attempts are in flight for this `queue` key, as passed to [`Host::start_lease`].
     fn attempts_in_flight(&self, queue: &Key) -> u32;

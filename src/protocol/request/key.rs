@@ -3,6 +3,7 @@
 
 mod confirmation;
 mod failures;
+mod yielding;
 
 use super::queued::Queued;
 use super::spec::{Role, Spec};
@@ -29,6 +30,8 @@ pub(super) struct KeyRequest {
     split_retries: u8,
     /// See [`WaitStrategy::plan_to_ask_again`].
     has_asked_again: bool,
+    /// Whether this is a try that attempts without asking the queue, and so may overtake a waiter.
+    bypasses_queue: bool,
     /// Boxed, because most requests never queue.
     queued: Option<Box<Queued>>,
     /// The semaphore slots that the nodes reported as free and that have not been tried yet, the best candidate last.
@@ -41,6 +44,8 @@ pub(super) struct KeyRequest {
 pub(super) enum Start {
     /// The request may wait for this key. It was `refused` if its caller knows of a holder or of other waiters.
     Waiting { refused: bool },
+    /// The request is a try that has given this key up for a possible waiter, and now asks the queue.
+    Yielded,
     /// One attempt for the first key that the request lacks, beside those for the following keys.
     Leading,
     /// One attempt for a following key, which is of no use unless the request gets those before it.
@@ -81,6 +86,16 @@ enum Activity {
     /// The attempt found its semaphore slot taken, and the nodes are being asked which slots are free.
     Probing(Box<Failed>),
     Claiming,
+    /// The try has its quorum, and awaits the queue node's vote.
+    AwaitingQueueNode {
+        until: Instant,
+    },
+    /// The try has its quorum, and the queue node is being asked whether the key is a waiter's.
+    AskingQueue {
+        until: Instant,
+    },
+    /// The try has its quorum, but must give the key up and ask the queue.
+    Yielded,
     Held,
     /// The [`Host`] failed to generate an owner value. It reports that error to the caller itself.
     Stopped,
@@ -96,21 +111,15 @@ impl KeyRequest {
         host: &mut impl Host,
     ) -> Self {
         let role = spec.target.role(index);
-        let now = host.now();
-        let is_single = spec.wait.deadline(started) <= now;
-        let slot = match role {
-            Role::Permit(semaphore) if is_single => {
-                Some(semaphore.slot(semaphore.random_slot(host.random())))
-            }
-            _ => None,
-        };
+        let is_single = spec.wait.deadline(started) <= host.now();
         let is_crowded = |crowd: u32| spec.contended || host.attempts_in_flight(role.queue()) >= crowd;
         let contended = match (start, role) {
+            (Start::Yielded, _) => true,
             // Concurrent readers do not contend with each other; they queue only behind a writer.
             (Start::Leading | Start::Following, _) | (_, Role::Reader { .. }) => false,
             (Start::Waiting { refused }, _) if refused || host.is_contended(role.queue()) => true,
-            // Only waiters must not be overtaken. One that has been offered this slot is no longer in the queue.
-            _ if is_single => slot.as_ref().is_some_and(|slot| host.was_handed_over(slot)),
+            // Only waiters must not be overtaken.
+            _ if is_single => false,
             // Allow at least as many concurrent attempts as the semaphore has slots. They may all be free, and queueing
             // costs far more than a direct attempt.
             (_, Role::Permit(semaphore)) => {
@@ -118,8 +127,10 @@ impl KeyRequest {
             }
             (_, Role::Lock(_) | Role::Gate(_)) => is_crowded(MAX_DIRECT_ATTEMPTS),
         };
-        let wait = if let Start::Waiting { .. } = start { spec.wait } else { Wait::No };
+        let wait = if let Start::Waiting { .. } | Start::Yielded = start { spec.wait } else { Wait::No };
         let Spec { backoff, queues, .. } = *spec;
+        // The host answers one query at a time, and that is the leading key's.
+        let may_yield = queues && start != Start::Following && !matches!(role, Role::Reader { .. });
         let rules = Rules { quorum: spec.params.quorum, wait, backoff, queues, contended, is_single };
         let mut request = Self {
             index,
@@ -127,20 +138,27 @@ impl KeyRequest {
             start,
             split_retries: 0,
             has_asked_again: false,
+            bypasses_queue: is_single && !contended && may_yield,
             activity: Activity::Idle,
             retries: Retries::default(),
             queued: None,
             candidates: None,
         };
-        if let Step::Attempt(asking) = request.strategy.step() {
-            request.attempt(asking, slot, spec, host);
-        }
         request.advance(spec, host);
         request
     }
 
     pub(super) fn is_held(&self) -> bool {
         matches!(self.activity, Activity::Held)
+    }
+
+    pub(super) fn has_yielded(&self) -> bool {
+        matches!(self.activity, Activity::Yielded)
+    }
+
+    /// Whether it has its quorum, but may still yield to a waiter.
+    pub(super) fn is_checking_queue(&self) -> bool {
+        matches!(self.activity, Activity::AwaitingQueueNode { .. } | Activity::AskingQueue { .. })
     }
 
     pub(super) fn is_attempting(&self) -> bool {
@@ -166,15 +184,16 @@ impl KeyRequest {
         self.split_retries > 0
     }
 
-    /// Whether an attempt or a search for a free slot is in flight, or a single attempt's poll.
+    /// Whether an attempt or a search for a free slot is in flight, or a single attempt's question to the queue.
     pub(super) fn is_using_pass(&self) -> bool {
         matches!(self.activity, Activity::Attempting | Activity::Probing(_))
+            || self.is_checking_queue()
             || self.strategy.is_single() && self.awaits_first_poll()
     }
 
     /// A wait does not end meanwhile, because the reply may show that the key is free.
     fn awaits_first_poll(&self) -> bool {
-        self.start == (Start::Waiting { refused: false })
+        matches!(self.start, Start::Waiting { refused: false } | Start::Yielded)
             && self.waiter().is_some_and(Waiter::awaits_first_poll)
     }
 
@@ -237,7 +256,9 @@ impl KeyRequest {
                 Activity::AwaitingVotes { until, .. }
                 | Activity::AwaitingUndos { until, .. }
                 | Activity::CheckingRivals { until, .. }
-                | Activity::PausingAfterSplit { until },
+                | Activity::PausingAfterSplit { until }
+                | Activity::AwaitingQueueNode { until }
+                | Activity::AskingQueue { until },
                 _,
             ) => Some(*until),
             (Activity::Idle, Step::Sleep(until)) => Some(until),
@@ -266,6 +287,8 @@ impl KeyRequest {
                 let key = host.lease(self.index).map(|lease| lease.key().clone());
                 self.attempt(Asking::Claim, key, spec, host)
             }
+            Activity::AwaitingQueueNode { .. } => self.handle_grant(spec, host),
+            Activity::AskingQueue { .. } => self.activity = Activity::Held,
             _ => self.handle_wait_timeout(spec, host),
         }
         self.advance(spec, host);
@@ -303,8 +326,8 @@ impl KeyRequest {
     pub(super) fn handle_event(&mut self, event: Event, spec: &Spec, host: &mut impl Host) {
         match event {
             Event::Held(_) => {
-                self.activity = Activity::Held;
                 self.leave_queue(host);
+                self.handle_grant(spec, host);
             }
             Event::Failed(failure) => {
                 let Some(lease) = host.lease(self.index) else { return };

@@ -6,7 +6,7 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | this one | The order of the keys, renewal of the held ones, and the end of the request |
-//! | `key` | One key: attempts, immediate retries and the search for a free slot |
+//! | `key` | One key: attempts, immediate retries, the search for a free slot, and yielding to a waiter |
 //! | `split_vote` | Who tries again after simultaneous attempts have all failed |
 //! | `queued` | Waiting in a queue |
 //! | `admission` | Waiting for the client's permission to attempt |
@@ -346,22 +346,8 @@ impl Request {
         match part {
             Part::Trying(key) | Part::Waiting(key) => {
                 key.handle_event(event, &self.spec, host);
-                if !key.is_held() {
-                    return;
-                }
-                if self.spec.target.leases() == 1 {
-                    self.phase = Phase::Acquired;
-                    return;
-                }
-                // If a restart delay has postponed this key's wait deadline, use the later deadline for the remaining
-                // keys too.
-                if key.deadline() > self.spec.wait.deadline(self.started).max(host.now()) {
-                    self.spec.wait = Wait::AtMost(key.deadline().since(self.started));
-                }
-                let random = host.random() as u32;
-                if let Some(lease) = host.lease(index) {
-                    let renewal = Renewal::new(lease, lease.longest_ttl(), random);
-                    *part = Part::Held { renewal, extending: false };
+                if key.is_held() {
+                    self.handle_held(index, host);
                 }
             }
             Part::Held { renewal, extending } => {
@@ -374,6 +360,24 @@ impl Request {
                     self.handle_loss(index, host);
                 }
             }
+        }
+    }
+
+    fn handle_held(&mut self, index: usize, host: &mut impl Host) {
+        let Some(Part::Trying(key) | Part::Waiting(key)) = self.parts.get(index) else { return };
+        if self.spec.target.leases() == 1 {
+            self.phase = Phase::Acquired;
+            return;
+        }
+        // If a restart delay has postponed this key's wait deadline, use the later deadline for the remaining
+        // keys too.
+        if key.deadline() > self.spec.wait.deadline(self.started).max(host.now()) {
+            self.spec.wait = Wait::AtMost(key.deadline().since(self.started));
+        }
+        let random = host.random() as u32;
+        if let Some(lease) = host.lease(index) {
+            let renewal = Renewal::new(lease, lease.longest_ttl(), random);
+            self.parts[index] = Part::Held { renewal, extending: false };
         }
     }
 
@@ -412,17 +416,33 @@ impl Request {
             None if index == keys => self.refresh(host),
             None => {
                 if keys == 1 || !self.try_next(self.budget.max(1), host) {
-                    self.wait_for_next(false, host);
+                    self.wait_for_next(Start::Waiting { refused: false }, host);
                 }
             }
+            // A try has found no waiter to yield to, some time after its quorum.
+            Some(Part::Trying(head) | Part::Waiting(head)) if head.is_held() => {
+                if valid_until(index, host) > host.now().after(self.spec.params.min_validity) {
+                    self.handle_held(index, host);
+                } else {
+                    self.handle_loss(index, host);
+                }
+            }
+            Some(Part::Trying(head) | Part::Waiting(head)) if head.has_yielded() => {
+                self.truncate(index, host);
+                self.wait_for_next(Start::Yielded, host);
+            }
+            Some(Part::Trying(head) | Part::Waiting(head)) if head.is_checking_queue() => return false,
             Some(Part::Trying(attempt)) if attempt.has_failed() => {
                 let end = attempt.end();
                 if host.now() < self.deadline() && !end.last.is_final() {
                     self.truncate(index, host);
-                    self.wait_for_next(end.last.failure == Failure::Contended, host);
+                    self.wait_for_next(
+                        Start::Waiting { refused: end.last.failure == Failure::Contended },
+                        host,
+                    );
                 } else if attempt.deserves_own_attempt(host) {
                     self.truncate(index, host);
-                    self.wait_for_next(false, host);
+                    self.wait_for_next(Start::Waiting { refused: false }, host);
                 } else if self
                     .parts
                     .iter()
@@ -469,8 +489,8 @@ impl Request {
         self.parts.len() > first
     }
 
-    fn wait_for_next(&mut self, refused: bool, host: &mut impl Host) {
-        let head = KeyRequest::start(self.held, Start::Waiting { refused }, self.started, &self.spec, host);
+    fn wait_for_next(&mut self, start: Start, host: &mut impl Host) {
+        let head = KeyRequest::start(self.held, start, self.started, &self.spec, host);
         self.parts.push(Part::Waiting(head));
     }
 

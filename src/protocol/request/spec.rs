@@ -149,11 +149,14 @@ impl Spec {
         self.contended || host.is_contended(role.queue())
     }
 
-    /// Whether the request is for several keys, and its wait is too short to queue for one.
-    pub(super) fn is_multi_key_try(&self, host: &impl Host) -> bool {
+    /// Whether the wait is too short to queue for a key.
+    pub(super) fn has_short_wait(&self, host: &impl Host) -> bool {
         let now = host.now();
-        matches!(self.target, Target::All(_))
-            && self.wait.deadline(now) <= now.after(host.slowest().timeout())
+        self.wait.deadline(now) <= now.after(host.slowest().timeout())
+    }
+
+    pub(super) fn is_multi_key_try(&self, host: &impl Host) -> bool {
+        matches!(self.target, Target::All(_)) && self.has_short_wait(host)
     }
 
     /// The parameters of a lease that starts now.

@@ -34,20 +34,13 @@ pub fn as_hint(call: CallId, reply: &Reply) -> &Reply {
 
 /// The contended keys of one client, each with the node of its queue.
 #[derive(Debug, Default)]
-pub struct ContendedKeys(HashMap<Key, Hint>);
-
-#[derive(Debug)]
-struct Hint {
-    node: NodeId,
-    /// Whether a release has passed the key to a waiter. A split vote alone can also make a key seem contended.
-    was_handed_over: bool,
-}
+pub struct ContendedKeys(HashMap<Key, NodeId>);
 
 impl ContendedKeys {
     /// Notes that the key has or had waiters on this node.
     pub fn note(&mut self, key: &Key, node: NodeId) {
         if let Some(noted) = self.0.get_mut(key) {
-            noted.node = node;
+            *noted = node;
             return;
         }
         if self.0.len() >= MAX_KEYS
@@ -55,17 +48,12 @@ impl ContendedKeys {
         {
             self.0.remove(&any);
         }
-        self.0.insert(key.clone(), Hint { node, was_handed_over: false });
+        self.0.insert(key.clone(), node);
     }
 
     /// Whether the next acquisition of this key should enter the queue at once.
     pub fn contains(&self, key: &Key) -> bool {
         self.0.contains_key(key)
-    }
-
-    /// Whether a release has passed this key to a waiter, and none has found its queue empty since.
-    pub fn was_handed_over(&self, key: &Key) -> bool {
-        self.0.get(key).is_some_and(|hint| hint.was_handed_over)
     }
 
     /// Updates whether the key counts as contended, from a node's reply to a release. Only the node that hosts the
@@ -80,14 +68,9 @@ impl ContendedKeys {
         for key in semaphore.iter().chain([key]) {
             if *reply != Reply::Granted {
                 self.note(key, node);
-            } else if self.0.get(key).is_some_and(|hint| hint.node == node) {
+            } else if self.0.get(key) == Some(&node) {
                 self.0.remove(key);
             }
-        }
-        if *reply == Reply::HandedOver
-            && let Some(hint) = self.0.get_mut(key)
-        {
-            hint.was_handed_over = true;
         }
     }
 

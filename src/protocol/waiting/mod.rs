@@ -10,6 +10,7 @@ pub mod contended_keys;
 pub mod job_retries;
 pub mod pacer;
 pub mod places;
+pub mod possible_waiters;
 pub mod signal;
 pub mod slow_nodes;
 pub mod strategy;

@@ -66,7 +66,7 @@ impl SlowNodes {
             return;
         }
         self.remove_ended(now);
-        let key = queue_of(key);
+        let key = Semaphore::queue_of(key);
         if self.disputed.len() < MAX_DISPUTED_KEYS || self.disputed.contains_key(&key) {
             self.disputed.insert(key, now.after(DISPUTE));
         }
@@ -75,7 +75,7 @@ impl SlowNodes {
     /// The nodes that rank last for this key's queue.
     pub fn avoided(&mut self, key: &Key, now: Instant) -> NodeSet {
         self.remove_ended(now);
-        let is_disputed = self.disputed.get(&queue_of(key)).is_some_and(|until| now < *until);
+        let is_disputed = self.disputed.get(&Semaphore::queue_of(key)).is_some_and(|until| now < *until);
         if is_disputed || self.disputed.len() >= MAX_DISPUTED_KEYS { NodeSet::EMPTY } else { self.nodes }
     }
 
@@ -89,11 +89,6 @@ impl SlowNodes {
 
 fn owner(holder: &Holder) -> Option<Owner> {
     if let HolderValue::Owner(owner) = holder.value { Some(owner) } else { None }
-}
-
-/// All slots of a semaphore share one queue.
-fn queue_of(key: &Key) -> Key {
-    Semaphore::of_slot(key).map_or_else(|| key.clone(), |(queue, _)| queue)
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::owner::OwnerKind;
 use crate::protocol::request::{Host, NodeStates, Observation, Request, Spec};
 use crate::protocol::waiting::cohort::Cohorts;
+use crate::protocol::waiting::possible_waiters::Clue;
 use crate::protocol::waiting::strategy::End;
 use crate::protocol::waiting::waiter::ToSend;
 use crate::registry::{Attempt, Listening, Mailbox};
@@ -321,8 +322,8 @@ impl Host for RequestHost {
         self.epoch.contended_keys.contains(key)
     }
 
-    fn was_handed_over(&self, key: &Key) -> bool {
-        self.epoch.contended_keys.was_handed_over(key)
+    fn possible_waiters(&self, key: &Key, node: NodeId) -> Option<Clue> {
+        self.epoch.contended_keys.clue(key, node, self.now())
     }
 
     fn attempts_in_flight(&self, queue: &Key) -> u32 {

@@ -245,9 +245,20 @@ impl<'a> Case<'a> {
             let holders = rivals.iter().filter_map(|other| other.occupation());
             holders.filter(|held| held.contains(&rival.ended)).count() >= call.target.capacity()
         };
+        // A client that has released the lock since has that reply no later than its try's quorum. With several permits, the
+        // waiter may have had its turn, and be claiming a slot that another waiting request has taken.
+        let must_know = |rival: &Call| {
+            let own = rivals.iter().filter(|other| other.client == rival.client);
+            let mut releases = own.filter_map(|other| other.occupation()).map(|held| held.end);
+            history.equidistant.contains(&rival.client)
+                && call.target.capacity() == 1
+                && history.conditions_in(&call.span()) == Conditions::Calm
+                && releases.any(|at| entry.at < at && at <= rival.started)
+        };
         let mut overtakes = BTreeMap::<usize, usize>::new();
         for rival in rivals.iter().filter(|rival| !rival.waits() && rival.hold().is_some()) {
             if entry.at < rival.started && rival.ended < call.ended && leaves_none(rival) {
+                require(!must_know(rival), || format!("queued at {:?}, and overtaken by {rival}", entry.at))?;
                 *overtakes.entry(rival.client).or_default() += 1;
             }
         }

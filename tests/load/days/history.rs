@@ -181,6 +181,8 @@ pub struct History {
     pub calls: Vec<Call>,
     /// The longest round trip between any client and any node, outside the slow spell.
     pub round_trip: Duration,
+    /// The clients that are equally far from all nodes.
+    pub equidistant: Vec<usize>,
     pub nodes: usize,
     /// When round trips took longer, and by how much at most.
     pub slow_spell: Option<(Range<Time>, Duration)>,

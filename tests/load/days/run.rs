@@ -56,9 +56,11 @@ async fn play(plan: Plan) -> History {
         clients.push(connect(&own, plan.ttls.get(&client).copied().unwrap_or(TTL)).await);
         routes.extend(own);
     }
+    let is_equidistant = |client: &usize| plan.distances[*client].windows(2).all(|pair| pair[0] == pair[1]);
     let history = History {
         nodes: cluster.nodes().len(),
         round_trip: 2 * routes.iter().map(|(_, distance)| *distance).max().unwrap(),
+        equidistant: (0..clients.len()).filter(is_equidistant).collect(),
         slow_spell: plan.slow_spell.clone().map(|spell| (spell.during, 2 * spell.extra)),
         faults: plan.faults.clone(),
         kill: plan.kill.clone(),

@@ -1,5 +1,7 @@
 //! A single attempt is true first, fair second, and quick third.
 
+mod unknown_waiters;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -237,7 +239,9 @@ async fn repeated_overtakes<W: Guard, T: Guard>(
     sleep(ms(1_700)).await;
     held.release().await.unwrap();
     sleep(ms(5)).await;
-    let first = take(&newcomer).without_waiting().await.unwrap();
+    // A try would yield.
+    let first = take(&newcomer).await.unwrap();
+    assert!(!waiter.is_finished(), "the newcomer did not get in first");
     sleep(hold).await;
     first.release().await.unwrap();
 

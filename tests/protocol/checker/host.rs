@@ -18,6 +18,7 @@ use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::request::{AdmissionState, Host, NodeStates, Observation, Request, Spec};
 use redquorum::protocol::waiting::backoff::Backoff;
 use redquorum::protocol::waiting::cohort::Cohorts;
+use redquorum::protocol::waiting::possible_waiters::Clue;
 use redquorum::protocol::waiting::signal::Signals;
 use redquorum::protocol::waiting::strategy::Wait;
 use redquorum::protocol::waiting::waiter::{ToSend, Waiter};
@@ -190,8 +191,8 @@ impl Host for Actor<'_> {
         self.client.queues(self.scope)
     }
 
-    fn was_handed_over(&self, _: &Key) -> bool {
-        self.client.queues(self.scope)
+    fn possible_waiters(&self, _: &Key, _: NodeId) -> Option<Clue> {
+        None
     }
 
     fn attempts_in_flight(&self, _: &Key) -> u32 {

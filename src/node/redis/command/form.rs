@@ -28,7 +28,7 @@ pub(crate) enum Form {
     SetIfEq,
     /// `GET`.
     Get,
-    /// `SET … PX`, `GETRANGE` or `PTTL` of a record.
+    /// `SET … PX`, `GETRANGE` or `PTTL` of a record, or a plain read of a queue.
     Record,
     /// `EVAL` of the script that writes a record on a server at `maxmemory`.
     RecordWhenFull,

@@ -19,7 +19,7 @@ pub(super) fn source(request: &Auxiliary) -> Option<&'static Source> {
     match request {
         Auxiliary::WriteRecord { .. } | Auxiliary::RestoreRecord { .. } => None,
         Auxiliary::ReadRecord | Auxiliary::ReadLongRecord | Auxiliary::ReadTtl => None,
-        Auxiliary::AwaitReplicas { .. } => None,
+        Auxiliary::AwaitReplicas { .. } | Auxiliary::ProbeQueue | Auxiliary::ProbeOffer(_) => None,
         Auxiliary::RaiseCount { .. } => Some(&RAISE_COUNT),
         Auxiliary::CountReaders => Some(&READER),
         Auxiliary::Revoke(_) => Some(&REVOKE),
@@ -112,6 +112,11 @@ pub(super) fn encode(cmd: &mut Cmd, key: &Key, request: &Auxiliary, prefix: &[u8
             cmd.arg(&owner.to_hex()[..]).arg(&client.to_hex()[..]).arg(score)
         }
         Auxiliary::Probe(keys) => keys.iter().fold(cmd.arg(keys.len()), |cmd, key| cmd.arg(key.as_bytes())),
+        Auxiliary::ProbeQueue => cmd.arg("EXISTS").arg(auxiliary_key(key, prefix, POLLS_SUFFIX).as_bytes()),
+        // See `offer.lua`.
+        Auxiliary::ProbeOffer(slot) => {
+            cmd.arg("HGET").arg(auxiliary_key(key, prefix, POLLS_SUFFIX).as_bytes()).arg(format!("@{slot}"))
+        }
         Auxiliary::Scan { pattern, cursor, count } => {
             let glob: Vec<u8> = escaped(key, b"\\[]*?").chain(escaped(pattern, b"\\[]")).collect();
             cmd.arg(0).arg(cursor).arg(glob).arg(count).arg(key.as_bytes()).arg(MAX_RECORD - 1)
@@ -173,6 +178,12 @@ pub(super) fn decode(request: &Auxiliary, value: &Value) -> Option<Reply> {
         },
         (Auxiliary::Probe(keys), Value::Array(parts)) if parts.len() == keys.len() => {
             Data::Taken(parts.iter().map(|part| *part != Value::Int(0)).collect())
+        }
+        (Auxiliary::ProbeQueue, Value::Int(1)) | (Auxiliary::ProbeOffer(_), Value::BulkString(_)) => {
+            return Some(Reply::Awaited);
+        }
+        (Auxiliary::ProbeQueue, Value::Int(0)) | (Auxiliary::ProbeOffer(_), Value::Nil) => {
+            return Some(Reply::Absent);
         }
         (Auxiliary::Scan { .. }, Value::Int(0)) => Data::PageTooLarge,
         (Auxiliary::Scan { .. }, Value::Array(parts)) => {

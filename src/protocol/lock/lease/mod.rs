@@ -723,8 +723,7 @@ impl Lease {
             Err(exhausted) => return self.fail(exhausted),
         };
         self.settle_token();
-        let granted = self.round.votes().filter(|vote| vote.reply == Some(&Reply::Granted));
-        self.queue.round_trip = granted.map(|vote| vote.elapsed).max().unwrap_or_default();
+        self.queue.round_trip = self.round.time_of_last_grant();
         self.phase = Phase::Held(validity);
         self.event = Some(Event::Held(validity));
     }

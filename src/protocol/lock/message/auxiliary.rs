@@ -55,6 +55,11 @@ pub enum Auxiliary {
     DonateTurn { owner: Owner, client: ClientId, score: u64 },
     /// Tell which of these keys exist.
     Probe(Arc<[Key]>),
+    /// Reply `Awaited` if the key's queue has waiters, or the one that it served last has not released the key. Otherwise
+    /// reply `Absent`.
+    ProbeQueue,
+    /// The same for one slot in a semaphore's queue: `Awaited` if the slot has been offered to a waiter.
+    ProbeOffer(u8),
     /// Find locks in one part of the database. The operation's key is the client's prefix.
     Scan {
         /// The pattern for the part of a key after the prefix, with the wildcards `*` and `?`.

@@ -21,8 +21,7 @@ impl KeyRequest {
     pub(super) fn handle_failed_claim(&mut self, failed: Failed, spec: &Spec, host: &impl Host) {
         let is_permit = matches!(spec.target, Target::Permit(_));
         let is_held = !is_permit && split_vote::is_plainly_held(&failed.round, voters(&failed.round, host));
-        let is_short = self.deadline().since(self.strategy.started()) <= host.slowest().timeout();
-        if (is_short || self.strategy.is_single()) && !is_held && !failed.is_final() {
+        if (spec.has_short_wait(host) || self.strategy.is_single()) && !is_held && !failed.is_final() {
             self.strategy.end_with_attempt(host.now());
             // It had the key on the queue's node, so it is the one to try again.
             self.split_retries = u8::from(!is_permit);
@@ -104,6 +103,8 @@ impl KeyRequest {
             self.activity = Activity::Idle;
             self.handle_failed_attempt(failed, spec, host);
             self.advance(spec, host);
+        } else if let Activity::AwaitingQueueNode { .. } = self.activity {
+            self.handle_grant(spec, host);
         }
     }
 
@@ -158,6 +159,7 @@ impl KeyRequest {
                 self.repeat_or_wait(*failed, spec, host)
             }
             (Activity::CheckingRivals { .. }, _) => self.pause_after_split(spec, host),
+            (Activity::AskingQueue { .. }, _) => self.handle_queue_probe(replies),
             (Activity::Probing(failed), Role::Permit(semaphore)) => {
                 let candidates = semaphore.candidates(spec.params.quorum, replies, host.random() as u32);
                 if candidates.is_empty() {

@@ -8,6 +8,7 @@ use crate::protocol::load::delay::Delay;
 use crate::protocol::lock::message::{Auxiliary, CallId, ClientId, ConnectionId};
 use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::waiting::cohort::Cohorts;
+use crate::protocol::waiting::possible_waiters::Clue;
 use crate::protocol::waiting::waiter::ToSend;
 
 const CONNECTION: ConnectionId = ConnectionId(1);
@@ -166,8 +167,8 @@ impl Host for Client {
         is_among(key, &self.contended)
     }
 
-    fn was_handed_over(&self, key: &Key) -> bool {
-        is_among(key, &self.contended)
+    fn possible_waiters(&self, _: &Key, _: NodeId) -> Option<Clue> {
+        None
     }
 
     fn attempts_in_flight(&self, _: &Key) -> u32 {

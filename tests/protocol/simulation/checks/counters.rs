@@ -166,6 +166,8 @@ counters! {
     WaitedInQueue,
     /// An acquire waited in the queue at once, since the last release had found a waiter.
     HintedIntoQueue,
+    /// A try gave up a key that it had won, and asked the queue.
+    TryYielded,
     /// No queue could be used, and the waiter polled.
     NoQueue,
     /// A waiter waited for its turn to enter a queue.

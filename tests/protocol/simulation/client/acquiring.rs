@@ -95,18 +95,23 @@ pub struct Rounds {
     pub was_split: bool,
     /// The attempts after such a round that had no time to queue. They count neither as fresh nor as late.
     pub split_retries: u32,
+    /// Whether the request has dropped a lease that it had won.
+    pub was_won: bool,
+    /// Whether a try has entered this key's queue after such a round.
+    pub has_yielded: bool,
 }
 
 impl Acquiring {
     /// The rounds that a key may need beyond one, without time to wait: one for each slot of a semaphore, an attempt after a
-    /// claim that proved nothing, and one beside each round for an earlier key.
+    /// claim that proved nothing, one that was won but yielded, and one beside each round for an earlier key.
     pub fn extra_rounds(&self, index: usize) -> u32 {
         let slots = if let Some(Target::Permit(semaphore)) = &self.target {
             semaphore.slots().len() as u32
         } else {
             0
         };
-        slots + u32::from(self.has_queued) + self.rounds[..index].iter().map(|rounds| rounds.all).sum::<u32>()
+        let beside_earlier_keys: u32 = self.rounds[..index].iter().map(|rounds| rounds.all).sum();
+        slots + u32::from(self.has_queued) + u32::from(self.rounds[index].has_yielded) + beside_earlier_keys
     }
 }
 
@@ -438,6 +443,12 @@ impl World {
     pub fn see_queue_entry(&mut self, task: usize, waiter: usize) {
         let acquiring = &mut self.tasks[task].acquiring;
         (acquiring.waiter, acquiring.must_queue, acquiring.has_queued) = (Some(waiter), false, true);
+        // The request still has its leases for the earlier keys.
+        let index = acquiring.leases.iter().take_while(|lease| lease.is_some()).count();
+        if let Some(rounds) = acquiring.rounds.get_mut(index).filter(|it| it.was_won && !acquiring.waits) {
+            rounds.has_yielded = true;
+            self.counters.add(Seen::TryYielded);
+        }
         if acquiring.rounds[0].all == 0 {
             self.counters.add(Seen::HintedIntoQueue);
         }

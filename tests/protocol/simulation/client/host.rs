@@ -15,6 +15,7 @@ use redquorum::protocol::primitives::owner::OwnerKind;
 use redquorum::protocol::request::{Host, NodeStates, Observation};
 use redquorum::protocol::waiting::cohort::Cohorts;
 use redquorum::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
+use redquorum::protocol::waiting::possible_waiters::Clue;
 use redquorum::protocol::waiting::signal::Signals;
 use redquorum::protocol::waiting::waiter::{ToSend, Waiter};
 
@@ -287,8 +288,8 @@ impl Host for Actor<'_> {
         self.world.clients[self.client].contended_keys.contains(key)
     }
 
-    fn was_handed_over(&self, key: &Key) -> bool {
-        self.world.clients[self.client].contended_keys.was_handed_over(key)
+    fn possible_waiters(&self, key: &Key, node: NodeId) -> Option<Clue> {
+        self.world.clients[self.client].possible_waiters.clue(key, node, self.now())
     }
 
     fn attempts_in_flight(&self, queue: &Key) -> u32 {
@@ -356,7 +357,9 @@ impl Host for Actor<'_> {
         {
             return;
         }
-        self.world.tasks[self.task].acquiring.leases[index] = None;
+        let acquiring = &mut self.world.tasks[self.task].acquiring;
+        acquiring.leases[index] = None;
+        acquiring.rounds[index].was_won |= self.world.drivers[driver].valid_until.is_some();
         self.world.drop_driver(driver);
     }
 

@@ -13,6 +13,7 @@ use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 use redquorum::protocol::nodes::restart::ClientClock;
 use redquorum::protocol::waiting::cohort::Cohorts;
 use redquorum::protocol::waiting::contended_keys::ContendedKeys;
+use redquorum::protocol::waiting::possible_waiters::PossibleWaiters;
 
 use super::wakeups::client_id;
 use crate::simulation::checks::counters::Seen;
@@ -56,6 +57,7 @@ pub struct Client {
     /// Its waiters, and their keys.
     pub cohorts: Cohorts,
     pub contended_keys: ContendedKeys,
+    pub possible_waiters: PossibleWaiters,
     pub admission: Admission,
     pub admission_timer: TrueTime,
     pub cleanup_queue: CleanupQueue,
@@ -89,6 +91,7 @@ impl Client {
             id,
             cohorts,
             contended_keys: ContendedKeys::default(),
+            possible_waiters: PossibleWaiters::default(),
             admission: Admission::default(),
             admission_timer: TrueTime::MAX,
             cleanup_queue: CleanupQueue::default(),
@@ -283,6 +286,7 @@ impl World {
         let key = self.owners[owner].key;
         if let (Some(_), Some(queues)) = (lease.validity(), self.queues(client, key)) {
             self.drivers[driver].lease.note_queues(queues);
+            self.clients[client].possible_waiters.releasing(&self.keys[key], queues.nodes);
         }
     }
 

@@ -174,6 +174,8 @@ impl World {
                 Purpose::Settlement { .. } | Purpose::Nobody | Purpose::Broadcast { .. } => reply,
             };
             self.clients[client].contended_keys.released(key, NodeId::new(node), hint);
+            let now = self.client_now(client);
+            self.clients[client].possible_waiters.released(key, NodeId::new(node), hint, now);
         }
     }
 

@@ -1,0 +1,95 @@
+//! Whether a try that has won its quorum must yield to a waiter.
+//!
+//! A hand-over reserves the key on the queue node alone, so an attempt can win the other nodes until the waiter's claim arrives.
+//! A client that knows of waiters asks the queue instead of attempting. This covers a client that did not know yet.
+//!
+//! The try keeps its keys while it finds out. If it gave them up at every doubt, the winner among simultaneous tries would have
+//! to win again whenever a loser has the key on the queue node.
+//!
+//! Two cases remain, because a free key must not await more than a quorum. A queue node that is much further away than a quorum
+//! is not awaited. Nor is any queue node without a [`Clue`]. So the first waiter after a calm spell can be overtaken once, if the
+//! queue node replies after the quorum, or if the waiter was offered a permit: an offer leaves its slot free.
+
+use super::{Activity, KeyRequest};
+use crate::protocol::load::delay::slow_after;
+use crate::protocol::lock::message::{Auxiliary, Operation, Reply};
+use crate::protocol::lock::round::Round;
+use crate::protocol::lock::{Instant, NodeId};
+use crate::protocol::request::Host;
+use crate::protocol::request::spec::{Role, Spec};
+use crate::protocol::waiting::possible_waiters::Clue;
+
+/// What a try does with the keys that it has won.
+enum Next {
+    Keep,
+    AwaitVote { until: Instant },
+    AskQueue { node: NodeId, probe: Operation, until: Instant },
+    Yield,
+}
+
+impl KeyRequest {
+    /// Handles a lease that is held, also again with each late vote.
+    pub(super) fn handle_grant(&mut self, spec: &Spec, host: &mut impl Host) {
+        self.activity = match self.judge_grant(spec, host) {
+            Next::Keep => Activity::Held,
+            Next::AwaitVote { until } => Activity::AwaitingQueueNode { until },
+            Next::AskQueue { node, probe, until } => {
+                host.query([node].into_iter().collect(), probe);
+                Activity::AskingQueue { until }
+            }
+            Next::Yield => Activity::Yielded,
+        };
+    }
+
+    /// The waiter that the reply suggests may be dead. The request finds that out when it asks the queue for the key.
+    pub(super) fn handle_queue_probe(&mut self, replies: &[Reply]) {
+        self.activity = if replies.contains(&Reply::Awaited) { Activity::Yielded } else { Activity::Held };
+    }
+
+    fn judge_grant(&self, spec: &Spec, host: &impl Host) -> Next {
+        let role = spec.target.role(self.index);
+        // After a split vote, the other tries have given up in favour of this one.
+        let may_yield = self.bypasses_queue && !self.has_split_the_vote();
+        let Some(lease) = host.lease(self.index).filter(|_| may_yield) else { return Next::Keep };
+        // The reply to an earlier release may have reported waiters since the attempt began.
+        if host.is_contended(role.queue()) {
+            return Next::Yield;
+        }
+        let round = lease.round();
+        let Some(node) = queue_node(role, round, host) else { return Next::Keep };
+        let now = host.now();
+        let clue = host.possible_waiters(role.queue(), node);
+        let may_wait = |until: Instant| {
+            let needed = until.after(spec.params.min_validity);
+            now < until && lease.validity().is_some_and(|validity| validity.holds_at(needed))
+        };
+
+        if round.pending().contains(node) {
+            // The node replies in order, so its vote also brings its reply to the last release.
+            let took = round.time_of_last_grant();
+            let until = round.started().after(slow_after(took));
+            let is_due = host.delay(node).is_some_and(|delay| delay.keeps_up_with(took));
+            return if clue.is_some() && is_due && may_wait(until) {
+                Next::AwaitVote { until }
+            } else {
+                Next::Keep
+            };
+        }
+        let request = match (role, lease.key().as_slot()) {
+            (Role::Permit(_), Some((_, slot))) if clue == Some(Clue::RecentWaiters) => {
+                Auxiliary::ProbeOffer(slot)
+            }
+            (Role::Lock(_) | Role::Gate(_), _) if round.denied().contains(node) => Auxiliary::ProbeQueue,
+            _ => return Next::Keep,
+        };
+        let probe = Operation::Auxiliary { key: role.queue().clone(), request };
+        let until = now.after(spec.params.timeouts.adapted(host.slowest()).reply);
+        if may_wait(until) { Next::AskQueue { node, probe, until } } else { Next::Keep }
+    }
+}
+
+/// The node on which a waiter would queue now.
+fn queue_node(role: Role<'_>, round: &Round, host: &impl Host) -> Option<NodeId> {
+    let is_reachable = |node: &NodeId| host.is_usable(*node) && !round.failed().contains(*node);
+    role.ranks(host)?.as_slice().iter().copied().find(is_reachable)
+}
