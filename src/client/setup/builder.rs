@@ -505,7 +505,7 @@ impl RedlockBuilder {
 mod tests {
     use super::*;
     use crate::config::{
-        BACKLOG, DEFAULT_FENCING_RETENTION, DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST, DEFAULT_STARTUP_TIMEOUT,
+        DEFAULT_FENCING_RETENTION, DEFAULT_RETRY_LEAST, DEFAULT_RETRY_MOST, DEFAULT_STARTUP_TIMEOUT,
         DEFAULT_TTL, DEFAULT_WAIT, KeepAlive, MAX_KEY_LENGTH,
     };
     use crate::protocol::lock::renewal;
@@ -525,27 +525,17 @@ mod tests {
             format!("| `retry_delay` | random, up to {least} at first, doubling to {most} |"),
             format!("| `startup_timeout` | {}, or", seconds(DEFAULT_STARTUP_TIMEOUT)),
             "| `restart_delay`, `without_restart_delay` | the longest TTL of a request".to_owned(),
-            format!("its marker | | every {}", seconds(crate::protocol::nodes::restart::PROBE_INTERVAL)),
+            format!("`probe_interval` | every {}", seconds(crate::protocol::nodes::restart::PROBE_INTERVAL)),
             format!("from 1 byte to {MAX_KEY_LENGTH} bytes |"),
             format!(
                 "from {} to {}, by",
                 crate::protocol::load::admission::MIN_ATTEMPTS,
                 crate::protocol::load::admission::MAX_ATTEMPTS
             ),
-            format!("{BACKLOG} attempts at most, {} with releases", 2 * BACKLOG),
-            format!(
-                "{} at most, then the client gives up on",
-                crate::protocol::lock::in_doubt::MAX_CLEANUPS_PER_NODE
-            ),
             format!("from 1 to {} are possible", crate::protocol::lock::MAX_NODES),
             format!(
                 "| {} before the end of validity |",
                 millis(crate::runtime::epoch::watched::LOSS_LEAD_TIME)
-            ),
-            format!("| {} at most; one, if", crate::node::redis::MAX_BATCH),
-            format!(
-                "| {} at most, others wait |",
-                crate::runtime::lease::renewal::task::MAX_EXTENSIONS_IN_FLIGHT
             ),
             "| `keep_alive` | only if a request asks for it |".to_owned(),
             format!("| `fencing_retention` | {} days", DEFAULT_FENCING_RETENTION.as_secs() / 86_400),

@@ -32,7 +32,7 @@ fn work_that_blocks_its_worker_keeps_the_lock() {
     }
 }
 
-/// The recipe of `docs/primitives.md`. A default client would keep leading, as above.
+/// The recipe of `Election::campaign`. A default client would keep leading, as above.
 #[test]
 fn a_leader_on_the_current_runtime_is_replaced_while_that_is_stuck() {
     let cluster = ServerSet::start(3);
