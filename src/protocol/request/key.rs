@@ -184,10 +184,9 @@ impl KeyRequest {
         self.split_retries > 0
     }
 
-    /// Whether an attempt or a search for a free slot is in flight, or a single attempt's question to the queue.
+    /// Whether an attempt or a search for a free slot is in flight, or a single attempt's poll.
     pub(super) fn is_using_pass(&self) -> bool {
         matches!(self.activity, Activity::Attempting | Activity::Probing(_))
-            || self.is_checking_queue()
             || self.strategy.is_single() && self.awaits_first_poll()
     }
 

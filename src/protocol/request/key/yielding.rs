@@ -59,6 +59,7 @@ impl KeyRequest {
         let Some(node) = queue_node(role, round, host) else { return Next::Keep };
         let now = host.now();
         let clue = host.possible_waiters(role.queue(), node);
+        let reply_timeout = spec.params.timeouts.adapted(host.slowest()).reply;
         let may_wait = |until: Instant| {
             let needed = until.after(spec.params.min_validity);
             now < until && lease.validity().is_some_and(|validity| validity.holds_at(needed))
@@ -67,7 +68,7 @@ impl KeyRequest {
         if round.pending().contains(node) {
             // The node replies in order, so its vote also brings its reply to the last release.
             let took = round.time_of_last_grant();
-            let until = round.started().after(slow_after(took));
+            let until = round.started().after(slow_after(took).min(reply_timeout));
             let is_due = host.delay(node).is_some_and(|delay| delay.keeps_up_with(took));
             return if clue.is_some() && is_due && may_wait(until) {
                 Next::AwaitVote { until }
@@ -83,7 +84,7 @@ impl KeyRequest {
             _ => return Next::Keep,
         };
         let probe = Operation::Auxiliary { key: role.queue().clone(), request };
-        let until = now.after(spec.params.timeouts.adapted(host.slowest()).reply);
+        let until = now.after(reply_timeout);
         if may_wait(until) { Next::AskQueue { node, probe, until } } else { Next::Keep }
     }
 }
