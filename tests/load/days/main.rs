@@ -123,3 +123,10 @@ fn a_released_key_is_not_counted_against_a_later_call() {
         assert!(violations.iter().all(|it| it.check != Check::KeyLeftBehind), "day {seed}: {violations:?}");
     }
 }
+
+/// A caller gave up between two claims, and a later caller of its client made the second.
+#[test]
+fn a_reservation_that_passes_to_a_later_caller_is_not_left_behind() {
+    let violations = failures(&run(Plan::draw(1_798_770_444)));
+    assert!(violations.iter().all(|it| it.check != Check::KeyLeftBehind), "{violations:?}");
+}

@@ -11,8 +11,10 @@ use crate::score::Check;
 /// When the last call ended that can have had a use for this key. A claim in flight can pass to another caller of its client.
 /// So can a reservation whose wake-up was lost, for as long as that client has waiting callers.
 fn last_use(key: &StoredKey, calls: &[&Call], grace: Time) -> Time {
-    // Beside a hung node, a claim stays in flight for a reply timeout.
-    let is_undecided = key.is_reservation || key.during.end <= key.during.start + grace + REPLY_TIMEOUT;
+    // A waiter keeps its reservation during the pause before its next claim. Beside a hung node, that claim stays in flight for a
+    // reply timeout.
+    let longest_claim = grace + PAUSE_AFTER_CLAIM + REPLY_TIMEOUT;
+    let is_undecided = key.is_reservation || key.during.end <= key.during.start + longest_claim;
     let mut last = key.during.start;
     for call in calls {
         let may_inherit = is_undecided && call.waits() && call.started <= last;
