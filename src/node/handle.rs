@@ -619,7 +619,8 @@ impl Call {
         if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } =
             &request.operation
         {
-            self.shared.contended_keys.released(key, self.shared.id, as_hint(request.call, &reply), at);
+            self.shared.contended_keys.released(key, self.shared.id, as_hint(request.call, &reply));
+            self.shared.contended_keys.possible_waiters().released(key, self.shared.id, &reply, at);
         }
         if let Some(mut slow_nodes) = self.shared.contended_keys.slow_nodes.any() {
             slow_nodes.handle_reply(request.operation.key(), &reply, at);

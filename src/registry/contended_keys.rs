@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::slow_nodes::SlowNodes;
+use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::{Key, Reply};
-use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::waiting::contended_keys;
-use crate::protocol::waiting::possible_waiters::{Clue, PossibleWaiters};
+use crate::protocol::waiting::possible_waiters::PossibleWaiters;
 
 #[derive(Debug)]
 pub(crate) struct ContendedKeys {
@@ -71,23 +71,12 @@ impl ContendedKeys {
         self.count.load(Ordering::Relaxed) > 0 && self.lock().contains(key)
     }
 
-    /// See [`PossibleWaiters::releasing`].
-    pub(crate) fn releasing(&self, key: &Key, nodes: NodeSet) {
-        self.possible_waiters().releasing(key, nodes);
-    }
-
-    /// See [`PossibleWaiters::clue`].
-    pub(crate) fn clue(&self, key: &Key, node: NodeId, now: Instant) -> Option<Clue> {
-        self.possible_waiters().clue(key, node, now)
-    }
-
     /// See [`contended_keys::ContendedKeys::released`].
-    pub(crate) fn released(&self, key: &Key, node: NodeId, reply: &Reply, now: Instant) {
+    pub(crate) fn released(&self, key: &Key, node: NodeId, reply: &Reply) {
         // Only these two replies can add a key. For the others, skip the mutex if there is no key to remove.
         if matches!(reply, Reply::Awaited | Reply::HandedOver) || self.count.load(Ordering::Relaxed) > 0 {
             self.change(|keys| keys.released(key, node, reply));
         }
-        self.possible_waiters().released(key, node, reply, now);
     }
 
     fn change(&self, change: impl FnOnce(&mut contended_keys::ContendedKeys)) {
@@ -96,7 +85,7 @@ impl ContendedKeys {
         self.count.store(keys.count(), Ordering::Relaxed);
     }
 
-    fn possible_waiters(&self) -> MutexGuard<'_, PossibleWaiters> {
+    pub(crate) fn possible_waiters(&self) -> MutexGuard<'_, PossibleWaiters> {
         self.possible_waiters.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

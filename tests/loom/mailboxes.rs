@@ -181,13 +181,13 @@ fn contention_state_is_visible_to_all_threads() {
             let (keys, key) = (keys.clone(), key.clone());
             thread::spawn(move || keys.contains(&key)).join().expect("no panic")
         };
-        keys.released(&key, node, &Reply::Granted, Instant::default());
+        keys.released(&key, node, &Reply::Granted);
         assert!(!contains());
         keys.note(&key, node);
         assert!(contains());
-        keys.released(&key, node, &Reply::Granted, Instant::default());
+        keys.released(&key, node, &Reply::Granted);
         assert!(!contains());
-        keys.released(&key, node, &Reply::HandedOver, Instant::default());
+        keys.released(&key, node, &Reply::HandedOver);
         assert!(contains());
     });
 }

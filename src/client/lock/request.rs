@@ -82,7 +82,7 @@ impl Redlock {
     /// It acquires the lock `key` unless somebody holds it, is about to, or waits for it.
     ///
     /// That usually takes one round trip. If clients try at the same moment, one of them wins, usually after two or three,
-    /// and at most about twelve. If the client has a sign of waiters, it also asks their queue, which takes one more.
+    /// and at most about twelve. A client that has recently seen waiters for the key also asks their queue, which takes one more.
     ///
     /// A try, or the end of a wait, can take about half a second if a release has left its key on the node that keeps the queue.
     /// Such a key looks like that of a waiter who is just taking the lock, so the client asks again until it can tell.
@@ -113,9 +113,9 @@ impl Redlock {
     ///
     /// # Fairness
     ///
-    /// A try yields to a waiter that has reached the key's queue. But a free key must not cost more than a quorum's replies,
-    /// which need not include the node that keeps the queue. So a client that has seen no waiter for the key in the last 10 s can
-    /// overtake one, once. A client that is much further from that node than from a quorum can do so several times.
+    /// A try yields to a waiter that has reached the key's queue. But asking that queue would make every free key slower. So a
+    /// client that has seen no waiter for the key in the last 10 s can overtake one, once. A client that is much further from the
+    /// queue's node than from a quorum can do so several times.
     pub async fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
         self.lock(key).without_waiting().await
     }

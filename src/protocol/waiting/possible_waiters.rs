@@ -62,14 +62,13 @@ impl PossibleWaiters {
         *release = Release { queue, answered_by: NodeSet::EMPTY, awaited };
     }
 
-    /// Takes a node's reply to a release, [as a hint](super::contended_keys::as_hint).
+    /// Takes a node's reply to a release or an undo.
     pub fn released(&mut self, key: &Key, node: NodeId, reply: &Reply, now: Instant) {
         let queue = hash_of_queue(key);
         if self.releases[index(queue)].queue == queue {
             self.releases[index(queue)].answered_by.insert(node);
         }
-        // A split vote can also lead to `Awaited`. That is common on a busy semaphore, where this clue costs a round trip.
-        if *reply == Reply::HandedOver || *reply == Reply::Awaited && key.as_slot().is_none() {
+        if matches!(reply, Reply::Awaited | Reply::HandedOver | Reply::HeldWithWaiters(_)) {
             self.waiters[index(queue)] = Waiters { queue, expected_until: now.after(WAITERS_RETURN_WITHIN) };
         }
     }
@@ -121,7 +120,7 @@ mod tests {
     fn a_hand_over_is_a_clue_for_ten_seconds_for_all_slots_of_its_semaphore_and_no_other_key() {
         let (semaphore, node) = (Semaphore::new(b"k", 2).unwrap(), NodeId::new(0));
         let mut clues = PossibleWaiters::default();
-        clues.released(&semaphore.slot(0), node, &Reply::Awaited, at(0));
+        clues.released(&semaphore.slot(0), node, &Reply::NotOurs, at(0));
         assert_eq!(clues.clue(&semaphore.slot(0), node, at(0)), None);
 
         clues.released(&semaphore.slot(0), node, &Reply::HandedOver, at(0));

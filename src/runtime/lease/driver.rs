@@ -187,7 +187,7 @@ impl Driver {
         let was_held = self.lease.validity().is_some();
         if was_held && let Some(ranks) = self.epoch.ranks(self.lease.key()) {
             self.lease.note_queues(self.epoch.queues(&ranks));
-            self.epoch.contended_keys.releasing(self.lease.key(), ranks.set());
+            self.epoch.contended_keys.possible_waiters().releasing(self.lease.key(), ranks.set());
         }
         self.mutate(|lease, clock| end(lease, clock.now()));
         let (Epoch { contended_keys, wakeups, clock, .. }, lease) = (&*self.epoch, &self.lease);

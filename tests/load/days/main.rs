@@ -130,3 +130,13 @@ fn a_reservation_that_passes_to_a_later_caller_is_not_left_behind() {
     let violations = failures(&run(Plan::draw(1_798_770_444)));
     assert!(violations.iter().all(|it| it.check != Check::KeyLeftBehind), "{violations:?}");
 }
+
+/// The key on the queue node belongs to another try, or to a dead client. A try that yielded to it would leave the lock free
+/// for those that it has refused.
+#[test]
+fn tries_yield_only_to_real_waiters() {
+    for seed in [1_798_771_786, 1_798_771_573, 1_798_769_407] {
+        let violations = failures(&run(Plan::draw(seed)));
+        assert!(violations.iter().all(|it| it.check != Check::SkippedJob), "day {seed}: {violations:?}");
+    }
+}

@@ -239,9 +239,7 @@ async fn repeated_overtakes<W: Guard, T: Guard>(
     sleep(ms(1_700)).await;
     held.release().await.unwrap();
     sleep(ms(5)).await;
-    // A try would yield.
-    let first = take(&newcomer).await.unwrap();
-    assert!(!waiter.is_finished(), "the newcomer did not get in first");
+    let first = take(&newcomer).without_waiting().await.unwrap();
     sleep(hold).await;
     first.release().await.unwrap();
 

@@ -3,12 +3,12 @@
 //! A hand-over reserves the key on the queue node alone, so an attempt can win the other nodes until the waiter's claim arrives.
 //! A client that knows of waiters asks the queue instead of attempting. This covers a client that did not know yet.
 //!
-//! The try keeps its keys while it finds out. If it gave them up at every doubt, the winner among simultaneous tries would have
-//! to win again whenever a loser has the key on the queue node.
+//! Yielding has a price: other tries may have been refused by the keys that this one gives up. So it needs a sign of a real
+//! waiter, and the try keeps its keys while it asks. A key on the queue node is no such sign: it may be a dead client's, or
+//! another try's. If tries yielded to those, a tick or a stream of tries could end without a winner.
 //!
-//! Two cases remain, because a free key must not await more than a quorum. A queue node that is much further away than a quorum
-//! is not awaited. Nor is any queue node without a [`Clue`]. So the first waiter after a calm spell can be overtaken once, if the
-//! queue node replies after the quorum, or if the waiter was offered a permit: an offer leaves its slot free.
+//! A free key must not await more than a quorum, so two cases remain. A client without a [`Clue`] can overtake a waiter once,
+//! and a queue node that is much further away than a quorum is not awaited.
 
 use super::{Activity, KeyRequest};
 use crate::protocol::load::delay::slow_after;
@@ -57,8 +57,8 @@ impl KeyRequest {
         }
         let round = lease.round();
         let Some(node) = queue_node(role, round, host) else { return Next::Keep };
+        let Some(clue) = host.possible_waiters(role.queue(), node) else { return Next::Keep };
         let now = host.now();
-        let clue = host.possible_waiters(role.queue(), node);
         let reply_timeout = spec.params.timeouts.adapted(host.slowest()).reply;
         let may_wait = |until: Instant| {
             let needed = until.after(spec.params.min_validity);
@@ -70,17 +70,13 @@ impl KeyRequest {
             let took = round.time_of_last_grant();
             let until = round.started().after(slow_after(took).min(reply_timeout));
             let is_due = host.delay(node).is_some_and(|delay| delay.keeps_up_with(took));
-            return if clue.is_some() && is_due && may_wait(until) {
-                Next::AwaitVote { until }
-            } else {
-                Next::Keep
-            };
+            return if is_due && may_wait(until) { Next::AwaitVote { until } } else { Next::Keep };
         }
         let request = match (role, lease.key().as_slot()) {
-            (Role::Permit(_), Some((_, slot))) if clue == Some(Clue::RecentWaiters) => {
-                Auxiliary::ProbeOffer(slot)
-            }
-            (Role::Lock(_) | Role::Gate(_), _) if round.denied().contains(node) => Auxiliary::ProbeQueue,
+            _ if clue != Clue::RecentWaiters => return Next::Keep,
+            // An offer leaves its slot free, so the node's grant says nothing.
+            (Role::Permit(_), Some((_, slot))) => Auxiliary::ProbeOffer(slot),
+            _ if round.denied().contains(node) => Auxiliary::ProbeQueue,
             _ => return Next::Keep,
         };
         let probe = Operation::Auxiliary { key: role.queue().clone(), request };

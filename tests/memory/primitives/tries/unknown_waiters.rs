@@ -13,7 +13,17 @@ enum Before {
     Released,
     /// It handed the lock to an earlier waiter, and later found the queue empty.
     SawWaiters,
-    Nothing,
+}
+
+/// Lets `client` hand the lock to `other`, and then find the queue empty.
+async fn see_waiter<G: Guard>(make: Make<G>, client: &Redlock, other: &Redlock) {
+    let held = make(client).await.unwrap();
+    let waiter = waiting(make(other)).await;
+    drop(held);
+    drop(waiter.await.unwrap());
+    sleep(SECOND).await;
+    drop(make(client).await.unwrap());
+    sleep(SECOND).await;
 }
 
 /// Whether the try takes the lock while a distant waiter is being woken.
@@ -23,13 +33,7 @@ async fn try_overtakes<G: Guard>(make: Make<G>, before: Before, round_trips: [Du
     let (other, _) = client_at(&cluster, NEAR, TTL).await;
     let (distant, _) = client_at(&cluster, [ms(100); 3], TTL).await;
     if let Before::SawWaiters = before {
-        let held = make(&near).await.unwrap();
-        let waiter = waiting(make(&other)).await;
-        drop(held);
-        drop(waiter.await.unwrap());
-        sleep(SECOND).await;
-        drop(make(&near).await.unwrap());
-        sleep(SECOND).await;
+        see_waiter(make, &near, &other).await;
     }
     let held = make(if let Before::Released = before { &near } else { &other }).await.unwrap();
     let waiter = tokio::spawn(make(&distant).into_future());
@@ -68,12 +72,6 @@ async fn a_try_for_a_key_that_has_recently_had_waiters_yields() {
     assert_yields(|client| client.lock_all(["k", "l"]), Before::SawWaiters).await;
     assert_yields(|client| client.semaphore("k", 1).acquire(), Before::SawWaiters).await;
     assert_yields(|client| client.rw_lock("k").write(), Before::SawWaiters).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_first_try_yields_if_the_queue_node_has_refused_it() {
-    assert!(!try_overtakes(|client| client.lock("k"), Before::Nothing, [OTHERS; 3]).await);
-    assert!(!try_overtakes(|client| client.rw_lock("k").write(), Before::Nothing, [OTHERS; 3]).await);
 }
 
 /// None of the queue node's replies arrives before the try has its quorum.
@@ -143,14 +141,16 @@ async fn a_queue_node_that_has_just_hung_delays_a_loop_of_tries_only_once() {
     }
 }
 
-/// Such as the key of a rival that has split the vote, or of a client that was killed during its attempt.
-#[tokio::test(start_paused = true)]
-async fn a_key_on_the_queue_node_costs_a_try_one_round_trip_if_nobody_waits() {
+/// The times of a try beside a key on each node in turn, such as that of a client that was killed during its attempt.
+async fn times_beside_a_leftover(has_seen_waiter: bool) -> Vec<Duration> {
     let mut times = Vec::new();
     for node in 0..3 {
         let cluster = MemoryCluster::with_seed(3, 1);
         let (redlock, _) = client_at(&cluster, [RTT; 3], TTL).await;
         let (other, _) = client_at(&cluster, NEAR, TTL).await;
+        if has_seen_waiter {
+            see_waiter(|client| client.lock("k"), &redlock, &other).await;
+        }
         let _leftover = other.try_acquire("k").await.unwrap();
         for other in (0..3).filter(|other| *other != node) {
             cluster.node(other).forget("k");
@@ -162,5 +162,11 @@ async fn a_key_on_the_queue_node_costs_a_try_one_round_trip_if_nobody_waits() {
         times.push(took);
     }
     times.sort();
-    assert_eq!(times, [RTT, RTT, 2 * RTT]);
+    times
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_on_the_queue_node_costs_a_try_a_round_trip_only_after_recent_waiters() {
+    assert_eq!(times_beside_a_leftover(false).await, [RTT; 3]);
+    assert_eq!(times_beside_a_leftover(true).await, [RTT, RTT, 2 * RTT]);
 }

@@ -175,7 +175,7 @@ impl World {
             };
             self.clients[client].contended_keys.released(key, NodeId::new(node), hint);
             let now = self.client_now(client);
-            self.clients[client].possible_waiters.released(key, NodeId::new(node), hint, now);
+            self.clients[client].possible_waiters.released(key, NodeId::new(node), reply, now);
         }
     }
 
