@@ -97,7 +97,7 @@ impl Delay {
 
     /// Whether this node usually replies within two rounds that each `took` this long, and has not just turned slow.
     pub fn keeps_up_with(self, took: Duration) -> bool {
-        self.shortest <= 2 * took && Load::of(self.latest, took) == Load::Normal
+        self.shortest <= 2 * took && self.latest <= slow_after(took)
     }
 
     /// Whether this node has fallen behind a quorum that does not need it.

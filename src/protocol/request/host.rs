@@ -74,7 +74,7 @@ pub trait Host: NodeStates {
     /// Whether the client has recently seen waiters for the key.
     fn is_contended(&self, key: &Key) -> bool;
 
-    /// Why the key may have waiters on this node, although the client has seen none.
+    /// Why the key may have waiters on this node, although the client knows of none now.
     fn possible_waiters(&self, key: &Key, node: NodeId) -> Option<Clue>;
 
     /// How many of the client's direct attempts are in flight for this `queue` key, as passed to [`Host::start_lease`].

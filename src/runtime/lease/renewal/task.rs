@@ -20,7 +20,7 @@ use crate::runtime::lease::handle::{IN_RENEWAL_TASK, LeaseId, Slot};
 
 /// The most undecided extensions: about half of a node's limit for releases, so that those always find room. At a
 /// round trip of 10 ms this allows 200,000 a second.
-pub(crate) const MAX_EXTENSIONS_IN_FLIGHT: usize = 2_000;
+const MAX_EXTENSIONS_IN_FLIGHT: usize = 2_000;
 
 /// The most extensions that start together. With several batches for each wake-up, the client and the nodes work on warm
 /// caches and need fewer system calls. More than four save no further CPU time, and would delay other calls.
