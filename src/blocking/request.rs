@@ -9,7 +9,7 @@ use super::guard::LockGuard;
 use super::runtime::Runtime;
 use crate::client::error::{AcquireError, ResumeError, WithLockError};
 use crate::client::lock::guard_trait::Guard;
-use crate::client::lock::work::{judge, loss_cause, released};
+use crate::client::lock::work::{judge, loss_cause, released, unless_held};
 
 /// A request for a lock. Set its options, then end it with [`acquire`](Self::acquire), [`run`](Self::run) or
 /// [`with`](Self::with).
@@ -60,11 +60,8 @@ impl<G: Guard> LockRequest<G> {
         work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
         self.inner = self.inner.without_default_wait();
-        match self.keep_alive().acquire() {
-            Ok(guard) => run_and_release(guard, work).map(Some),
-            Err(error) if error.is_contention() => Ok(None),
-            Err(error) => Err(crate::Error::from(error).into()),
-        }
+        let Some(guard) = unless_held(self.keep_alive().acquire())? else { return Ok(None) };
+        run_and_release(guard, work).map(Some)
     }
 
     /// Acquires the lock. Blocks until it is held or the wait is over.

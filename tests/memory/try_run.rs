@@ -1,15 +1,21 @@
-//! `try_run` skips its work if its own lock is held, and for no other reason.
+//! `try_run` and `try_run_to_completion` skip their work if their own lock is held, and for no other reason.
 
 use std::time::Duration;
 
 use redquorum::testing::{MemoryCluster, MemoryNode};
-use redquorum::{AcquireError, Error};
+use redquorum::{AcquireError, Error, Guard, LockRequest};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn must_not_run<G>(_guard: &G) -> Result<(), Error> {
     panic!("the work ran without its lock")
+}
+
+async fn is_skipped<G: Guard>(request: LockRequest<G>) -> Result<bool, Error> {
+    let finished = request.clone().try_run_to_completion(async |guard| must_not_run(&guard).await).await?;
+    Ok(finished.is_none() && request.try_run(must_not_run).await?.is_none())
 }
 
 #[tokio::test(start_paused = true)]
@@ -37,11 +43,11 @@ async fn every_held_primitive_is_skipped_whatever_the_clients_wait() -> anyhow::
 
     timeout(SECOND, async {
         assert_eq!(redlock.try_run("k", must_not_run).await?, None);
-        assert_eq!(redlock.lock_all(["a", "k"]).try_run(must_not_run).await?, None);
-        assert_eq!(redlock.rw_lock("k").read().try_run(must_not_run).await?, None);
-        assert_eq!(redlock.rw_lock("k").write().try_run(must_not_run).await?, None);
-        assert_eq!(redlock.semaphore("s", 1).acquire().try_run(must_not_run).await?, None);
-        assert_eq!(redlock.election("k").campaign("me").try_run(must_not_run).await?, None);
+        assert!(is_skipped(redlock.lock_all(["a", "k"])).await?);
+        assert!(is_skipped(redlock.rw_lock("k").read()).await?);
+        assert!(is_skipped(redlock.rw_lock("k").write()).await?);
+        assert!(is_skipped(redlock.semaphore("s", 1).acquire()).await?);
+        assert!(is_skipped(redlock.election("k").campaign("me")).await?);
         Ok(())
     })
     .await?
@@ -86,6 +92,44 @@ async fn a_loss_and_an_outage_stay_errors() -> Result<(), Error> {
     assert!(matches!(lost.await, Err(Error::Lost { .. })));
 
     let refused = redlock.try_run("other", must_not_run).await;
+    assert!(matches!(refused, Err(Error::Acquire(AcquireError::NoQuorum { .. }))), "{refused:?}");
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_is_skipped_while_the_work_of_a_dropped_call_finishes() -> anyhow::Result<()> {
+    let redlock = MemoryCluster::new(3).builder().build().await?;
+    let (sender, ended_under_lock) = oneshot::channel();
+    let call = redlock.lock("k").try_run_to_completion(async move |guard| {
+        sleep(60 * SECOND).await;
+        anyhow::Ok(sender.send(guard.is_valid()))
+    });
+
+    assert!(timeout(40 * SECOND, call).await.is_err());
+    assert!(is_skipped(redlock.lock("k")).await?);
+
+    let patient = redlock.lock("k").wait(30 * SECOND);
+    assert_eq!(patient.try_run_to_completion(async |_| anyhow::Ok(7)).await?, Some(7));
+    assert!(ended_under_lock.await?);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn finishing_work_reports_inner_contention_a_loss_and_an_outage() -> Result<(), Error> {
+    let cluster = MemoryCluster::new(1);
+    let redlock = cluster.builder().build().await?;
+    let inner = redlock.lock("k");
+    let nested = redlock.lock("k").try_run_to_completion(async |_| inner.await.map_err(Error::from));
+    assert!(nested.await.unwrap_err().is_contention());
+
+    let node = cluster.node(0).clone();
+    let lost = redlock.lock("k").try_run_to_completion(async move |guard| {
+        node.crash();
+        Ok(guard.lost().await)
+    });
+    assert!(matches!(lost.await, Err(Error::Lost { .. })));
+
+    let refused = is_skipped(redlock.lock("other")).await;
     assert!(matches!(refused, Err(Error::Acquire(AcquireError::NoQuorum { .. }))), "{refused:?}");
     Ok(())
 }

@@ -3,11 +3,13 @@
 use std::panic::resume_unwind;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::FutureExt;
+use tokio::runtime::Handle;
 use tokio::task::JoinError;
 use tracing::Instrument;
 
 use super::guard_trait::Guard;
-use super::work::{judge, loss_cause, released};
+use super::work::{judge, loss_cause, released, unless_held};
 use crate::client::LockRequest;
 use crate::client::error::Error;
 use crate::protocol::lock::message::Key;
@@ -82,18 +84,81 @@ impl<G: Guard> LockRequest<G> {
     {
         let runtime = applications_runtime().ok_or(Error::NoRuntime)?;
         let guard = self.keep_alive().await.map_err(Error::from)?;
+        spawn_and_join(&runtime, guard, work).await
+    }
 
-        let key = guard.locks()[0].key().clone();
-        let slot = Arc::new(ResultSlot { key, state: Mutex::new(Completion::Unfinished) });
-        let task = {
-            let slot = slot.clone();
-            async move {
-                let result = complete_and_release(guard, work).await;
-                slot.replace(Completion::Finished(result));
-            }
+    /// Returns `Ok(None)` if the lock is held, and otherwise runs `work` to its end under the renewed lock, even if this future
+    /// is dropped. Use it in a request handler that refuses a double submit.
+    ///
+    /// ```no_run
+    /// # struct Pool;
+    /// # async fn charge_if_unpaid(_: Pool) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(redlock: redquorum::Redlock, pool: Pool) -> std::io::Result<()> {
+    /// let work = async move |_guard| charge_if_unpaid(pool).await;
+    /// if redlock.lock("order:7").try_run_to_completion(work).await?.is_none() {
+    ///     println!("a payment is in progress: ask again later");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// **Skipping prevents overlap, not repetition.** A call that comes after the release runs its work too, so the work must
+    /// check whether it is still needed. Nor does a skip mean that the holder will succeed.
+    ///
+    /// It waits for the holder only if this request sets a [`wait`](Self::wait). Everything else is as with
+    /// [`run_to_completion`](Self::run_to_completion).
+    ///
+    /// # Errors
+    ///
+    /// As with [`run_to_completion`](Self::run_to_completion). Only [contention](crate::AcquireError::is_contention) for this
+    /// lock yields `Ok(None)`. An outage, a lost lock and every error of the work stay errors.
+    ///
+    /// # Panics
+    ///
+    /// If the work panics. The client then releases the lock.
+    ///
+    /// # Cancellation safety
+    ///
+    /// As with [`run_to_completion`](Self::run_to_completion): the work either never starts, or runs to its end.
+    pub async fn try_run_to_completion<T, E, F>(
+        self,
+        work: impl FnOnce(Arc<G>) -> F + Send + 'static,
+    ) -> Result<Option<T>, E>
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+        T: Send + 'static,
+        E: From<Error> + Send + 'static,
+    {
+        let runtime = applications_runtime().ok_or(Error::NoRuntime)?;
+        let Some(guard) = unless_held(self.without_default_wait().keep_alive().await)? else {
+            return Ok(None);
         };
-        let joined = crate::task::spawn(&runtime, Box::pin(task.in_current_span())).await;
+        spawn_and_join(&runtime, guard, work).await.map(Some)
+    }
+}
 
+/// Starts the work in a task, and returns the future of its result. Not an `async fn`, whose arguments would take room in
+/// every call that still waits for its lock.
+fn spawn_and_join<G: Guard, T, E, F>(
+    runtime: &Handle,
+    guard: G,
+    work: impl FnOnce(Arc<G>) -> F + Send + 'static,
+) -> impl Future<Output = Result<T, E>>
+where
+    F: Future<Output = Result<T, E>> + Send + 'static,
+    T: Send + 'static,
+    E: From<Error> + Send + 'static,
+{
+    let key = guard.locks()[0].key().clone();
+    let slot = Arc::new(ResultSlot { key, state: Mutex::new(Completion::Unfinished) });
+    let task = {
+        let slot = slot.clone();
+        async move {
+            let result = complete_and_release(guard, work).await;
+            slot.replace(Completion::Finished(result));
+        }
+    };
+    crate::task::spawn(runtime, Box::pin(task.in_current_span())).map(move |joined| {
         let completion = slot.replace(Completion::Delivered);
         if let Err(Ok(panic)) = joined.map_err(JoinError::try_into_panic) {
             resume_unwind(panic);
@@ -102,7 +167,7 @@ impl<G: Guard> LockRequest<G> {
             Completion::Finished(result) => result?,
             _ => Err(Error::Interrupted { key: slot.key.clone() }.into()),
         }
-    }
+    })
 }
 
 /// Runs the work whatever becomes of the lock meanwhile. The error is a loss.

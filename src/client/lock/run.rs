@@ -1,7 +1,7 @@
 //! Work under a lock that returns a `Result`.
 
 use super::guard_trait::Guard;
-use super::work::{finish, loss_cause, watched};
+use super::work::{finish, loss_cause, unless_held, watched};
 use crate::client::error::Error;
 use crate::client::{LockGuard, LockRequest, Redlock};
 
@@ -147,10 +147,8 @@ impl<G: Guard> LockRequest<G> {
         self,
         work: impl AsyncFnOnce(&G) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
-        let guard = match self.without_default_wait().keep_alive().await {
-            Ok(guard) => guard,
-            Err(error) if error.is_contention() => return Ok(None),
-            Err(error) => return Err(Error::from(error).into()),
+        let Some(guard) = unless_held(self.without_default_wait().keep_alive().await)? else {
+            return Ok(None);
         };
         Box::pin(run_and_release(guard, work)).await.map(Some)
     }

@@ -5,9 +5,19 @@ use std::pin::pin;
 use std::task::Poll;
 
 use super::guard_trait::{Guard, first_loss};
+use crate::client::error::{AcquireError, Error};
 use crate::client::{LockGuard, ReleaseError, WithLockError};
 use crate::protocol::lock::Instant;
 use crate::runtime::epoch::watched::Lost;
+
+/// The guard for work that may be skipped; `None` if somebody else has the lock.
+pub(crate) fn unless_held<G>(acquired: Result<G, AcquireError>) -> Result<Option<G>, Error> {
+    match acquired {
+        Ok(guard) => Ok(Some(guard)),
+        Err(error) if error.is_contention() => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
 
 /// Polls the work as long as the lock is held.
 pub(crate) async fn watched<T>(
