@@ -34,7 +34,7 @@ mod on {
     /// Registers units and descriptions with the current recorder.
     pub(crate) fn describe() {
         describe_counter!("redquorum_acquires_total", Unit::Count, "Finished acquires, by outcome");
-        describe_counter!("redquorum_releases_total", Unit::Count, "Awaited releases, by outcome");
+        describe_counter!("redquorum_releases_total", Unit::Count, "Releases other than drops, by outcome");
         describe_counter!("redquorum_extends_total", Unit::Count, "Extensions, by outcome");
         describe_counter!(
             "redquorum_locks_lost_total",

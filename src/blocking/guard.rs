@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::runtime::Runtime;
 use crate::client::error::{ExtendError, ReleaseError};
 use crate::client::lock::guard_trait::{Guard, first_loss};
+use crate::client::lock::work::release_after_work;
 use crate::client::parts::LockParts;
 use crate::client::report::replies::Report;
 use crate::protocol::lock::fencing::FencingToken;
@@ -151,11 +152,22 @@ impl<G: Guard> LockGuard<G> {
     /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely unconfirmed. Neither
     /// needs a retry.
     pub fn release(self) -> Result<(), ReleaseError> {
+        self.release_by(Guard::release)
+    }
+
+    pub(super) fn release_after_work(self) -> Result<(), ReleaseError> {
+        self.release_by(release_after_work)
+    }
+
+    fn release_by(
+        self,
+        release: impl AsyncFnOnce(G) -> Result<(), ReleaseError>,
+    ) -> Result<(), ReleaseError> {
         let Self { inner, runtime } = self;
         let first = &inner.locks()[0];
         let key = first.key().clone();
         let report = first.report();
-        let released = runtime.wait(inner.release());
+        let released = runtime.wait(release(inner));
         released.unwrap_or(Err(ReleaseError::Unconfirmed { key, report }))
     }
 }

@@ -57,7 +57,7 @@ impl OnceStart {
         let result = output.as_ref().map(drop).map_err(describe);
         let ended = judge(guard.inner(), output);
         let recorded = guard.runtime().wait(guard.inner().record_outcome(result)) == Some(true);
-        Ok(Once::Ran { output: released(guard.release(), ended?)?, recorded })
+        Ok(Once::Ran { output: released(guard.release_after_work(), ended?)?, recorded })
     }
 }
 
@@ -159,6 +159,12 @@ impl OnceRequest {
     /// Limits how long the lock is renewed. See [`LockRequest::max_hold`].
     pub fn max_hold(mut self, max_hold: Duration) -> Self {
         self.inner = self.inner.max_hold(max_hold);
+        self
+    }
+
+    /// Returns once the job's result is recorded, without waiting for the release. See [`LockRequest::release_in_background`].
+    pub fn release_in_background(mut self) -> Self {
+        self.inner = self.inner.release_in_background();
         self
     }
 

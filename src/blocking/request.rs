@@ -105,7 +105,7 @@ impl<G: Guard> LockRequest<G> {
         let guard = self.keep_alive().acquire()?;
         let output = work(&guard);
         let output = judge(guard.inner(), output)?;
-        released(guard.release(), output)
+        released(guard.release_after_work(), output)
     }
 }
 
@@ -154,6 +154,13 @@ impl<G: Guard> LockRequest<G> {
         self
     }
 
+    /// Lets a call that runs work return as soon as its release is queued. That has a price: see
+    /// [`redquorum::LockRequest::release_in_background`](crate::LockRequest::release_in_background).
+    pub fn release_in_background(mut self) -> Self {
+        self.inner = self.inner.release_in_background();
+        self
+    }
+
     /// The TTL of this lock. See [`redquorum::LockRequest::ttl`](crate::LockRequest::ttl).
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.inner = self.inner.ttl(ttl);
@@ -191,7 +198,7 @@ fn run_and_release<G: Guard, T, E: From<crate::Error>>(
 ) -> Result<T, E> {
     let output = work(&guard);
     let cause = loss_cause(guard.inner());
-    let ended = judge(guard.inner(), output).and_then(|output| released(guard.release(), output));
+    let ended = judge(guard.inner(), output).and_then(|output| released(guard.release_after_work(), output));
     ended.map_err(|error| crate::Error::from(error).caused_by(cause))?
 }
 

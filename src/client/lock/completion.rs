@@ -9,7 +9,7 @@ use tokio::task::JoinError;
 use tracing::Instrument;
 
 use super::guard_trait::Guard;
-use super::work::{judge, loss_cause, released, unless_held};
+use super::work::{judge, loss_cause, release_after_work, released, unless_held};
 use crate::client::LockRequest;
 use crate::client::error::Error;
 use crate::protocol::lock::message::Key;
@@ -186,7 +186,7 @@ async fn complete_and_release<G: Guard, F: Future>(
 
     // Otherwise the last clone releases the lock when it is dropped.
     let Some(guard) = Arc::into_inner(guard) else { return Ok(output) };
-    Ok(released(guard.release().await, output)?)
+    Ok(released(release_after_work(guard).await, output)?)
 }
 
 fn check_held(guard: &impl Guard) -> Result<(), Error> {

@@ -55,6 +55,8 @@ pub struct LockGuard {
     lease: LeaseHandle,
     /// The gate lock of a read-write lock's writer.
     pub(crate) gate: Option<Gate>,
+    /// Whether a call that runs work skips the wait for its release. Of several keys, the first decides.
+    pub(super) releases_in_background: bool,
     key: Key,
     owner: Owner,
     token: Option<FencingToken>,
@@ -71,6 +73,7 @@ impl LockGuard {
             token: driver.lease().fencing_token(),
             lease: LeaseHandle::new(&running.renewal, driver, renew_to),
             gate: None,
+            releases_in_background: false,
             epoch: running.epoch.clone(),
         }
     }
@@ -79,6 +82,13 @@ impl LockGuard {
     pub(crate) async fn dissolve(self) -> Option<(Arc<Epoch>, Driver)> {
         let driver = self.lease.take().await?;
         Some((self.epoch, driver))
+    }
+
+    /// Hands the release to the nodes. Drop the guard afterwards.
+    pub(super) async fn queue_release(&self) {
+        if let Some(driver) = self.lease.take().await {
+            driver.release_in_background();
+        }
     }
 
     pub(crate) fn watched(&self) -> &Arc<Watched> {

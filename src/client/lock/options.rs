@@ -15,6 +15,7 @@ pub(crate) struct Options {
     pub(crate) wait: Option<Wait>,
     pub(crate) fenced: bool,
     pub(super) min_hold: Duration,
+    pub(super) releases_in_background: bool,
     pub(super) metrics_kind: crate::metrics::Kind,
     keeping: KeepAlive,
 }
@@ -27,6 +28,7 @@ impl Options {
             wait: None,
             fenced: false,
             min_hold: Duration::ZERO,
+            releases_in_background: false,
             metrics_kind: None,
             keeping: config.keeping,
         }

@@ -244,6 +244,32 @@ impl<G> LockRequest<G> {
         self
     }
 
+    /// Lets a call that runs work return as soon as its release is queued, so that the lock costs its caller one round trip
+    /// instead of two.
+    ///
+    /// ```no_run
+    /// # async fn update() -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(redlock: redquorum::Redlock) -> std::io::Result<()> {
+    /// redlock.lock("cart:7").release_in_background().run_to_completion(async |_guard| update().await).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// It is off by default, because it has a price:
+    ///
+    /// - **Another client's try can be refused** just after the call has returned. A request that waits gets the lock as usual.
+    /// - **A loss that only the release would reveal goes unreported,** such as a revocation or a deleted key since the last
+    ///   renewal. A loss that the client already knows of is still an error.
+    /// - **A process that dies at once leaves its key** until the TTL ends. So call [`close`](Redlock::close) before you exit,
+    ///   and do not use this option in a serverless function, which may be frozen before the release is sent.
+    ///
+    /// The release is still repeated until the key is gone, counted in the metrics, and awaited by `close`. An explicit
+    /// [`release`](LockGuard::release) still waits for the nodes, and a job still records its result before it returns.
+    pub fn release_in_background(mut self) -> Self {
+        self.target.options.releases_in_background = true;
+        self
+    }
+
     /// The TTL of this lock, rounded down to milliseconds. Default: the client's [`ttl`](crate::RedlockBuilder::ttl).
     ///
     /// It must exceed the drift allowance and may not exceed the client's [`max_ttl`](crate::RedlockBuilder::max_ttl).

@@ -125,6 +125,7 @@ impl Target {
         };
         let gate = matches!(self.kind, Kind::Write).then(|| leases.remove(0));
         let mut first = guard(leases.remove(0));
+        first.releases_in_background = self.options.releases_in_background;
         if let Some(driver) = gate {
             let handle = LeaseHandle::new(&running.renewal, driver, Some(ttl));
             first.gate = Some(Gate::new(handle, first.lost(), runtime));

@@ -72,7 +72,18 @@ pub(crate) async fn finish<T>(
     ended: Result<T, WithLockError<T>>,
 ) -> Result<T, WithLockError<T>> {
     let output = ended?;
-    released(guard.release().await, output)
+    released(release_after_work(guard).await, output)
+}
+
+/// Releases the lock as its request asked. The release of a lost lock is always awaited, so that the loss is reported.
+pub(crate) async fn release_after_work(guard: impl Guard) -> Result<(), ReleaseError> {
+    if guard.locks()[0].releases_in_background && guard.is_valid() {
+        for lock in guard.locks() {
+            lock.queue_release().await;
+        }
+        return Ok(());
+    }
+    guard.release().await
 }
 
 /// Combines the work's output with the result of the release. The release may be the first to reveal that the nodes

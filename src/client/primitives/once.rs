@@ -218,6 +218,12 @@ impl OnceRequest {
         self
     }
 
+    /// Returns once the job's result is recorded, without waiting for the release. See [`LockRequest::release_in_background`].
+    pub fn release_in_background(mut self) -> Self {
+        self.lock = self.lock.release_in_background();
+        self
+    }
+
     /// Asks for a fencing token. See [`LockRequest::fenced`].
     pub fn fenced(mut self) -> Self {
         self.lock = self.lock.fenced();

@@ -5,6 +5,7 @@
 //! everything that may have been written. Cancellation needs nothing more, because the node tasks finish the calls that
 //! they accepted, and each release carries its own cleanup.
 
+mod background;
 mod extras;
 mod loss_log;
 mod transfer;

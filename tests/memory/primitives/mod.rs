@@ -1,6 +1,7 @@
 //! The primitives beside the plain lock, on in-memory nodes and paused time.
 
 mod answers;
+mod background_release;
 mod blocking;
 mod common;
 mod deadlines;
