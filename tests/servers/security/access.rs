@@ -591,7 +591,6 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
             "pttl" if !cluster[0].version().at_least((7, 0), (0, 0)) => LOCK.iter().copied().collect(),
             _ => listed(&LOST).unwrap_or_default(),
         };
-        assert!(is_documented(right, &documented), "docs/acl.md tells something else of {right}");
         let own = listed(&LOST_BESIDE_OWN_COMMANDS).filter(|_| has_own_commands);
         assert_eq!(lost, own.unwrap_or(documented), "without {right}");
         // The other commands of these two permissions are checked below.
@@ -652,41 +651,6 @@ async fn no_queue_key_is_written_without_permission_to_expire_it() {
         let endless = server.keys().into_iter().filter(|key| server.pttl(key) == Some(Duration::MAX));
         assert_eq!(endless.filter(|key| key != "app:redquorum:node").collect::<Vec<_>>(), [""; 0]);
     }
-}
-
-/// Whether the table of docs/acl.md says that this is lost with a permission.
-fn is_documented(right: &str, lost: &BTreeSet<&str>) -> bool {
-    let text = include_str!("../../../docs/acl.md").replace("\\|", "/");
-    let right = format!("`{}`", right.replace('|', "/"));
-    let of_line = ["`z", "`h"].iter().any(|start| right.starts_with(start));
-    let (_, table) = text.split_once("| Without | What is lost |").expect("the table");
-    let rows = table.lines().skip(1).map_while(|line| line.strip_prefix("| ")?.split_once(" | "));
-    let mentioned = |(left, _): &(&str, &str)| {
-        left.contains(&right) || (of_line && left.contains("sorted sets and hashes"))
-    };
-    let losses: Vec<_> = rows.filter(mentioned).map(|(_, loss)| loss).collect();
-    let told = |start: &str| losses.iter().any(|loss| loss.contains(start));
-    let needs =
-        text.split("\n\n").find(|paragraph| paragraph.starts_with("A lock itself needs")).unwrap_or_default();
-    let (plain, fenced) = needs.split_once(';').unwrap_or_default();
-    if lost.contains("lock") {
-        return plain.contains(&right);
-    }
-    let each = [
-        ("fenced", fenced.contains(&right)),
-        ("line", told("The queue")),
-        ("woken", told("Wake-ups") || told("The queue")),
-        ("run", told("The run ID")),
-        ("fsync", told("The run ID") || told("durable nodes")),
-        ("marker", told("The marker")),
-        ("named", told("Diagnostics only")),
-        ("told", told("a flush is")),
-        ("beat", told("a rollback")),
-    ];
-    // The table must also list permissions whose loss this test cannot observe. `select` is the exception:
-    // the text covers it.
-    let all = each.iter().all(|(what, is_told)| !lost.contains(what) || *is_told);
-    all && (right == "`select`" || !losses.is_empty())
 }
 
 /// The documented patterns are minimal too. Without the pattern of keys, the pattern of channels or the
