@@ -22,12 +22,12 @@ async fn example() -> Result<(), Error> {
 
     // Waits for the lock, for 30 s by default. Renews it during the work, and releases it, also after an error.
     redlock
-        .run("invoice:4711", async |guard| -> Result<(), Error> {
+        .run("report", async |guard| -> Result<(), Error> {
             println!("held for another {:?}", guard.remaining());
 
             // Meanwhile every other request is refused. This one skips its work instead of waiting. A skip does not
             // mean that the work gets done: the holder may fail, or be dead.
-            if redlock.try_run("invoice:4711", async |_guard| Ok::<_, Error>(())).await?.is_none() {
+            if redlock.try_run("report", async |_guard| Ok::<_, Error>(())).await?.is_none() {
                 println!("skipped: the lock is held");
             }
             Ok(())
@@ -35,7 +35,7 @@ async fn example() -> Result<(), Error> {
         .await?;
 
     // `lock` starts a request with options, here a shorter wait.
-    let request = redlock.lock("invoice:4711").wait(Duration::from_millis(500));
+    let request = redlock.lock("report").wait(Duration::from_secs(10));
     let votes = request.run(async |guard| Ok::<_, Error>(guard.report())).await?;
     println!("held again, by the votes of: {votes}");
 

@@ -13,23 +13,18 @@ use std::time::Duration;
 
 use redquorum::Error;
 
-/// If this process dies, others wait for this time.
-const TTL: Duration = Duration::from_secs(1);
-
 fn main() -> ExitCode {
     common::exit_code(example())
 }
 
 fn example() -> Result<(), Error> {
     // One client for the whole program. It has one thread of its own.
-    let redlock = common::builder().ttl(TTL).build_blocking()?;
+    let redlock = common::builder().build_blocking()?;
 
-    redlock.run("invoice:4711", |guard| -> Result<(), Error> {
+    redlock.run("report", |guard| -> Result<(), Error> {
         println!("held for another {:?}", guard.remaining());
-        let request = redlock.lock("invoice:4711").wait(Duration::from_millis(100));
-        match request.run(|_guard| Ok::<_, Error>(())) {
-            Err(error) if error.is_contention() => println!("as it should be: {error}"),
-            other => other?,
+        if redlock.try_run("report", |_guard| Ok::<_, Error>(()))?.is_none() {
+            println!("skipped: the lock is held");
         }
         Ok(())
     })?;
@@ -49,8 +44,9 @@ fn example() -> Result<(), Error> {
         }
     });
 
-    // A function is not stopped if its lock is lost, so it has to check. Here the maximum hold ends the lock.
-    let slow = redlock.lock("report").max_hold(TTL).run(|guard| {
+    // A function is not stopped if its lock is lost, so it has to check. Here the lock is revoked, as by an operator.
+    let slow = redlock.run("report", |guard| {
+        redlock.revoke("report", &guard.value().unwrap_or_default())?;
         let mut steps = 0;
         while guard.lost(Duration::from_millis(300)).is_none() {
             steps += 1;

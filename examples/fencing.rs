@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use redquorum::FencingToken;
 use rusqlite::{Connection, OptionalExtension, params};
-use tokio::time::sleep;
 
 const TTL: Duration = Duration::from_millis(500);
 
@@ -60,8 +59,9 @@ impl Storage {
     }
 }
 
-#[tokio::main]
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
+    common::simulate_time();
     common::exit_code(example().await)
 }
 
@@ -69,7 +69,7 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
     let redlock = common::builder().ttl(TTL).build().await?;
     let storage = Storage::open()?;
 
-    // A guard without renewal stands in for a paused process. `run` would keep the lock through the sleep below.
+    // A guard without renewal stands in for a paused process. `run` would keep the lock for as long as this program runs.
     let slow = redlock.lock("report").fenced().await?;
     let first = slow.fencing_token().ok_or("a fenced lock has a token")?;
     println!(
@@ -79,7 +79,6 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
 
     // The machine swaps, or a virtual machine is moved. The process cannot notice that. Its lock ends, and another client
     // gets it.
-    sleep(2 * TTL).await;
     let quick = redlock.lock("report").fenced().await?;
     let second = quick.fencing_token().ok_or("a fenced lock has a token")?;
     match storage.write("report", "four pages", second)? {

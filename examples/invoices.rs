@@ -39,8 +39,9 @@ enum Fate {
     StandsStill,
 }
 
-#[tokio::main]
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
+    common::simulate_time();
     common::exit_code(example().await)
 }
 
@@ -80,7 +81,7 @@ async fn work(
             return Ok(left);
         }
         for number in open {
-            // A real worker uses `run`. Here a guard without renewal lets the example act out a crash and a pause.
+            // A real worker uses `try_run_to_completion`. Here a guard without renewal acts out a crash and a pause.
             // If it is refused, it takes the next invoice, and tries this one again in the next round.
             let guard = match redlock.lock(format!("invoice:{number}")).fenced().without_waiting().await {
                 Ok(guard) => guard,
@@ -108,7 +109,9 @@ async fn work(
                 }
                 if begun == 2 && fate == Fate::StandsStill {
                     println!("{name} stands still over invoice {number}");
-                    sleep(4 * TTL).await;
+                    while books.open_invoices()?.contains(&number) {
+                        sleep(TTL).await;
+                    }
                 }
                 if !books.book(number, token, name)? {
                     println!("{name} comes too late for invoice {number}, and books nothing");

@@ -17,8 +17,7 @@ use opentelemetry::KeyValue;
 use opentelemetry::trace::{SpanId, TracerProvider};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
-use redquorum::{Error, Redlock};
-use tokio::time::sleep;
+use redquorum::Error;
 use tracing::{Instrument, Level, info_span};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
@@ -39,32 +38,22 @@ async fn example() -> Result<(), Box<dyn std::error::Error>> {
     tracing_subscriber::registry().with(layer.with_filter(wanted)).init();
 
     let redlock = common::builder().build().await?;
-    let first = request(&redlock).instrument(info_span!("first request"));
-    let second = async {
-        sleep(Duration::from_millis(20)).await;
-        request(&redlock).instrument(info_span!("second request")).await
-    };
-    let (first, second) = tokio::join!(first, second);
-    first?;
-    if let Err(error) = second {
-        println!("the second request is refused: {error}");
+    let client = redlock.clone();
+    // The work's task stays in the request's span.
+    let first = redlock.lock("invoice:4711").run_to_completion(async move |_guard| {
+        // Another request arrives while the lock is held.
+        let second = client.lock("invoice:4711").try_run_to_completion(async |_guard| Ok::<_, Error>(()));
+        let second = second.instrument(info_span!(parent: None, "second request"));
+        second.instrument(info_span!("work under the lock")).await
+    });
+    if first.instrument(info_span!("first request")).await?.is_none() {
+        println!("the second request is refused");
     }
 
     redlock.close(Duration::from_secs(1)).await;
     provider.shutdown()?;
     spans.print();
     Ok(())
-}
-
-/// Works for longer than another request waits for the lock. The work's task stays in the request's span.
-async fn request(redlock: &Redlock) -> Result<(), Error> {
-    let request = redlock.lock("invoice:4711").wait(Duration::from_millis(50));
-    request
-        .run_to_completion(async move |_guard| {
-            sleep(Duration::from_millis(100)).instrument(info_span!("work under the lock")).await;
-            Ok(())
-        })
-        .await
 }
 
 /// Keeps the spans that have ended.

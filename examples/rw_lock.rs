@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use redquorum::{Error, ReadGuard};
-use tokio::time::sleep;
+use tokio::sync::Barrier;
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -21,15 +21,21 @@ async fn example() -> Result<(), Error> {
     let redlock = common::builder().build().await?;
     let catalog = redlock.rw_lock("catalog");
 
+    // Two readers and the writer meet here twice: before and after the writer looks at the lock.
+    let meeting = Barrier::new(3);
     let read = async |_guard: &ReadGuard| -> Result<(), Error> {
-        sleep(Duration::from_millis(300)).await;
+        meeting.wait().await;
+        meeting.wait().await;
         println!("a reader has finished");
         Ok(())
     };
     let write = async {
-        sleep(Duration::from_millis(100)).await;
+        meeting.wait().await;
         print!("{}", redlock.inspect("catalog").await?);
-        println!("the writer must wait");
+        if catalog.write().try_run(async |_guard| Ok::<_, Error>(())).await?.is_none() {
+            println!("the writer must wait");
+        }
+        meeting.wait().await;
         catalog
             .write()
             .run(async |_guard| -> Result<(), Error> {

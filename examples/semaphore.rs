@@ -1,4 +1,4 @@
-//! Five jobs share two licences.
+//! Six jobs share two licences.
 //!
 //! ```text
 //! cargo run --features testing --example semaphore
@@ -7,6 +7,7 @@
 mod common;
 
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 #[tokio::main]
@@ -18,11 +19,14 @@ async fn example() -> Result<(), redquorum::Error> {
     let redlock = common::builder().build().await?;
     let licences = redlock.semaphore("licences", 2);
     let mut jobs = tokio::task::JoinSet::new();
-    for job in 1..=5 {
+    // Each job waits for a second one, which shows that two run at once.
+    let pair = Arc::new(tokio::sync::Barrier::new(2));
+    for job in 1..=6 {
+        let pair = pair.clone();
         // `run` renews the permit. One that is only awaited would expire after the TTL.
         jobs.spawn(licences.acquire().run(async move |permit| -> Result<(), redquorum::Error> {
             println!("job {job} uses licence {}", permit.slot());
-            tokio::time::sleep(Duration::from_millis(100)).await;
+            pair.wait().await;
             Ok(())
         }));
     }

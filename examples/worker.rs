@@ -16,8 +16,9 @@ use tokio::time::sleep;
 /// If this process dies, others wait for this time.
 const TTL: Duration = Duration::from_secs(1);
 
-#[tokio::main]
+#[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
+    common::simulate_time();
     common::exit_code(example().await)
 }
 

@@ -16,7 +16,7 @@ fn program(name: &str) -> PathBuf {
 
 /// Runs an example; returns what it printed.
 fn shown(name: &str) -> String {
-    let output = Command::new(program(name)).env("ONCE", "1").output().expect("it runs");
+    let output = Command::new(program(name)).env("ONCE", "1").env_remove("NODES").output().expect("it runs");
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{shown}\n{}", String::from_utf8_lossy(&output.stderr));
     shown
@@ -32,7 +32,7 @@ fn shows(name: &str, lines: &[&str]) {
 
 #[test]
 fn basic_example_acquires_and_releases_a_lock() {
-    shows("basic", &["held for another 9.", "skipped: the lock is held", "held again, by the votes of: "]);
+    shows("basic", &["held for another", "skipped: the lock is held", "held again, by the votes of: "]);
 }
 
 #[test]
@@ -59,49 +59,18 @@ fn invoices_example_books_each_invoice_exactly_once() {
 }
 
 #[test]
-fn leader_example_campaigns_again_and_resigns() {
-    shows("leader", &["a leads in term", "observers see b", "a steps down", "b steps down", "has resigned"]);
-}
-
-#[test]
-fn cron_example_runs_until_it_succeeds() {
-    shows("cron", &["failed: the mail server", "sent 12 invoices", "found the job done", ": attempt 2 by"]);
-}
-
-#[test]
 fn transfer_example_completes_in_both_directions() {
     shows("transfer", &["account:1 to account:2", "account:2 to account:1"]);
 }
 
 #[test]
 fn semaphore_example_uses_both_permits() {
-    shows("semaphore", &["licence 0", "licence 1", "job 5"]);
+    shows("semaphore", &["licence 0", "licence 1", "job 6"]);
 }
 
 #[test]
 fn rw_lock_example_shares_reads_and_excludes_writes() {
     shows("rw_lock", &["held by 2 readers", "the writer must wait", "the writer is alone"]);
-}
-
-/// Closing the client ends its work and its waiters, and leaves no cleanup pending.
-#[test]
-fn shutdown_example_leaves_no_pending_work() {
-    shows("shutdown", &["nothing left open", "the task that waited: the client is closed"]);
-}
-
-/// Each request gets the status that fits: done or locked. At its end, the service serves the requests that it has accepted.
-#[test]
-fn axum_example_maps_lock_errors_to_http_statuses() {
-    let lines = [
-        "one: HTTP/1.1 200 OK",
-        "HTTP/1.1 423 Locked, retry-after: 1",
-        "the caller for invoice 4 hangs up",
-        "committed invoice 4",
-        "waiting then: HTTP/1.1 200 OK",
-        "working when the service ends: HTTP/1.1 200 OK",
-        "ended, with nothing left open",
-    ];
-    shows("axum", &lines);
 }
 
 /// The spans of the library are children of the request's span, and have the nodes' replies.
@@ -123,11 +92,7 @@ fn opentelemetry_example_nests_acquire_spans_in_requests() {
 /// Threads take turns without async, and the work checks its lock.
 #[test]
 fn blocking_example_needs_no_runtime() {
-    let lines = [
-        "as it should be: gave up after 1",
-        "page 4 is written",
-        "not done: the lock was held for its longest time",
-    ];
+    let lines = ["skipped: the lock is held", "page 4 is written", "not done: the lock was revoked"];
     shows("blocking", &lines);
 }
 

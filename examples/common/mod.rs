@@ -19,6 +19,14 @@ pub fn builder() -> RedlockBuilder {
     }
 }
 
+/// On nodes in memory, pauses Tokio's clock. Sleeps then take no real time, and a busy machine cannot end a short lock.
+#[allow(dead_code, reason = "only for the examples that outlast a TTL")]
+pub fn simulate_time() {
+    if std::env::var("NODES").unwrap_or_default().trim().is_empty() {
+        tokio::time::pause();
+    }
+}
+
 /// Prints an error with each node's reply. Return the code from `main`: `process::exit` can skip the releases of dropped
 /// guards.
 pub fn exit_code(result: Result<(), impl Display>) -> ExitCode {
