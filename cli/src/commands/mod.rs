@@ -27,7 +27,7 @@ use crate::output::log::{DIFFERENCES, IGNORED_OPTIONS, SAFETY};
 use crate::output::{Output, json};
 use crate::runtime::{multi_threaded, single_threaded};
 
-/// A lock over several independent Redis-compatible servers, on the command line.
+/// A distributed lock on one Redis or Valkey server, or on a majority of several.
 ///
 /// A client holds a lock if it has it on a majority of the nodes. `run` runs a command under a lock, `doctor` finds what is
 /// wrong with your nodes, `bench` measures them, and `watch` shows them live.
