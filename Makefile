@@ -108,6 +108,11 @@ demo: ## Show what the lock does, on nodes in memory; on real ones with NODES="r
 	@[ "$$NODES" != compose ] || NODES="$(compose_nodes)"; \
 		REDQUORUM_NODES="$$NODES" $(TOOL) demo $(if $(NODES),--real)
 
+.PHONY: service
+service: ## Run examples/service; starts PostgreSQL and five nodes, unless DATABASE_URL and REDQUORUM_NODES name yours
+	cargo build --locked --package redquorum-service
+	@exec scripts/service.sh "$${CARGO_TARGET_DIR:-target}/debug"
+
 .PHONY: fmt
 fmt: ## Format the code
 	cargo fmt --all

@@ -5,6 +5,7 @@
 #   scripts/test.sh quick     `cargo test` and the portable test, which need nothing but one server program
 #   scripts/test.sh slow      all other tests
 #   scripts/test.sh prebuild  only builds the parts of `slow` that share no build with `quick`
+#   scripts/test.sh service   the drills of examples/service, which are part of `slow`
 #   scripts/test.sh matrix    the tests that depend on the server's version, on every supported one
 #   scripts/test.sh ARGS...   `cargo nextest run ARGS...`
 
@@ -16,6 +17,7 @@ cd "$(dirname "$0")/.."
 workspace=(--locked --features redquorum-harness/slow)
 slow_suites=(--test cli --test hostile --test servers --test torture)
 simulated=(--locked --package redquorum-protocol-tests --package redquorum-load-tests)
+drills=(--package redquorum-service --test drills)
 # The one test of plain `cargo test` that needs a second program.
 lua54=lua54::
 native_tls_target=$PWD/target/native-tls
@@ -77,6 +79,7 @@ build_native_tls_application() {
 prebuild() {
     nice -n 7 cargo test --profile simulation "${simulated[@]}" --no-run || true
     build_native_tls_application || true
+    nice -n 7 cargo test --locked "${drills[@]}" --no-run || true
 } >/dev/null 2>&1
 
 applications() {
@@ -85,6 +88,17 @@ applications() {
         export REDQUORUM_NATIVE_TLS_APPLICATION=$native_tls_target/debug/redquorum-native-tls-application
     fi
     nextest --test applications
+}
+
+service_drills() {
+    if REDQUORUM_POSTGRES=$(scripts/postgres.sh find); then
+        export REDQUORUM_POSTGRES
+        # They mostly wait, so all run at once.
+        RUST_TEST_THREADS=${RUST_TEST_THREADS:-16} cargo_test "${drills[@]}"
+    else
+        echo "SKIPPED drills of the service: needs PostgreSQL" >>"$REDQUORUM_SKIP_LOG"
+        [ -z "${REDQUORUM_NO_SKIPS:-}" ]
+    fi
 }
 
 containers() {
@@ -113,6 +127,7 @@ slow_steps() {
     step "native commands on Valkey" native_commands
     step "containers" containers
     step "applications" applications
+    step "drills of the service" service_drills
 }
 
 if [ "${1:-}" = prebuild ]; then
@@ -124,7 +139,7 @@ export REDQUORUM_SKIP_LOG=$PWD/target/skipped.txt
 mkdir -p target
 : >"$REDQUORUM_SKIP_LOG"
 
-if [ "${1:-}" = quick ]; then
+if [ "${1:-}" = quick ] || [ "${1:-}" = service ]; then
     set_up_server
 else
     set_up_all
@@ -137,6 +152,7 @@ case ${1:-} in
     ;;
 quick) quick_steps ;;
 slow) slow_steps ;;
+service) step "drills of the service" service_drills ;;
 matrix)
     while read -r -u 3 name program; do
         REDQUORUM_REDIS_SERVER=$program step "$name" nextest --profile matrix

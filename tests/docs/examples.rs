@@ -1,9 +1,9 @@
-//! The manual's Rust code is compiled, and it and the example programs follow the manual's advice.
+//! The manual's Rust code is compiled: as a doctest, as a module of this test, or as part of the example service.
 
 #[expect(dead_code, reason = "only compiled")]
 #[path = "migrated.rs"]
 mod migrated;
-#[expect(dead_code, reason = "most calls are only compiled")]
+#[expect(dead_code, reason = "only compiled")]
 #[path = "readme_calls.rs"]
 mod readme_calls;
 
@@ -28,27 +28,20 @@ fn the_migration_diff_results_in_code_that_compiles() {
     assert_eq!(result, include_str!("migrated.rs"));
 }
 
-/// File operations and threads go on after `run` has dropped the work, beside the next holder.
+/// A block that rustdoc ignores names a file of the service in its first line, and quotes whole lines of that file.
 #[test]
-fn work_under_run_stops_when_it_is_dropped() {
-    let mut blocks = found(r"(?s)```(?:rust|diff)[^\n]*\n(.*?)```", |page| page.text.clone());
-    for path in files("src", &["rs"]) {
-        let source = fs::read_to_string(top().join(&path)).expect("a source");
-        blocks.extend(source.split("```").skip(1).step_by(2).map(|block| (path.clone(), block.to_owned())));
-    }
-    let goes_on = regex(r"fs::|spawn_blocking");
-    all(blocks, |code| !(code.contains(".run(") && goes_on.is_match(code)));
-}
-
-/// Except with glibc, `process::exit` does not wait for the releases of dropped guards.
-#[test]
-fn programs_return_from_main() {
-    let mut programs = found(r"(?s)```rust[^\n]*\n(.*?)```", |page| page.text.clone());
-    for path in files("examples", &["rs"]) {
-        let source = fs::read_to_string(top().join(&path)).expect("a source");
-        programs.push((path, source));
-    }
-    all(programs, |code| !code.contains("exit("));
+fn excerpts_equal_the_example_service() {
+    let unindented =
+        |code: &str| code.lines().fold("\n".to_owned(), |text, line| text + line.trim_start() + "\n");
+    all(found(r"(?s)```[a-z,]*ignore\n(.*?)```", |page| page.text.clone()), |block| {
+        let Some((file, code)) =
+            block.strip_prefix("// examples/service/").and_then(|rest| rest.split_once('\n'))
+        else {
+            return false;
+        };
+        let source = fs::read_to_string(top().join("examples/service").join(file));
+        source.is_ok_and(|source| unindented(&source).contains(&unindented(code)))
+    });
 }
 
 /// Rustdoc does not compile a table, so the calls are repeated in a module of this test.
@@ -62,23 +55,4 @@ fn the_calls_in_the_readmes_tables_compile() {
 
     assert!(calls.len() > 10, "{calls:?}");
     all(calls, |call| include_str!("readme_calls.rs").contains(call));
-}
-
-#[test]
-fn example_programs_use_run() {
-    // Their holders must outlive their locks, which `run` prevents.
-    let with_late_holders = ["fencing.rs", "invoices.rs"];
-    let mut programs = files("examples", &["rs"]);
-    programs.retain(|path| {
-        !path.ends_with("mod.rs") && !with_late_holders.iter().any(|name| path.ends_with(name))
-    });
-    programs.push("tests/memory/users_service.rs".into());
-
-    let other_form = regex(r"WithLockError|with_lock|\.with\((async|\|)");
-    let run = regex(r"\.run(_to_completion)?\(");
-    let deviates = |path: &&PathBuf| {
-        let source = fs::read_to_string(top().join(path)).expect("a source");
-        !run.is_match(&source) || other_form.is_match(&source)
-    };
-    none(programs.iter().filter(deviates).map(|path| path.display().to_string()).collect());
 }

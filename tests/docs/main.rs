@@ -59,6 +59,7 @@ fn pages() -> Vec<Page> {
             "cli/README.md",
             "deploy/README.md",
             "examples/README.md",
+            "examples/service/README.md",
         ]
         .map(PathBuf::from),
     );

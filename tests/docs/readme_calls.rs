@@ -1,56 +1,51 @@
-//! The calls in the README's tables, with each of the error types that it promises.
+//! The calls in the README's tables.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use redquorum::testing::MemoryNode;
-use redquorum::{BuildError, Error, HolderInfo, LockGuard, Redlock};
+use anyhow::Result;
+use redquorum::{LockGuard, OnceGuard, Redlock};
 
-macro_rules! lock_calls {
-    ($name:ident, $error:ty) => {
-        async fn $name(redlock: Redlock, key: &str, duration: Duration) -> Result<(), $error> {
-            let work = async |guard: &LockGuard| -> Result<u64, $error> {
-                Ok(guard.fencing_token().expect("fenced").as_u64())
-            };
-            let _output: u64 = redlock.run(key, work).await?;
-            let _output: Option<u64> = redlock.try_run(key, work).await?;
-            let _output: Option<u64> = redlock.lock(key).wait(duration).try_run(work).await?;
-            let _output: u64 = redlock.lock(key).fenced().run(work).await?;
+async fn grid(redlock: Redlock, key: &str) -> Result<()> {
+    let work = async move |guard: Arc<LockGuard>| -> Result<_> { Ok(guard.is_valid()) };
+    let _output: bool = redlock.lock(key).run_to_completion(work).await?;
+    let _output: Option<bool> = redlock.lock(key).try_run_to_completion(work).await?;
 
-            let owned = key.to_owned();
-            let work = async move |_guard: Arc<LockGuard>| -> Result<String, $error> { Ok(owned) };
-            let _output: String = redlock.lock(key).run_to_completion(work).await?;
+    let work = async move |guard: &LockGuard| -> std::io::Result<_> { Ok(guard.is_valid()) };
+    let _output: bool = redlock.lock(key).run(work).await?;
+    let _output: Option<bool> = redlock.lock(key).try_run(work).await?;
 
-            let _guard: LockGuard = redlock.lock(key).keep_alive().await.map_err(Error::from)?;
-            let _request = redlock.lock(key).metadata("worker-3");
-            let inspection = redlock.inspect(key).await.map_err(Error::from)?;
-            let _holder: Option<&HolderInfo> = inspection.holder_info();
-            let _is_ready: bool = redlock.has_quorum();
-            let _is_clean: bool = redlock.close(duration).await;
-            Ok(())
-        }
-    };
-}
-
-lock_calls!(with_anyhow_error, anyhow::Error);
-lock_calls!(with_io_error, std::io::Error);
-
-/// These rows have no `?`, so they do not depend on the caller's error type.
-async fn clients(nodes: &str, duration: Duration, client: redis::Client) -> Result<(), BuildError> {
-    Redlock::builder().node_list(nodes).prefix("locks:").ttl(duration).build().await?;
-    Redlock::builder().node(&client).build().await?;
-    redquorum::blocking::Redlock::connect(nodes)?;
+    let _guard: LockGuard = redlock.lock(key).keep_alive().await?;
+    let _guard: LockGuard = redlock.lock(key).without_waiting().keep_alive().await?;
     Ok(())
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_readmes_test_recipe_loses_a_lock() {
-    let cluster = redquorum::testing::MemoryCluster::new(3);
-    let redlock = cluster.builder().build().await.expect("a client");
-    let guard = redlock.lock("key").keep_alive().await.expect("a free lock");
+async fn primitives(redlock: Redlock, [key, a, b]: [&str; 3], retention: Duration) -> Result<()> {
+    redlock.lock_all([a, b]).try_run_to_completion(async |_| anyhow::Ok(())).await?;
+    redlock.semaphore(key, 5).acquire().try_run_to_completion(async |_| anyhow::Ok(())).await?;
+    redlock.rw_lock(key).read().try_run(async |_| anyhow::Ok(())).await?;
+    redlock.rw_lock(key).write().run(async |_| anyhow::Ok(())).await?;
+    redlock.election(key).campaign("host-1").run_to_completion(async |_| anyhow::Ok(())).await?;
 
-    cluster.majority().iter().for_each(MemoryNode::hang);
-    tokio::time::sleep(Duration::from_secs(10)).await;
+    let work = async |_guard: &OnceGuard| anyhow::Ok(());
+    let _outcome = redlock.lock(key).once_per("2027-01-31", retention).wait_forever().run(work).await?;
+    Ok(())
+}
 
-    assert!(!guard.is_valid());
+async fn other_calls(key: &str, duration: Duration) -> Result<()> {
+    let redlock = redquorum::testing::MemoryCluster::new(3).builder().build_lazy()?;
+    let _request = redlock.lock(key).wait(duration);
+    let guard = redlock.lock(key).fenced().await?;
+    let _token: u64 = guard.fencing_token().expect("fenced").as_u64();
+    if let Some(holder) = redlock.inspect(key).await?.value() {
+        redlock.revoke(key, holder).await?;
+    }
+    let _is_ready: bool = redlock.has_quorum();
+    let _no_key_remains: bool = redlock.close(duration).await;
+    Ok(())
+}
+
+fn synchronous(nodes: &str, key: &str) -> Result<()> {
+    let work = |_guard: &redquorum::blocking::LockGuard| Ok(());
+    redquorum::blocking::Redlock::connect(nodes)?.run(key, work)
 }

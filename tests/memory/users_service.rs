@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 /// The service. It has no code for tests.
 mod service {
+    use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
 
@@ -19,9 +20,10 @@ mod service {
     /// The longest time that a customer may have to wait.
     const MAX_WAIT: Duration = Duration::from_secs(2);
 
+    #[derive(Clone)]
     pub struct Invoices {
         redlock: Redlock,
-        last: AtomicU64,
+        last: Arc<AtomicU64>,
         /// The time that printing an invoice takes.
         printing: Duration,
     }
@@ -39,7 +41,7 @@ mod service {
 
     impl Invoices {
         pub fn new(redlock: Redlock, printing: Duration) -> Self {
-            Self { redlock, last: AtomicU64::new(0), printing }
+            Self { redlock, last: Arc::default(), printing }
         }
 
         pub fn last(&self) -> u64 {
@@ -49,7 +51,9 @@ mod service {
         /// Prints an invoice under the next number.
         pub async fn number(&self) -> Result<u64, NotNumbered> {
             let request = self.redlock.lock("invoices").wait(MAX_WAIT);
-            request.run(async |guard| Ok(self.print(guard).await)).await.map_err(|error| match error {
+            let invoices = self.clone();
+            let printed = request.run_to_completion(async move |guard| invoices.print(&guard).await).await;
+            printed.map_err(|error| match error {
                 Error::Acquire(error) if error.is_contention() => NotNumbered::Busy,
                 Error::Lost { .. } => NotNumbered::Interrupted,
                 _ => NotNumbered::Unavailable,
@@ -57,11 +61,15 @@ mod service {
         }
 
         /// Reads, pauses, and writes. Only the lock makes that safe.
-        async fn print(&self, _guard: &LockGuard) -> u64 {
+        async fn print(&self, guard: &LockGuard) -> Result<u64, Error> {
             let number = self.last() + 1;
-            tokio::time::sleep(self.printing).await;
+            tokio::select! {
+                biased;
+                lost = guard.lost() => return Err(lost.into()),
+                () = tokio::time::sleep(self.printing) => {}
+            }
             self.last.store(number, Ordering::SeqCst);
-            number
+            Ok(number)
         }
     }
 }

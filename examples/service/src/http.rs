@@ -1,0 +1,49 @@
+//! The routes. Callers choose the IDs of orders and top-ups, so that they can repeat any request.
+
+use std::num::NonZeroU32;
+
+use axum::Router;
+use axum::extract::{Path, Query, State};
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+
+use crate::error::Error;
+use crate::shop::{Shop, with_timeout};
+
+#[derive(serde::Deserialize)]
+struct Amount {
+    cents: NonZeroU32,
+}
+
+pub fn routes(shop: Shop) -> Router {
+    Router::new()
+        .route("/accounts/{account}/top-ups/{id}", post(top_up))
+        .route("/orders/{id}", post(order))
+        .route("/prices/{product}", get(price))
+        .route("/ready", get(ready))
+        .with_state(shop)
+}
+
+async fn top_up(
+    shop: State<Shop>,
+    Path((account, id)): Path<(i64, i64)>,
+    amount: Query<Amount>,
+) -> Result<String, Error> {
+    shop.top_up(account, id, amount.cents.get().into()).await?;
+    Ok(format!("top-up {id} is booked\n"))
+}
+
+async fn order(shop: State<Shop>, Path(id): Path<i64>, amount: Query<Amount>) -> Result<String, Error> {
+    shop.place_order(id, amount.cents.get().into()).await?;
+    Ok(format!("order {id} is paid\n"))
+}
+
+async fn price(shop: State<Shop>, Path(product): Path<i64>) -> Result<String, Error> {
+    Ok(shop.price(product).await? + "\n")
+}
+
+async fn ready(shop: State<Shop>) -> StatusCode {
+    let connection = with_timeout(async { Ok(shop.pool.get().await?) });
+    let is_ready = shop.redlock.has_quorum() && connection.await.is_ok();
+    if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
+}

@@ -1,0 +1,40 @@
+//! A migration at start-up: one instance changes the schema, and the others wait until it has finished.
+//!
+//! A transaction cannot keep the instances apart, because `CREATE INDEX CONCURRENTLY` does not run inside one.
+
+use crate::error::Error;
+use crate::shop::Shop;
+
+/// Each is safe to repeat, since an instance can crash before it has recorded the version.
+const MIGRATIONS: [&[&str]; 2] = [
+    &[include_str!("schema.sql")],
+    // An interrupted build leaves an invalid index behind.
+    &["DROP INDEX IF EXISTS unsent", "CREATE INDEX CONCURRENTLY unsent ON outbox (id) WHERE receipt IS NULL"],
+];
+
+impl Shop {
+    pub async fn migrate(&self) -> Result<(), Error> {
+        // Another instance's migration may outlast the default wait.
+        let request = self.redlock.lock("migration").wait_forever().keep_alive();
+        let guard = self.unless_shutting_down(request).await??;
+        for (version, statements) in (1..).zip(MIGRATIONS) {
+            if !guard.is_valid() {
+                return Err(guard.lost().await.into());
+            }
+            self.apply_if_new(version, statements).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply_if_new(&self, version: i32, statements: &[&str]) -> Result<(), Error> {
+        let database = self.pool.get().await?;
+        database.batch_execute("CREATE TABLE IF NOT EXISTS migrations (version integer PRIMARY KEY)").await?;
+        if database.query_opt("SELECT FROM migrations WHERE version = $1", &[&version]).await?.is_none() {
+            for statement in statements {
+                database.batch_execute(statement).await?;
+            }
+            database.execute("INSERT INTO migrations VALUES ($1)", &[&version]).await?;
+        }
+        Ok(())
+    }
+}
