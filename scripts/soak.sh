@@ -67,8 +67,7 @@ step_drills() {
     done
 }
 step_servers() {
-    tests --test servers -- --ignored credentials:: locks::renewal:: wall_clock:: crowds:: leftovers:: \
-        contention::queue:: max_clients:: resources::
+    tests --test servers -- --ignored wall_clock:: max_clients::
 }
 step_no_scripts() {
     REDQUORUM_NO_SCRIPTS_CYCLES=$(scaled 1000 30) REDQUORUM_NO_SCRIPTS_KEPT=$(scaled 100 20) \
@@ -81,9 +80,10 @@ step_memory() { load_tests --ignored; }
 # The tests that call `harness::repeats`.
 step_repeats() {
     tests --test lua -- match_the_in_memory_store
-    tests --test servers -- equivalence:: thousands_of_locks pushes_are_delivered releasing_a_failed_attempt \
-        one_frozen_node_adds_no_latency contended_cycles_over_seven_nodes
-    tests --test memory -- address_errors_show_no_password histories::
+    tests --test servers -- equivalence:: pushes_are_delivered releasing_a_failed_attempt \
+        waits_for_a_frozen_node contended_cycles_over_seven_nodes rotating_passwords leftovers:: many_cycles \
+        hand_overs_survive one_of_three_tries a_flush_notification
+    tests --test memory -- address_errors_show_no_password histories:: many_locks_are_renewed a_crowd_leaves
     tests --test cli -- bench_output_matches_the_manual
 }
 step_config_files() { REDQUORUM_FUZZ=$(scaled 1000000 20000) tests --bin redquorum -- any_file; }

@@ -4,7 +4,7 @@
 //! reports.
 
 use std::future::IntoFuture;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redquorum::{IntoNode, LockGuard, NodeVote, Outcome, Redlock, RedlockBuilder, Report};
 
@@ -17,7 +17,10 @@ pub const REPLY: Duration = Duration::from_millis(200);
 /// always much shorter than the delay that a violation would cause.
 pub const SLACK: Duration = Duration::from_millis(500);
 
-/// The timeout for conditions that only have to hold eventually.
+/// A timeout that no test outlasts.
+pub const NEVER: Duration = Duration::from_secs(600);
+
+/// The deadline of every wait for an event. It only ends a test that would hang, and judges no speed.
 pub const SOON: Duration = Duration::from_secs(10);
 
 /// The startup timeout of a client whose `build` is expected to fail.
@@ -45,6 +48,11 @@ pub async fn a_moment(longest: Duration) {
 /// vote at once, but not after a restart or a flush.
 pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
     Redlock::builder().nodes(nodes).ttl(TTL).max_ttl(2 * TTL)
+}
+
+/// A builder whose reply timeout and TTL are out of reach. A call that waits for a silent node then does not end [`soon`].
+pub fn without_timeouts<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
+    Redlock::builder().nodes(nodes).ttl(4 * NEVER).reply_timeout(NEVER).wait_forever()
 }
 
 /// A client of these nodes, with all of them connected.
@@ -213,9 +221,17 @@ pub fn is_unknown(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Unknown(_))
 }
 
-/// The result of a future, and how long it took.
+/// The result of a future. Panics if that does not come within [`SOON`].
+#[track_caller]
+pub fn soon<T>(future: impl IntoFuture<Output = T>) -> impl Future<Output = T> {
+    let caller = std::panic::Location::caller();
+    let limited = tokio::time::timeout(SOON, future);
+    async move { limited.await.unwrap_or_else(|_| panic!("not within {SOON:?}: {caller}")) }
+}
+
+/// The result of a future, and how long it took on Tokio's clock.
 pub async fn timed<T>(future: impl IntoFuture<Output = T>) -> (T, Duration) {
-    let started = Instant::now();
+    let started = tokio::time::Instant::now();
     let result = future.await;
     (result, started.elapsed())
 }

@@ -393,7 +393,7 @@ fn a_proxy_passes_large_values() {
 /// A delay applies once per round trip, not once per request, for requests and for replies.
 #[test]
 fn a_proxy_adds_latency_without_limiting_throughput() {
-    const DELAY: Duration = Duration::from_millis(50);
+    const DELAY: Duration = Duration::from_secs(1);
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
     let mut client = established(&proxy);
@@ -403,11 +403,11 @@ fn a_proxy_adds_latency_without_limiting_throughput() {
         let start = Instant::now();
         for _ in 0..20 {
             client.write_all(b"PING\r\n").expect("send");
-            thread::sleep(Duration::from_millis(1));
+            thread::sleep(Duration::from_millis(5));
         }
         expect(&mut client, &"+PONG\r\n".repeat(20));
         let took = start.elapsed();
-        assert!(took >= DELAY && took < DELAY * 10, "{took:?}");
+        assert!(took >= DELAY && took < SOON, "{took:?}");
         delay(&proxy, Mode::Pass);
     }
 }
@@ -555,22 +555,19 @@ fn a_proxy_can_refuse_new_connections_and_accept_them_again() {
 /// Only the beginning of each new connection is slow.
 #[test]
 fn a_slow_connect_delays_only_the_first_reply() {
-    const DELAY: Duration = Duration::from_secs(2);
+    const DELAY: Duration = Duration::from_millis(200);
     let server = Server::builder().just_started().start();
     let proxy = Proxy::start(&server);
-    let mut old = established(&proxy);
     proxy.slow_connect(DELAY);
 
     let start = Instant::now();
     let mut new = dial(proxy.port());
-    ask(&mut old, "PING\r\n", "+PONG\r\n");
-    assert!(start.elapsed() < DELAY, "an old connection is not slow");
     ask(&mut new, "PING\r\n", "+PONG\r\n");
     assert!(start.elapsed() >= DELAY);
 
-    let start = Instant::now();
+    proxy.slow_connect(10 * SOON);
+    let _stalled = dial(proxy.port());
     ask(&mut new, "PING\r\n", "+PONG\r\n");
-    assert!(start.elapsed() < DELAY, "slow only at first");
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 mod clocks;
 mod connections;
-mod contention;
 mod failover;
 mod harness_itself;
 mod languages;
@@ -10,7 +9,6 @@ mod locks;
 mod node_faults;
 mod node_lists;
 mod observability;
-mod resources;
 mod security;
 mod server_kinds;
 mod shared_server;

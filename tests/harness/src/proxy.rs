@@ -149,6 +149,11 @@ impl Proxy {
         self.modes.send_modify(|modes| (modes.requests, modes.replies) = (Mode::Hold, Mode::Hold));
     }
 
+    /// Applies [`Mode::Hold`] to the connections that are open now, but not to later ones, until [`pass`](Self::pass).
+    pub fn hold_open_connections(&self) {
+        self.modes.send_modify(|modes| modes.held_connections = self.shared.accepted.load(Relaxed));
+    }
+
     /// Clears all faults.
     pub fn pass(&self) {
         self.drop_next_replies(0);
@@ -233,11 +238,13 @@ struct Modes {
     requests: Mode,
     replies: Mode,
     connect_delay: Duration,
+    /// Connections with a lower number are held.
+    held_connections: u64,
 }
 
 impl Default for Modes {
     fn default() -> Self {
-        Self { requests: Mode::Pass, replies: Mode::Pass, connect_delay: Duration::ZERO }
+        Self { requests: Mode::Pass, replies: Mode::Pass, connect_delay: Duration::ZERO, held_connections: 0 }
     }
 }
 
@@ -329,6 +336,7 @@ async fn accept(listener: Option<&Listener>) -> TcpStream {
 ///
 /// Dropping it before both sides have closed resets them, so aborting its task is enough.
 struct Connection {
+    number: u64,
     client: TcpStream,
     server: Option<TcpStream>,
     closed: bool,
@@ -338,10 +346,10 @@ struct Connection {
 
 impl Connection {
     fn open(client: TcpStream, front: &Front) -> Self {
-        front.shared.accepted.fetch_add(1, Relaxed);
+        let number = front.shared.accepted.fetch_add(1, Relaxed);
         front.shared.open.fetch_add(1, Relaxed);
         let (modes, shared) = (front.modes.clone(), Arc::clone(&front.shared));
-        Self { client, server: None, closed: false, modes, shared }
+        Self { number, client, server: None, closed: false, modes, shared }
     }
 
     async fn run(mut self) {
@@ -365,8 +373,8 @@ impl Connection {
         self.client.set_nodelay(true)?;
         let (from_client, to_client) = self.client.split();
         let (from_server, to_server) = server.split();
-        let requests = Pump::new(Direction::Requests, self.modes.clone(), &self.shared);
-        let replies = Pump::new(Direction::Replies, self.modes.clone(), &self.shared);
+        let requests = Pump::new(self.number, Direction::Requests, self.modes.clone(), &self.shared);
+        let replies = Pump::new(self.number, Direction::Replies, self.modes.clone(), &self.shared);
         tokio::try_join!(requests.run(from_client, to_server), replies.run(from_server, to_client))?;
         Ok(())
     }
@@ -392,6 +400,7 @@ enum Direction {
 
 /// One direction of one connection.
 struct Pump<'a> {
+    connection: u64,
     direction: Direction,
     modes: watch::Receiver<Modes>,
     shared: &'a Shared,
@@ -407,9 +416,10 @@ struct Pump<'a> {
 }
 
 impl<'a> Pump<'a> {
-    fn new(direction: Direction, modes: watch::Receiver<Modes>, shared: &'a Shared) -> Self {
+    fn new(connection: u64, direction: Direction, modes: watch::Receiver<Modes>, shared: &'a Shared) -> Self {
         let framer = ReplyFramer::default();
         Self {
+            connection,
             direction,
             modes,
             shared,
@@ -535,6 +545,7 @@ impl<'a> Pump<'a> {
     fn mode(&self) -> Mode {
         let modes = self.modes.borrow();
         match self.direction {
+            _ if self.connection < modes.held_connections => Mode::Hold,
             Direction::Requests => modes.requests,
             Direction::Replies => modes.replies,
         }

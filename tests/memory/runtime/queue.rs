@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clients::ms;
 use harness::LogCapture;
-use redquorum::testing::{MemoryCluster, MemoryNode};
+use redquorum::testing::{Link, MemoryCluster, MemoryNode};
 use redquorum::{AcquireError, LockGuard, Redlock};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -21,17 +21,17 @@ fn cluster_of(nodes: usize) -> MemoryCluster {
 }
 
 /// Nodes that reply after a millisecond, and `N` clients of them.
-async fn start_delayed<const N: usize>(nodes: usize) -> (MemoryCluster, [Redlock; N]) {
+pub async fn start_delayed<const N: usize>(nodes: usize) -> (MemoryCluster, [Redlock; N]) {
     let cluster = cluster_of(nodes);
     let clients = build_clients(|| cluster.builder()).await;
     (cluster, clients)
 }
 
-fn executed(cluster: &MemoryCluster) -> u64 {
+pub fn executed(cluster: &MemoryCluster) -> u64 {
     cluster.nodes().iter().map(MemoryNode::executed).sum()
 }
 
-fn waiting(cluster: &MemoryCluster) -> usize {
+pub fn waiting(cluster: &MemoryCluster) -> usize {
     cluster.nodes().iter().map(|node| node.waiting(KEY)).sum()
 }
 
@@ -282,20 +282,21 @@ async fn a_waiter_notices_that_wake_ups_are_forbidden() {
     }
 }
 
-/// After a lost wake-up, the waiter finds the lock by its next poll, within a second.
+/// The waiter's connections end just before the release. It finds the lock by its next poll.
 #[tokio::test(start_paused = true)]
 async fn a_lost_wake_up_delays_a_waiter_by_about_a_second() {
-    let (cluster, [redlock, other]) = start_delayed(3).await;
+    let (cluster, [redlock]) = start_delayed(3).await;
+    let routes: Vec<_> = cluster.nodes().iter().map(MemoryNode::route).collect();
+    let other = Redlock::builder().nodes(&routes).without_restart_delay().build().await.unwrap();
     let holder = redlock.acquire(KEY).await.unwrap();
     let waiting = waiter(&other, ms(9_000));
     tokio::time::sleep(ms(50)).await;
 
     let released = Instant::now();
-    // The release is executed everywhere, but its replies and its wake-up are lost.
-    cluster.nodes().iter().for_each(|node| node.lose_replies());
+    routes.iter().for_each(|route| route.set_link(Link::Reset));
     drop(holder);
     tokio::time::sleep(ms(5)).await;
-    cluster.nodes().iter().for_each(|node| node.heal());
+    routes.iter().for_each(|route| route.set_link(Link::Open));
 
     let (_, granted) = waiting.await.unwrap().unwrap();
     assert!(granted - released < ms(1_100), "{:?}", granted - released);

@@ -540,3 +540,29 @@ async fn an_extension_after_the_loss_is_refused() {
         assert!(matches!(refused, Err(ExtendError::Expired { .. })), "after {millis} ms: {refused:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn many_locks_are_renewed_in_constant_memory() {
+    if !harness::alone("runtime::renewal::many_locks_are_renewed_in_constant_memory") {
+        return;
+    }
+    let locks: u64 = harness::repeats(300, 20_000);
+    let (cluster, [redlock]) = start(3).await;
+    let ttl = Duration::from_secs(10);
+    let mut guards = Vec::new();
+    for key in 0..locks {
+        guards.push(redlock.lock(format!("k{key}")).keep_alive().await.unwrap());
+    }
+    // Buffers grow to their size first.
+    sleep(ttl).await;
+    let (memory, requests) = (clients::resident(), cluster.node(0).executed());
+
+    sleep(6 * ttl).await;
+
+    assert!(guards.iter().all(LockGuard::is_valid));
+    // The interval is between two ninths and a third of the TTL.
+    let extensions = (cluster.node(0).executed() - requests) / locks;
+    assert!((18..=27).contains(&extensions), "{extensions} extensions of each lock");
+    let grown = clients::resident().saturating_sub(memory);
+    assert!(grown < (3 << 20) + 250 * locks, "{grown} bytes more");
+}

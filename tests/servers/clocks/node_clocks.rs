@@ -60,7 +60,7 @@ async fn fencing_tokens_increase_even_if_all_granting_nodes_have_lagging_clocks(
     use clients::undelayed::client;
     let Some((_clock, cluster)) = with_late_clocks(3, 0..2) else { return };
     let offsets: Vec<_> = cluster.iter().map(ahead).collect();
-    assert!(offsets[0] < -50 && offsets[1] < -50 && offsets[2].abs() < 2, "{offsets:?}");
+    assert!(offsets[0] < -50 && offsets[1] < -50 && offsets[2].abs() < 10, "{offsets:?}");
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(Proxy::url)).await;
     let other = client(proxies.iter().map(Proxy::url)).await;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use clients::{SLACK, SOON, acquired, all_vote, builder, connected, ms};
+use clients::{SOON, acquired, all_vote, builder, connected, ms, soon};
 use harness::{ServerSet, eventually, faketime, set_clock, with_clock_in};
 use redquorum::{AcquireError, IntoNode, Lost, Redlock};
 use rustix::fs::{FlockOperation, flock};
@@ -21,7 +21,7 @@ const HOUR: i64 = 3_600;
 const YEAR: i64 = 365 * 24 * HOUR;
 
 /// Long enough to be renewed on a busy machine, and short enough to wait for its expiry.
-const TTL: Duration = Duration::from_secs(2);
+const TTL: Duration = Duration::from_secs(4);
 
 /// Starts this program again, as the child that the test `role` needs. If there is a library for it, the child's clock is in
 /// a file.
@@ -93,20 +93,20 @@ async fn child_process_steps_its_wall_clock() {
         let stepped = seen() - before;
         assert!((stepped - step).abs() < 60, "stepped by {stepped} s instead of {step} s: nothing is tested");
         assert!(
-            plain.is_valid() && plain.remaining() <= left && plain.remaining() + SLACK > left,
+            plain.is_valid() && plain.remaining() <= left && plain.remaining() + started.elapsed() > left,
             "{left:?}"
         );
         let waited = Instant::now();
-        let refused = redlock.lock("kept").wait(ms(700)).await.expect_err("it is held");
+        let refused = soon(redlock.lock("kept").wait(ms(700))).await.expect_err("it is held");
         assert!(matches!(refused, AcquireError::TimedOut { .. }), "{refused}");
-        assert!((ms(699)..ms(700) + SLACK).contains(&waited.elapsed()), "{:?}", waited.elapsed());
-        assert_eq!(plain.lost().await, Lost::Expired);
+        assert!(waited.elapsed() >= ms(699), "{:?}", waited.elapsed());
+        assert_eq!(soon(plain.lost()).await, Lost::Expired);
         let held = started.elapsed();
-        assert!(!plain.is_valid() && held < TTL + SLACK && held + SLACK > TTL, "lost after {held:?}");
+        assert!(!plain.is_valid() && held + ms(50) > TTL, "lost after {held:?}");
         let (rival, _) = acquired(&redlock, "plain", SOON).await;
         assert!(started.elapsed() + ms(50) > TTL, "two hold: {:?}", started.elapsed());
         rival.release().await.expect("held");
-        while started.elapsed() < 3 * TTL {
+        while started.elapsed() < 2 * TTL {
             assert!(renewed.is_valid(), "the auto-renewed lock ended after {:?}", started.elapsed());
             tokio::time::sleep(ms(20)).await;
         }
@@ -154,9 +154,6 @@ async fn a_process_clock_ten_years_ahead_advances_tokens_by_at_most_ten_seconds_
 async fn tokens_rise(count: usize, wipes: usize, library: Option<&Path>) {
     const PROCESSES: usize = 4;
     let cluster = ServerSet::start(5);
-    // With the restart delay, a server has to be older than the longest TTL before it votes.
-    let old = || cluster.iter().all(|server| server.uptime() >= ms(3_000));
-    eventually(SOON, "servers old enough to vote", old).await;
     let folder = tempfile::tempdir().expect("a folder");
     let mut children: Vec<_> = (0..PROCESSES)
         .map(|number| match library {
@@ -181,7 +178,7 @@ async fn tokens_rise(count: usize, wipes: usize, library: Option<&Path>) {
             cluster[wiped % cluster.len()].wipe();
             wiped += 1;
             // The next node is wiped only after this one votes again: the promise is for the loss of one node at a time.
-            tokio::time::sleep(2 * YOUNG).await;
+            tokio::time::sleep(YOUNG).await;
             all_vote(&watcher).await;
         }
         if written() > progress.1 {
@@ -226,7 +223,7 @@ async fn tokens_rise(count: usize, wipes: usize, library: Option<&Path>) {
 }
 
 /// The longest TTL of clients with a restart delay. A wiped node does not vote for about as long.
-const YOUNG: Duration = Duration::from_secs(1);
+const YOUNG: Duration = Duration::from_secs(4);
 
 /// A client with the restart delay on.
 async fn delayed<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
@@ -258,7 +255,7 @@ async fn child_process_takes_fencing_tokens() {
         tokens.write_all(line.as_bytes()).expect("written");
         tokio::time::sleep(ms(1)).await;
         // A token that was written after the lock ended says nothing about the order of holders.
-        assert!(guard.is_valid(), "a second was not enough to write a line");
+        assert!(guard.is_valid(), "the TTL was not enough to write a line");
         flock(&witness, FlockOperation::Unlock).expect("held");
         let _ = guard.release().await;
         tokio::time::sleep(ms(5)).await;

@@ -1,6 +1,6 @@
 //! What a new client's first lock and first hand-over cost, in round trips and bytes.
 
-use clients::{SOON, client, ms};
+use clients::{SOON, builder, client, ms};
 use futures::future::{try_join, try_join_all};
 use harness::{Mode, Proxy, Server, ServerSet, eventually};
 use redquorum::{Health, LockGuard, ReadGuard, Redlock};
@@ -14,7 +14,7 @@ fn distant(server: &Server) -> Proxy {
 
 /// A client like the CLI's, whose connections end with the caller's runtime.
 async fn start(url: String) -> Redlock {
-    Redlock::builder().node(url).on_current_runtime().build().await.expect("connected")
+    builder([url]).on_current_runtime().build().await.expect("connected")
 }
 
 /// On a node that was used before: `HELLO`, the handshake and the `SET`.
@@ -114,7 +114,7 @@ fn a_release_at_exit_works_if_scripts_were_flushed_while_the_lock_was_held() {
             cluster.command(&["SCRIPT", "FLUSH"]);
         });
 
-        runtime().block_on(eventually(ms(5_000), "no key is left", || clients::keys_left(&cluster) == 0));
+        runtime().block_on(eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0));
     }
 }
 
@@ -131,7 +131,7 @@ fn many_permits_and_read_locks_are_released_at_exit_after_a_script_flush() {
         cluster.command(&["SCRIPT", "FLUSH"]);
     });
 
-    runtime().block_on(eventually(ms(5_000), "no key is left", || clients::keys_left(&cluster) == 0));
+    runtime().block_on(eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0));
 }
 
 #[test]
@@ -145,9 +145,9 @@ fn a_frozen_server_delays_the_exit_only_briefly() {
     });
     let started = std::time::Instant::now();
 
-    drop(runtime);
+    harness::ends("the runtime", || drop(runtime));
 
-    assert!((ms(400)..SOON).contains(&started.elapsed()), "{:?}", started.elapsed());
+    assert!(started.elapsed() >= ms(400), "{:?}", started.elapsed());
 }
 
 /// Otherwise the texts would fill the socket, and an exit would cut them short.
@@ -179,7 +179,7 @@ async fn a_client_that_is_dropped_while_it_reconnects_still_releases() {
 
     drop((guard, redlock));
 
-    eventually(ms(5_000), "the key is deleted", || !server.exists("k")).await;
+    eventually(SOON, "the key is deleted", || !server.exists("k")).await;
 }
 
 /// A holder that never waited wakes the first waiter without waiting for any reply.

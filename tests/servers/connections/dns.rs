@@ -4,8 +4,8 @@
 
 use std::net::Ipv4Addr;
 
-use clients::{SLACK, SOON, connected, ms, sets, until_votes};
-use harness::{Network, Server, ServerSet, eventually};
+use clients::{connected, ms, sets, until_votes};
+use harness::{Network, Server, ServerSet};
 use redquorum::Outcome;
 
 const NAME: &str = "node.redquorum.test";
@@ -24,16 +24,7 @@ async fn the_client_follows_a_dns_change() {
 
     network.resolve(NAME, &[Ipv4Addr::new(127, 0, 0, 2)]);
     cluster[0].kill9();
-    eventually(SOON, "the other server votes", || {
-        tokio::task::block_in_place(|| {
-            tokio::runtime::Handle::current().block_on(async { drop(redlock.try_acquire("k").await) })
-        });
-        sets(&second) > 0
-    })
-    .await;
-    let (back, seen) =
-        (until_votes(&redlock, |outcomes| outcomes[0] == Outcome::Granted).await, sets(&second));
-    assert!(back < ms(2_000) + SLACK && seen > 0, "{back:?}, {seen}");
+    until_votes(&redlock, |outcomes| outcomes[0] == Outcome::Granted && sets(&second) > 0).await;
     second.kill9();
 }
 

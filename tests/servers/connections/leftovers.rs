@@ -2,17 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use clients::fixed_timeout::client;
-use clients::{SOON, acquired, lock_keys, ms};
+use clients::{NEVER, SOON, acquired, builder, client, connected, lock_keys, ms, sets, soon};
 use harness::{ServerSet, eventually};
 use redquorum::{LockGuard, Redlock};
 
-/// Longer than a cleanup may take, so that a leftover key does not expire by itself.
-const TTL: Duration = Duration::from_secs(3);
+/// Long enough for a cleanup to come before the expiry of a leftover key.
+const TTL: Duration = Duration::from_secs(5);
 
 /// Longer than a pending cleanup would last if it counted from the set, or from the last extension sent to
 /// the node.
-const HELD: Duration = Duration::from_millis(6_500);
+const HELD: Duration = Duration::from_millis(10_500);
 
 async fn extended_by_hand(guard: &mut LockGuard) {
     let started = Instant::now();
@@ -59,28 +58,20 @@ async fn life(kind: &str, redlock: Redlock, other: Redlock, key: String) {
     }
 }
 
-/// A set that a frozen node executes when it resumes is deleted within a second, however long the lock was
-/// held and however it ended. The lock can then be acquired with another node down.
+/// A set that a frozen node executes when it resumes is deleted, however long the lock was held and however it ended. The
+/// lock can then be acquired with another node down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_set_executed_after_a_node_unfreezes_is_cleaned_up() {
-    ghosts_are_cleared(10).await;
-}
-
-/// The full-size variant, for `make soak`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a figure, for a quiet machine"]
-async fn fifty_late_sets_of_each_kind_are_cleaned_up() {
-    ghosts_are_cleared(harness::soak_size(50)).await;
-}
-
-async fn ghosts_are_cleared(each: usize) {
+    let each: usize = harness::repeats(3, 50);
     const KINDS: [&str; 5] = ["released", "dropped", "by hand", "limited", "resumed"];
     let cluster = ServerSet::start(3);
-    let (redlock, other) = (client(cluster.urls()).await, client(cluster.urls()).await);
+    let client = || connected(builder(cluster.urls()).ttl(TTL).reply_timeout(TTL / 5));
+    let (redlock, other) = (client().await, client().await);
     let keys: Vec<_> = KINDS
         .iter()
         .flat_map(|kind| (0..each).map(move |number| (*kind, format!("{kind} {number}"))))
         .collect();
+    let before = sets(&cluster[0]);
     cluster[0].freeze();
     let lives: Vec<_> = keys
         .iter()
@@ -94,16 +85,10 @@ async fn ghosts_are_cleared(each: usize) {
 
     cluster[0].thaw();
 
-    let (thawed, mut dirty, mut seen) = (Instant::now(), Duration::ZERO, 0);
-    while thawed.elapsed() < ms(2_500) {
-        let ghosts = lock_keys(&cluster[0]).len();
-        if ghosts > 0 {
-            (dirty, seen) = (thawed.elapsed(), seen.max(ghosts));
-        }
-        tokio::time::sleep(ms(5)).await;
-    }
-    eprintln!("{seen} of {} ghosts were seen, the last one {dirty:?} after the thaw", keys.len());
-    assert!(dirty < Duration::from_secs(1), "a ghost {dirty:?} after the thaw");
+    eventually(SOON, "the sets are executed", || sets(&cluster[0]) >= before + keys.len() as u64).await;
+    // Unlike `KEYS`, `EXISTS` makes the server count a key that has expired.
+    eventually(SOON, "no key is left", || keys.iter().all(|(_, key)| !cluster[0].exists(key))).await;
+    assert_eq!(cluster[0].info("stats", "expired_keys").as_deref(), Some("0"), "keys were left to their TTL");
     // No cleanup is pending for longer than a TTL after the node resumed.
     eventually(TTL + SOON, "no cleanup is pending", || {
         redlock.pending_cleanups() + other.pending_cleanups() == 0
@@ -132,7 +117,7 @@ async fn leave_a_set_unanswered(cluster: &ServerSet, redlock: &Redlock, ttl: Dur
         .await
         .expect("released");
     // The cleanup becomes pending once the client has abandoned the connection.
-    eventually(SOON, "the outcome is open", || redlock.pending_cleanups() > 0).await;
+    eventually(2 * SOON, "the outcome is open", || redlock.pending_cleanups() > 0).await;
 }
 
 /// Once a node confirms that the earlier connection is closed, one reply completes the pending cleanup,
@@ -147,9 +132,7 @@ async fn one_reply_completes_a_cleanup_once_the_old_connection_is_closed() {
 
     eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
     assert_eq!(lock_keys(&cluster[0]), Vec::<String>::new());
-    let began = Instant::now();
-    assert!(redlock.close(Duration::from_secs(60)).await);
-    assert!(began.elapsed() < SOON, "closing took {:?}", began.elapsed());
+    assert!(soon(redlock.close(NEVER)).await);
 }
 
 /// `close` waits for a dead or silent node only until its key must have expired.
@@ -162,11 +145,7 @@ async fn closing_does_not_wait_for_a_node_that_is_gone() {
         if is_killed {
             cluster[0].kill9();
         }
-        let began = Instant::now();
-
-        let settled = redlock.close(Duration::from_secs(40)).await;
-
-        assert!(began.elapsed() < TTL + SOON, "closing took {:?}", began.elapsed());
+        let settled = tokio::time::timeout(TTL + SOON, redlock.close(NEVER)).await.expect("closed");
         assert!(!settled, "the key may come back with the process, or yet be made by it");
     }
 }

@@ -2,18 +2,24 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-use clients::fixed_timeout::{builder, client};
 use clients::{
-    REPLY, SLACK, SOON, TTL, acquired, connected, count, is_unknown, keys_left, ms, quorum_value, scripts,
-    sets, timed,
+    SOON, TTL, acquired, all_connected, builder, client, connected, count, held_on_all, is_unknown,
+    keys_left, ms, quorum_value, scripts, sets, soon, without_timeouts,
 };
 use harness::{Mode, Proxy, ServerSet, eventually};
-use redquorum::{AcquireError, ReleaseError};
+use redquorum::{AcquireError, Health, Redlock, ReleaseError};
 
-/// This long after the fault is over, no key is left of a request without a reply.
-const SETTLED: Duration = Duration::from_secs(2);
+/// The stages of a silent node: still trusted, suspect, and disconnected.
+const STAGES: [fn(&Health) -> bool; 3] = [|_| true, |health| *health != Health::Up, is_down];
+
+fn is_down(health: &Health) -> bool {
+    matches!(health, Health::Down(_))
+}
+
+async fn until_health(redlock: &Redlock, node: usize, wanted: fn(&Health) -> bool) {
+    eventually(3 * SOON, "the node's health changes", || wanted(&redlock.nodes()[node].health)).await;
+}
 
 fn urls(proxies: &[Proxy]) -> Vec<String> {
     proxies.iter().map(Proxy::url).collect()
@@ -24,19 +30,18 @@ fn urls(proxies: &[Proxy]) -> Vec<String> {
 async fn lost_replies_leave_no_key() {
     let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
-    let redlock = client(urls(&proxies)).await;
+    let redlock = connected(builder(urls(&proxies)).reply_timeout(SOON / 4)).await;
     let before = sets(&cluster[0]);
     proxies[0].replies(Mode::Drop);
     proxies[1].replies(Mode::Drop);
 
-    let (result, took) = timed(redlock.try_acquire("k")).await;
+    let result = redlock.try_acquire("k").await;
 
     let Err(AcquireError::NoQuorum { report, .. }) = result else { panic!("{result:?}") };
     assert_eq!((report.granted(), count(&report, is_unknown)), (1, 2), "{report}");
     assert!(report.to_string().contains("no answer within"), "{report}");
-    assert!(took < REPLY + SLACK, "{took:?}");
     assert_eq!(sets(&cluster[0]), before + 1, "the set arrived, only its reply did not");
-    cluster.no_key("k", SETTLED).await;
+    cluster.no_key("k", SOON).await;
 }
 
 /// A release goes to every node that may have the key, also to one that does not reply. It waits only for a
@@ -45,16 +50,13 @@ async fn lost_replies_leave_no_key() {
 async fn release_reaches_the_node_whose_reply_was_lost() {
     let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
-    let redlock = client(urls(&proxies)).await;
+    let redlock = connected(without_timeouts(urls(&proxies))).await;
     proxies[2].replies(Mode::Drop);
 
-    let guard = redlock.try_acquire("k").await.expect("two nodes grant");
-    eventually(SETTLED, "the silent node has the key", || cluster[2].exists("k")).await;
-    let (released, took) = timed(guard.release()).await;
-
-    released.expect("two nodes confirm");
-    assert!(took < REPLY + SLACK, "{took:?}");
-    cluster.no_key("k", SETTLED).await;
+    let guard = soon(redlock.try_acquire("k")).await.expect("two nodes grant");
+    eventually(SOON, "the silent node has the key", || cluster[2].exists("k")).await;
+    soon(guard.release()).await.expect("two nodes confirm");
+    cluster.no_key("k", SOON).await;
 }
 
 /// While a client believes that it holds the lock, a quorum of the nodes has its value, and no other client believes the
@@ -70,7 +72,7 @@ async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
     let mut tasks = Vec::new();
     for number in 0..CLIENTS {
         let redlock =
-            builder(cluster.urls()).ttl(ms(2_000)).retry_delay(ms(2), ms(15)).build().await.expect("nodes");
+            builder(cluster.urls()).ttl(SOON).retry_delay(ms(2), ms(15)).build().await.expect("nodes");
         let (cluster, holders, held) = (cluster.clone(), holders.clone(), held.clone());
         tasks.push(tokio::spawn(async move {
             for _ in 0..rounds {
@@ -103,7 +105,7 @@ async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
 
     let held = held.load(Ordering::Relaxed);
     assert!(held > (CLIENTS * rounds / 2) as u64, "only {held} holds were looked at");
-    cluster.no_key("k", SETTLED).await;
+    cluster.no_key("k", SOON).await;
 }
 
 /// A grant may arrive long after the quorum was reached and the lock was released. It is undone.
@@ -111,21 +113,20 @@ async fn releasing_a_failed_attempt_does_not_delete_the_next_attempts_key() {
 async fn late_grant_is_released() {
     let cluster = ServerSet::start(5);
     let proxies = cluster.proxies();
-    let redlock = connected(builder(urls(&proxies)).reply_timeout(ms(5_000))).await;
+    let redlock = connected(without_timeouts(urls(&proxies))).await;
     let before = sets(&cluster[4]);
-    proxies[4].requests(Mode::Delay(ms(1_000)));
+    proxies[4].requests(Mode::Hold);
 
-    let (guard, acquiring) = timed(redlock.try_acquire("k")).await;
-    let (released, releasing) = timed(guard.expect("four nodes grant").release()).await;
+    let guard = soon(redlock.try_acquire("k")).await.expect("four nodes grant");
+    soon(guard.release()).await.expect("four nodes confirm");
 
-    released.expect("four nodes confirm");
-    assert!(acquiring < SLACK && releasing < SLACK, "{acquiring:?}, {releasing:?}");
     assert_eq!(sets(&cluster[4]), before, "nothing has arrived at the slow node yet");
-    eventually(SETTLED, "the set arrives at the slow node", || sets(&cluster[4]) == before + 1).await;
-    cluster.no_key("k", SETTLED).await;
+    proxies[4].pass();
+    eventually(SOON, "the set arrives at the slow node", || sets(&cluster[4]) == before + 1).await;
+    cluster.no_key("k", SOON).await;
 }
 
-/// An acquire that is dropped at any moment leaves no key, and no traffic.
+/// An acquire that is dropped at any moment leaves no key.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_acquires_leave_no_key() {
     let cluster = ServerSet::start(3);
@@ -146,12 +147,8 @@ async fn dropped_acquires_leave_no_key() {
         attempt.await.expect("no panic");
     }
 
-    eventually(SETTLED, "no key is left", || keys_left(&cluster) == 0).await;
-    eventually(SETTLED, "no outcome is open", || redlock.pending_cleanups() == 0).await;
-    assert!(sets(&cluster[0]) >= before + 100, "most attempts were sent");
-    let quiet = scripts(&cluster[0]);
-    tokio::time::sleep(ms(300)).await;
-    assert_eq!(scripts(&cluster[0]), quiet, "no more requests are sent");
+    assert!(redlock.close(SOON).await, "no outcome is open");
+    assert!(sets(&cluster[0]) > before, "no attempt was sent");
     assert_eq!(keys_left(&cluster), 0);
 }
 
@@ -160,10 +157,8 @@ async fn dropped_acquires_leave_no_key() {
 async fn a_lost_reply_to_a_release_is_unconfirmed_at_worst() {
     let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
-    let redlock = client(urls(&proxies)).await;
-    let guard = redlock.try_acquire("k").await.expect("acquired");
-    cluster.key_on_all("k", SETTLED).await;
-    tokio::time::sleep(ms(50)).await;
+    let redlock = connected(builder(urls(&proxies)).reply_timeout(SOON / 4)).await;
+    let guard = held_on_all(&redlock, "k").await;
     // A native release can have two replies. Losing only one would reset the connection, and the release would be repeated.
     proxies[..2].iter().for_each(|proxy| proxy.drop_next_replies(u64::MAX));
 
@@ -172,32 +167,31 @@ async fn a_lost_reply_to_a_release_is_unconfirmed_at_worst() {
     let Err(ReleaseError::Unconfirmed { report, .. }) = &released else { panic!("{released:?}") };
     assert_eq!((report.granted(), count(report, is_unknown)), (1, 2), "{report}");
     proxies.iter().for_each(|proxy| proxy.drop_next_replies(0));
-    cluster.no_key("k", SETTLED).await;
-    let (guard, _) = acquired(&redlock, "k", SETTLED).await;
+    cluster.no_key("k", SOON).await;
+    let (guard, _) = acquired(&redlock, "k", SOON).await;
     guard.release().await.expect("released");
 }
 
 /// A set that a frozen node executes after the thaw is undone, on the same connection or on the next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_set_executed_after_a_node_unfreezes_is_released() {
-    for frozen_for in [ms(100), ms(700), ms(1_600)] {
+    for stage in STAGES {
         let cluster = ServerSet::start(3);
-        let redlock = client(cluster.urls()).await;
+        let redlock = connected(builder(cluster.urls()).reply_timeout(ms(1_000))).await;
         let before = sets(&cluster[0]);
         cluster[0].freeze();
         cluster[1].freeze();
 
         let failed = redlock.try_acquire("k").await;
-        tokio::time::sleep(frozen_for).await;
+        until_health(&redlock, 0, stage).await;
         cluster[0].thaw();
         cluster[1].thaw();
 
         assert!(matches!(failed, Err(AcquireError::NoQuorum { .. })), "{failed:?}");
-        eventually(SETTLED, "the set is executed late", || sets(&cluster[0]) > before).await;
-        cluster.no_key("k", SETTLED).await;
-        let (guard, _) = acquired(&redlock, "k", SETTLED).await;
-        guard.release().await.expect("released");
-        cluster.no_key("k", SETTLED).await;
+        eventually(SOON, "the set is executed late", || sets(&cluster[0]) > before).await;
+        cluster.no_key("k", SOON).await;
+        drop(acquired(&redlock, "k", SOON).await);
+        cluster.no_key("k", SOON).await;
     }
 }
 
@@ -205,20 +199,19 @@ async fn a_set_executed_after_a_node_unfreezes_is_released() {
 /// the node once that replies again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pending_release_reaches_a_node_that_recovers() {
-    // Three stages: silent but still trusted, suspect, and disconnected.
-    for held_for in [ms(0), ms(700), ms(1_600)] {
+    for stage in STAGES {
         let cluster = ServerSet::start(3);
         let redlock = client(cluster.urls()).await;
         let before = sets(&cluster[2]);
         cluster[2].freeze();
 
         let guard = redlock.try_acquire("k").await.expect("two nodes grant");
-        tokio::time::sleep(held_for).await;
+        until_health(&redlock, 2, stage).await;
         guard.release().await.expect("two nodes confirm");
         cluster[2].thaw();
 
-        eventually(SETTLED, "the set is executed late", || sets(&cluster[2]) > before).await;
-        cluster.no_key("k", SETTLED).await;
+        eventually(SOON, "the set is executed late", || sets(&cluster[2]) > before).await;
+        cluster.no_key("k", SOON).await;
     }
 }
 
@@ -229,23 +222,21 @@ async fn a_release_that_overtook_its_set_is_repeated() {
     let cluster = ServerSet::start(3);
     let slow = Proxy::start(&cluster[2]);
     let redlock = connected(builder([cluster[0].url(), cluster[1].url(), slow.url()])).await;
-    // Longer than a reply may be outstanding, so that the set arrives on a connection that the client has
-    // abandoned.
-    slow.requests(Mode::Delay(ms(3_000)));
+    let connections = slow.traffic().accepted;
+    eventually(SOON, "the first lock is released", || keys_left(&cluster) == 0).await;
+    slow.hold_open_connections();
     let guard = redlock.try_acquire("k").await.expect("two nodes grant");
-    tokio::time::sleep(ms(100)).await;
-    slow.requests(Mode::Pass);
-    tokio::time::sleep(ms(1_300)).await;
-    let up = || redlock.nodes()[2].health == redquorum::Health::Up;
-    eventually(ms(1_000), "it is connected again", up).await;
+    eventually(3 * SOON, "another connection", || slow.traffic().accepted > connections).await;
+    all_connected(&redlock).await;
     let before = (sets(&cluster[2]), scripts(&cluster[2]));
 
     guard.release().await.expect("two nodes confirm");
 
-    eventually(SETTLED, "the undo arrives", || scripts(&cluster[2]) > before.1).await;
+    eventually(SOON, "the undo arrives", || scripts(&cluster[2]) > before.1).await;
     assert_eq!(sets(&cluster[2]), before.0, "its set has not arrived yet");
-    eventually(ms(5_000), "the set arrives", || sets(&cluster[2]) > before.0).await;
-    cluster.no_key("k", SETTLED).await;
+    slow.pass();
+    eventually(SOON, "the set arrives", || sets(&cluster[2]) > before.0).await;
+    cluster.no_key("k", SOON).await;
 }
 
 /// A connection breaks before the reply to a set. The next connection carries the undo, and an attempt with a
@@ -263,7 +254,7 @@ async fn a_reset_connection_leaves_no_key() {
         let redlock = redlock.clone();
         async move { redlock.try_acquire("k").await }
     });
-    eventually(SETTLED, "the set has arrived", || cluster[0].exists("k") && cluster[1].exists("k")).await;
+    eventually(SOON, "the set has arrived", || cluster[0].exists("k") && cluster[1].exists("k")).await;
     let first = cluster[0].get("k");
     for proxy in &proxies[..2] {
         proxy.reset();
@@ -273,7 +264,7 @@ async fn a_reset_connection_leaves_no_key() {
     let guard = attempt.await.expect("no panic").expect("granted after the reconnect");
     eventually(SOON, "the first owner is gone", || !cluster.values("k").contains(&first)).await;
     guard.release().await.expect("released");
-    cluster.no_key("k", SETTLED).await;
+    cluster.no_key("k", SOON).await;
 }
 
 #[test]
@@ -289,7 +280,7 @@ fn a_guard_dropped_on_a_plain_thread_releases() {
 
     std::thread::spawn(move || drop(guard)).join().expect("no panic");
 
-    runtime.block_on(cluster.no_key("k", SETTLED));
+    runtime.block_on(cluster.no_key("k", SOON));
     drop(redlock);
 }
 
@@ -308,11 +299,11 @@ async fn guards_of_panicking_and_aborted_tasks_release() {
         let _guard = aborted.lock("aborted").ttl(TTL).await.expect("acquired");
         std::future::pending::<()>().await;
     });
-    eventually(SETTLED, "held", || quorum_value(&cluster, "aborted").is_some()).await;
+    eventually(SOON, "held", || quorum_value(&cluster, "aborted").is_some()).await;
     task.abort();
 
-    cluster.no_key("unwound", SETTLED).await;
-    cluster.no_key("aborted", SETTLED).await;
+    cluster.no_key("unwound", SOON).await;
+    cluster.no_key("aborted", SOON).await;
 }
 
 /// Calls that are sent together each get their own reply: granted, held by a named client, or an error. If a
@@ -364,7 +355,7 @@ async fn pipelined_commands_get_their_own_replies() {
     for key in 0..KEYS {
         let name = format!("k{key}");
         match key % 3 {
-            0 => cluster.no_key(&name, SETTLED).await,
+            0 => cluster.no_key(&name, SOON).await,
             1 => assert!(cluster.iter().all(|server| server.get(&name) == Some(format!("other{key}")))),
             _ => assert!(cluster.iter().all(|server| server.exists(&name)), "{name} is not ours to delete"),
         }

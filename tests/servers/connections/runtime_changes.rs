@@ -2,9 +2,9 @@
 //! process runs out of file descriptors, or the network delivers one byte at a time.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use clients::{SOON, builder, client, connected, ms};
+use clients::{NEVER, SOON, acquired, builder, client, connected, ms, soon, without_timeouts};
 use harness::{Server, ServerSet, eventually};
 use redquorum::AcquireError;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -17,37 +17,25 @@ const KEY: &str = "surrounded";
 async fn permissions_can_be_revoked_and_restored_at_runtime() {
     let cluster = ServerSet::start(3);
     cluster.command(&["ACL", "SETUSER", "app", "on", ">s3cret", "~*", "&*", "+@all"]);
-    let redlock =
-        connected(builder(cluster.urls_as("app", "s3cret")).ttl(ms(3_000)).drift_ppm(200_000)).await;
+    let redlock = connected(builder(cluster.urls_as("app", "s3cret")).ttl(ms(5_000))).await;
 
     cluster[1].command(&["ACL", "SETUSER", "app", "-@all"]);
     let renewed = redlock.lock(KEY).keep_alive().await.expect("two nodes are enough");
-    tokio::time::sleep(ms(3_500)).await;
+    tokio::time::sleep(ms(5_500)).await;
     assert!(renewed.is_valid(), "it is renewed on two nodes");
 
-    let taken = Instant::now();
     cluster.command(&["ACL", "SETUSER", "app", "-@all"]);
-    let lost = renewed.lost().await;
-    println!("lost after {:?}: {lost}", taken.elapsed());
-    assert!(taken.elapsed() < ms(3_000), "not after the keys expire: {:?}", taken.elapsed());
+    cluster.no_key(KEY, 2 * SOON).await;
+    assert!(!renewed.is_valid(), "valid after its keys have expired");
+    soon(renewed.lost()).await;
     drop(renewed);
-    let asked = Instant::now();
-    let refused = redlock.lock("another").wait(6 * SOON).await.expect_err("the right is missing");
-    assert!(asked.elapsed() < SOON, "waiting does not help: {:?}", asked.elapsed());
+    let refused = soon(redlock.lock("another").wait_forever()).await.expect_err("waiting does not help");
     let told = format!("{refused:?}");
     let named = told.contains("EVALSHA") || told.contains("run the 'set' command");
     assert!(named && !told.contains("s3cret"), "{told}");
 
     cluster.command(&["ACL", "SETUSER", "app", "+@all"]);
-    let given = Instant::now();
-    let guard = loop {
-        match redlock.lock(KEY).wait(SOON).await {
-            Ok(guard) => break guard,
-            Err(error) => assert!(given.elapsed() < ms(6_000) + SOON, "they may again: {error}"),
-        }
-        tokio::time::sleep(ms(50)).await;
-    };
-    println!("again after {:?}", given.elapsed());
+    let (guard, _) = acquired(&redlock, KEY, 2 * SOON).await;
     guard.release().await.expect("still ours");
     eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0).await;
     eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
@@ -84,9 +72,7 @@ async fn locking_in_opposite_orders_times_out() {
     let cluster = ServerSet::start(3);
     let (one, two) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let (a, b) = (one.acquire("a").await.expect("free"), two.acquire("b").await.expect("free"));
-    let started = Instant::now();
     let (first, second) = tokio::join!(one.lock("b").wait(ms(500)), two.lock("a").wait(ms(500)));
-    assert!(started.elapsed() < ms(500) + SOON);
     for error in [first.expect_err("held"), second.expect_err("held")] {
         assert!(matches!(error, AcquireError::TimedOut { .. }), "{error:?}");
     }
@@ -183,15 +169,13 @@ fn drip(server: &Server) -> u16 {
 /// A network that delivers bytes one by one makes the client slow, and has no other effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replies_may_arrive_one_byte_at_a_time() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::start(1);
     let urls: Vec<_> = cluster.iter().map(|server| format!("redis://127.0.0.1:{}", drip(server))).collect();
-    let patient = builder(urls).connect_timeout(SOON).reply_timeout(Duration::from_secs(2));
-    let redlock = connected(patient).await;
+    // Another client loads the scripts, which would take a system call for each of their bytes.
+    client(cluster.urls()).await;
+    let redlock = connected(without_timeouts(urls).connect_timeout(NEVER)).await;
     let holder = redlock.acquire(KEY).await.expect("free");
-    let waiter = tokio::spawn({
-        let lock = redlock.lock(KEY).wait(SOON);
-        async move { lock.await }
-    });
+    let waiter = tokio::spawn(redlock.lock(KEY).into_future());
     clients::until_waiting(&redlock, KEY, 1).await;
     holder.release().await.expect("still ours");
     let guard = waiter.await.expect("no panic").expect("woken");

@@ -29,9 +29,10 @@ async fn build_gives_up_after_ten_seconds_and_names_the_cause_and_lazy() {
     let sidecar = Proxy::start(&server);
     let started = Instant::now();
 
-    let errors = tokio::join!(builder([server.url()]).build(), builder([sidecar.url()]).build());
+    let builds = async { tokio::join!(builder([server.url()]).build(), builder([sidecar.url()]).build()) };
+    let errors = tokio::time::timeout(2 * SOON, builds).await.expect("both give up");
 
-    assert!((ms(10_000)..2 * SOON).contains(&started.elapsed()), "{:?}", started.elapsed());
+    assert!(started.elapsed() >= ms(10_000), "{:?}", started.elapsed());
     for (built, cause) in [(errors.0, "nothing listens"), (errors.1, "a proxy")] {
         let error = built.expect_err("no node");
         assert!(matches!(error, BuildError::NotConnected { .. }), "{error:#}");

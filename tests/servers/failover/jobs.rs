@@ -167,12 +167,12 @@ async fn a_job_runs_in_a_group_of_two_with_a_short_ttl() {
 async fn one_deadline_covers_all_attempts_of_a_job() {
     let group = Group::start(3, 0);
     let redlock = voting_client(confirmed(group[0].url())).await;
-    let wait = ms(8_000);
+    let wait = ms(12_000);
     let job = redlock.lock("job").once_per("today", TIMEOUT).attempts(1).wait(wait);
     let holder = redlock.lock("job").keep_alive().await.expect("free");
     // The primary grants the lock while it is still confirmed, but no replica gets it.
     let outage = async {
-        tokio::time::sleep(wait / 2).await;
+        tokio::time::sleep(wait * 3 / 4).await;
         group[1].kill9();
         group[2].kill9();
         drop(holder);
@@ -180,5 +180,6 @@ async fn one_deadline_covers_all_attempts_of_a_job() {
 
     let ((started, took), ()) = tokio::join!(clients::timed(job.begin()), outage);
 
-    assert!(started.is_err() && took < wait + ms(3_000), "{started:?} after {took:?}");
+    // A second wait would begin at the outage.
+    assert!(started.is_err() && took < wait * 3 / 4 + wait, "{started:?} after {took:?}");
 }

@@ -10,7 +10,7 @@ use redquorum::{ExtendError, LockGuard, Redlock, ReleaseError};
 const LOCKS: usize = 20;
 
 async fn connect(url: String) -> Redlock {
-    connected(builder([url]).reply_timeout(SOON).on_current_runtime()).await
+    connected(builder([url]).reply_timeout(2 * SOON).on_current_runtime()).await
 }
 
 async fn lock_many(redlock: &Redlock, fenced: bool) -> Vec<LockGuard> {
@@ -92,7 +92,7 @@ async fn a_new_fencing_counter_gets_a_ttl_even_if_the_reply_is_never_read() {
 
     tokio::select! {
         result = redlock.lock("k").fenced().into_future() => panic!("{result:?}"),
-        () = eventually(ms(3_000), "a TTL", || cluster[0].pttl("{k}:redquorum:fence").is_some_and(expires)) => {}
+        () = eventually(SOON, "a TTL", || cluster[0].pttl("{k}:redquorum:fence").is_some_and(expires)) => {}
     }
 }
 

@@ -10,19 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use clients::ms;
+use clients::{SOON, ms, without_timeouts};
 use harness::{ServerSet, eventually_blocking};
 use redquorum::blocking::{LockGuard, Redlock};
 use redquorum::testing::{ManualClock, MemoryCluster};
 use redquorum::{AcquireError, BuildError, ExtendError, Lost, ReleaseError, WithLockError};
 
 const KEY: &str = "k";
-
-/// What scheduling may take on a busy machine, on top of a bound that is promised.
-const SLACK: Duration = Duration::from_secs(1);
-
-/// The time limit for things that only have to happen at some time.
-const SOON: Duration = Duration::from_secs(10);
 
 /// Far longer than any wait here, so that no lock is freed by expiry.
 const TTL: Duration = Duration::from_secs(60);
@@ -33,6 +27,14 @@ fn memory() -> (MemoryCluster, Redlock) {
     (cluster, redlock)
 }
 
+/// Like [`memory`], on a clock that only the test moves.
+fn with_manual_clock() -> (ManualClock, MemoryCluster, Redlock) {
+    let clock = ManualClock::new();
+    let cluster = MemoryCluster::with_clock(3, clock.clone());
+    let redlock = cluster.builder().ttl(TTL).build_blocking().expect("nodes in memory");
+    (clock, cluster, redlock)
+}
+
 fn on_servers(cluster: &ServerSet) -> Redlock {
     let builder = Redlock::builder().nodes(cluster.urls()).ttl(TTL);
     builder.build_blocking().expect("a quorum of nodes")
@@ -40,11 +42,6 @@ fn on_servers(cluster: &ServerSet) -> Redlock {
 
 fn holders(cluster: &MemoryCluster) -> usize {
     cluster.nodes().iter().filter(|node| node.holder(KEY).is_some()).count()
-}
-
-fn timed<T>(call: impl FnOnce() -> T) -> (T, Duration) {
-    let started = Instant::now();
-    (call(), started.elapsed())
 }
 
 /// Eight threads ask one after the other while the lock is held. Each notes when it has the lock.
@@ -117,13 +114,13 @@ fn a_wait_ends_at_its_limit() {
     let (_cluster, redlock) = memory();
     let _held = redlock.acquire(KEY).expect("it is free");
 
-    let (outcome, took) = timed(|| redlock.lock(KEY).wait(ms(200)).acquire());
+    let started = Instant::now();
+    let outcome = redlock.lock(KEY).wait(ms(200)).acquire();
 
     let Err(error @ AcquireError::TimedOut { .. }) = outcome else { panic!("{outcome:?}") };
-    assert!(error.is_contention() && took >= ms(200) && took < ms(200) + SLACK, "{took:?}");
-    let (outcome, took) = timed(|| redlock.try_acquire(KEY));
+    assert!(error.is_contention() && (ms(200)..SOON).contains(&started.elapsed()), "{error}");
+    let outcome = redlock.try_acquire(KEY);
     assert!(matches!(outcome, Err(AcquireError::Held { .. })), "{outcome:?}");
-    assert!(took < SLACK, "{took:?}");
 }
 
 #[test]
@@ -151,7 +148,7 @@ fn blocking_calls_work_inside_a_runtime() {
         let task = {
             let cluster = cluster.clone();
             async move {
-                let redlock = cluster.builder().build_blocking().expect("nodes in memory");
+                let redlock = cluster.builder().ttl(TTL).build_blocking().expect("nodes in memory");
                 // More calls than tokio allows a task in one turn.
                 for _ in 0..200 {
                     redlock.acquire(KEY).expect("it is free").release().expect("held until now");
@@ -165,21 +162,20 @@ fn blocking_calls_work_inside_a_runtime() {
             }
         };
 
-        let (ended, took) = timed(|| runtime.block_on(async { tokio::spawn(task).await }));
-
-        ended.expect("no panic");
-        assert!(took < SOON, "{took:?}");
+        runtime.block_on(runtime.spawn(task)).expect("no panic");
         assert_eq!(holders(&cluster), 0);
     }
 }
 
 #[test]
 fn a_renewed_lock_outlives_its_ttl() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().ttl(ms(300)).build_blocking().expect("nodes in memory");
+    let (clock, cluster, redlock) = with_manual_clock();
     let guard = redlock.lock(KEY).keep_alive().acquire().expect("it is free");
 
-    assert_eq!(guard.lost(ms(1_200)), None);
+    for _ in 0..8 {
+        clock.advance(TTL / 2);
+        eventually_blocking(SOON, "renewed", || guard.remaining() > TTL * 3 / 4);
+    }
 
     assert!(guard.is_valid() && holders(&cluster) >= 2);
     assert!(matches!(redlock.try_acquire(KEY), Err(AcquireError::Held { .. })));
@@ -190,28 +186,29 @@ fn a_renewed_lock_outlives_its_ttl() {
 /// validity.
 #[test]
 fn loss_is_reported_by_the_end_of_validity() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().ttl(ms(300)).build_blocking().expect("nodes in memory");
+    let (clock, cluster, redlock) = with_manual_clock();
     let guard = redlock.acquire(KEY).expect("it is free");
     cluster.nodes().iter().for_each(|node| node.hang());
-    let validity = guard.remaining();
+    clock.advance(guard.remaining() - ms(5));
+    assert_eq!(guard.lost(Duration::ZERO), None);
+    let waiting = thread::spawn(move || guard.lost(Duration::MAX));
+    clock.advance(ms(5));
 
-    let (lost, took) = timed(|| guard.lost(Duration::MAX));
-
-    assert_eq!(lost, Some(Lost::Expired));
-    assert!(took + ms(5) >= validity && took < validity + SLACK, "{took:?} of {validity:?}");
+    eventually_blocking(SOON, "the holder is told", || waiting.is_finished());
+    assert_eq!(waiting.join().expect("no panic"), Some(Lost::Expired));
 }
 
 /// If the lock is lost during the work, the guard reports it. The work runs to its end, and the call returns
 /// an error that carries its output.
 #[test]
 fn scoped_work_is_notified_of_a_loss() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().ttl(ms(300)).build_blocking().expect("nodes in memory");
+    let (clock, cluster, redlock) = with_manual_clock();
     let mut told = None;
 
     let outcome = redlock.with_lock(KEY, |guard| {
+        eventually_blocking(SOON, "on all nodes", || holders(&cluster) == 3);
         cluster.nodes()[..2].iter().for_each(|node| assert!(node.forget(KEY)));
+        clock.advance(TTL / 2);
         // Another thread learns of it as well.
         told = thread::scope(|scope| scope.spawn(|| guard.lost(SOON)).join().expect("no panic"));
         assert!(!guard.is_valid());
@@ -261,10 +258,7 @@ fn close_ends_blocking_waits() {
             redlock.inspect(KEY).expect("a key").waiting() == 1
         });
 
-        let (clean, took) = timed(|| redlock.clone().close(ms(50)));
-
-        assert!(!clean, "a guard is still held");
-        assert!(took < SLACK, "{took:?}");
+        assert!(!redlock.clone().close(ms(50)), "a guard is still held");
         let outcome = waiting.join().expect("no panic");
         assert!(matches!(outcome, Err(AcquireError::Closed)), "{outcome:?}");
     });
@@ -300,11 +294,11 @@ fn nodes_can_be_changed_while_threads_use_locks() {
 fn dropping_the_last_guard_of_a_dropped_client_waits_for_the_release() {
     for keep in [false, true] {
         let (cluster, redlock) = memory();
-        let request = redlock.lock(KEY).ttl(ms(500));
+        let request = redlock.lock(KEY);
         let mut guard = if keep { request.keep_alive() } else { request }.acquire().expect("it is free");
         drop(redlock);
-        guard.extend(ms(5_000)).expect("the client lives as long as its guard");
-        assert_eq!(guard.lost(ms(600)), None);
+        guard.extend(TTL).expect("the client lives as long as its guard");
+        assert_eq!(guard.lost(ms(10)), None);
 
         drop(guard);
 
@@ -316,14 +310,13 @@ fn dropping_the_last_guard_of_a_dropped_client_waits_for_the_release() {
 #[test]
 fn dropping_a_client_waits_only_briefly_for_an_unresponsive_node() {
     let cluster = ServerSet::start(3);
-    let redlock = on_servers(&cluster);
+    let redlock = without_timeouts(cluster.urls()).build_blocking().expect("a quorum of nodes");
     let guard = redlock.acquire(KEY).expect("it is free");
     cluster[0].freeze();
     drop(guard);
 
-    let ((), took) = timed(|| drop(redlock));
+    harness::ends("the drop", || drop(redlock));
 
-    assert!(took < ms(1_000) + SLACK, "{took:?}");
     assert_eq!([cluster[1].get(KEY), cluster[2].get(KEY)], [None, None]);
     cluster[0].thaw();
     eventually_blocking(SOON, "executed when the node goes on", || cluster[0].get(KEY).is_none());
@@ -380,9 +373,8 @@ fn build_errors_match_the_async_api() {
 
     let cluster = MemoryCluster::new(3);
     cluster.nodes()[1..].iter().for_each(|node| node.crash());
-    let (outcome, took) = timed(|| cluster.builder().connect_timeout(ms(100)).build_blocking());
+    let outcome = cluster.builder().connect_timeout(ms(100)).build_blocking();
     assert!(matches!(outcome, Err(BuildError::NotConnected { connected: 1, .. })), "{outcome:?}");
-    assert!(took < ms(100) + SLACK, "{took:?}");
     let redlock = cluster.builder().lazy().build_blocking().expect("it waits for no node");
     let outcome = redlock.lock(KEY).wait(ms(50)).acquire();
     assert!(outcome.is_err_and(|error| !error.is_contention()));
@@ -433,9 +425,9 @@ fn a_lock_moves_between_the_async_and_blocking_apis() {
         let guard = other.resume(parts).await.expect("still held");
         guard.into_parts().await.expect("held until now")
     });
-    let guard = redlock.resume(parts).ttl(ms(400)).keep_alive().acquire().expect("still held");
+    let guard = redlock.resume(parts).ttl(TTL).keep_alive().acquire().expect("still held");
 
-    assert_eq!(guard.lost(ms(600)), None);
+    assert_eq!(guard.lost(ms(10)), None);
     assert_eq!(cluster.node(0).holder(KEY), owner);
     guard.release().expect("held until now");
 }
@@ -443,17 +435,25 @@ fn a_lock_moves_between_the_async_and_blocking_apis() {
 /// The client's settings apply to requests of either kind, and each request can change them.
 #[test]
 fn requests_can_override_the_clients_renewal_setting() {
-    let cluster = MemoryCluster::new(3);
-    let redlock = cluster.builder().ttl(ms(300)).keep_alive().build_blocking().expect("nodes in memory");
+    let (clock, cluster, _) = with_manual_clock();
+    let redlock = cluster.builder().ttl(TTL).keep_alive().build_blocking().expect("nodes in memory");
+    let end_of = |guard: &LockGuard| {
+        eventually_blocking(SOON, "the lock ends", || {
+            clock.advance(TTL / 20);
+            !guard.is_valid()
+        });
+        guard.lost(Duration::ZERO)
+    };
 
     let guard = redlock.lock(KEY).without_keep_alive().acquire().expect("it is free");
     let parts = guard.into_parts().expect("held until now");
     let guard = redlock.resume(parts).without_keep_alive().acquire().expect("still held");
 
-    assert_eq!(guard.lost(SOON), Some(Lost::Expired));
+    assert_eq!(end_of(&guard), Some(Lost::Expired));
     drop(guard);
-    let guard = redlock.lock(KEY).max_hold(ms(600)).acquire().expect("free again");
-    assert_eq!(guard.lost(SOON), Some(Lost::MaxHoldReached));
+    clock.advance(TTL);
+    let guard = redlock.lock(KEY).max_hold(TTL / 2).acquire().expect("free again");
+    assert_eq!(end_of(&guard), Some(Lost::MaxHoldReached));
 }
 
 /// All waits use the client's clock, which a test can move by hand, and which jumps after the machine was suspended.

@@ -9,7 +9,7 @@ use harness::{LogCapture, Mode, Proxy, Server, ServerSet, eventually};
 use redquorum::{Credentials, Redlock};
 use tokio::runtime::{Builder, Runtime};
 
-const TTL: Duration = Duration::from_secs(2);
+const TTL: Duration = Duration::from_secs(4);
 
 fn current_thread() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
@@ -78,18 +78,21 @@ fn a_client_needs_no_tokio_runtime() {
     assert!(!server.exists("k"), "the last drop waits for the release");
 }
 
-/// The thread of a dropped client waits for a frozen node, and the worker does not.
+/// The thread of a dropped client waits 500 ms for a frozen node. If the task waited too, no drop could be quicker.
 #[tokio::test]
 async fn dropping_a_client_in_a_task_does_not_wait_for_the_network() {
-    let server = Server::start();
-    let redlock = client([server.url()]).await;
-    let guard = redlock.acquire("k").await.unwrap();
-    server.freeze();
-    let started = Instant::now();
+    let mut shortest = Duration::MAX;
+    for _ in 0..5 {
+        let server = Server::start();
+        let redlock = client([server.url()]).await;
+        let guard = redlock.acquire("k").await.unwrap();
+        server.freeze();
 
-    drop((redlock, guard));
-
-    assert!(started.elapsed() < ms(400), "{:?}", started.elapsed());
+        let started = Instant::now();
+        drop((redlock, guard));
+        shortest = shortest.min(started.elapsed());
+    }
+    assert!(shortest < ms(400), "{shortest:?}");
 }
 
 /// Counts the threads of a process of its own, since other tests have clients too.

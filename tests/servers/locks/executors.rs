@@ -4,7 +4,8 @@ use std::pin::Pin;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::ends;
+use clients::{NEVER, SOON, without_timeouts};
+use harness::{ends, eventually_blocking};
 use redquorum::{
     AcquireError, BuildError, ChangeError, ExtendError, Lost, Redlock, RedlockBuilder, ReleaseError,
     ResumeError,
@@ -12,9 +13,6 @@ use redquorum::{
 use tokio::runtime::{Builder, Runtime};
 
 const KEY: &str = "k";
-
-/// Far longer than any call takes here, on a busy machine.
-const SOON: Duration = Duration::from_secs(20);
 
 type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -88,10 +86,10 @@ fn every_async_method_works_on_any_executor() {
         ends(name, move || {
             run(Box::pin(async move {
                 every_call(on_home.clone(), &url).await;
-                assert!(on_home.close(Duration::from_secs(5)).await);
+                assert!(on_home.close(SOON).await);
                 let redlock = building.build().await.unwrap();
                 every_call(redlock.clone(), &url).await;
-                assert!(redlock.close(Duration::from_secs(5)).await);
+                assert!(redlock.close(SOON).await);
             }));
         });
     }
@@ -116,11 +114,7 @@ fn a_client_outlives_its_runtime_on_every_executor() {
             } else {
                 drop(home)
             }
-            // The tasks of a runtime that ends in the background end soon.
-            let started = Instant::now();
-            while redlock.has_quorum() && started.elapsed() < SOON {
-                thread::sleep(Duration::from_millis(1));
-            }
+            eventually_blocking(SOON, "the tasks end", || !redlock.has_quorum());
             let url = server.url();
             ends(name, move || {
                 run(Box::pin(async move {
@@ -141,9 +135,7 @@ fn a_client_outlives_its_runtime_on_every_executor() {
                     assert!(matches!(released, Err(ReleaseError::Closed { .. })), "{released:?}");
                     drop(other.lost());
                     drop(other);
-                    let began = Instant::now();
-                    assert!(!redlock.close(Duration::from_secs(60)).await, "locks were left to their TTL");
-                    assert!(began.elapsed() < Duration::from_secs(5), "waits in vain");
+                    assert!(!redlock.close(NEVER).await, "locks were left to their TTL");
                 }));
             });
         }
@@ -178,10 +170,10 @@ fn using_a_client_from_an_ended_runtime_explains_the_error() {
 #[test]
 fn waiters_end_with_the_runtime_of_the_client() {
     const WAITERS: usize = 100;
-    let server = harness::Server::start();
+    let server = harness::Server::builder().just_started().start();
     for old_enough in [true, false] {
         let home = home();
-        let builder = Redlock::builder().node(server.url()).on_current_runtime();
+        let builder = without_timeouts([server.url()]).on_current_runtime();
         let builder = match old_enough {
             true => builder.without_restart_delay(),
             false => builder.restart_delay(Duration::from_secs(3_600)),
@@ -195,11 +187,7 @@ fn waiters_end_with_the_runtime_of_the_client() {
 
         drop(home);
 
-        let ended = Instant::now();
-        while !waiter.is_finished() {
-            assert!(ended.elapsed() < Duration::from_secs(2), "still waiting");
-            thread::sleep(Duration::from_millis(1));
-        }
+        eventually_blocking(SOON, "the waiters end", || waiter.is_finished());
         for outcome in waiter.join().unwrap() {
             assert!(matches!(outcome, Err(AcquireError::RuntimeEnded)), "{outcome:?}");
         }
@@ -285,7 +273,7 @@ fn a_stalled_runtime_does_not_block_guard_calls() {
     });
 
     home.block_on(async {
-        assert!(redlock.close(Duration::from_secs(5)).await);
+        assert!(redlock.close(SOON).await);
     });
     assert_eq!([KEY, "own", "transferred"].map(|key| server.exists(key)), [false, false, true]);
 }
@@ -322,29 +310,24 @@ async fn extend_and_release_fail_at_once_after_close() {
     assert!(matches!(released, Err(ReleaseError::Closed { .. })), "{released:?}");
 }
 
-/// A tight loop of attempts yields to other tasks now and then. Otherwise a client on the same runtime could
-/// never reconnect.
-#[test]
-fn a_busy_try_acquire_loop_does_not_prevent_reconnecting() {
-    ends("a loop of tries", || {
-        Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-            let server = harness::Server::start();
-            let redlock = client(&server).await;
-            for inspects in [false, true] {
-                server.kill9();
-                while redlock.has_quorum() {
-                    tokio::time::sleep(Duration::from_millis(5)).await;
-                }
-                server.restart();
-                while !redlock.has_quorum() {
-                    match inspects {
-                        true => drop(redlock.inspect(KEY).await),
-                        false => drop(redlock.try_acquire(KEY).await),
-                    }
-                }
+/// Otherwise a client on the same runtime could never reconnect.
+#[tokio::test]
+async fn a_loop_of_calls_that_fail_at_once_lets_other_tasks_run() {
+    let server = harness::Server::start();
+    let redlock = client(&server).await;
+    server.kill9();
+    for inspects in [false, true] {
+        // Calls wait for one attempt to reconnect.
+        redlock.try_acquire(KEY).await.expect_err("the node is down");
+        let other = tokio::spawn(async {});
+        for _ in 0..200 {
+            match inspects {
+                true => drop(redlock.inspect(KEY).await),
+                false => drop(redlock.try_acquire(KEY).await),
             }
-        })
-    });
+        }
+        assert!(other.is_finished(), "inspects: {inspects}");
+    }
 }
 
 /// A loop of extensions while the nodes are down does not use up the processor.

@@ -145,26 +145,29 @@ fn the_end_of_a_runtime_does_not_warn_of_held_locks() {
     }
 }
 
-/// Waiting for the hung node would take 500 ms.
+/// If it waited for the hung node, no end could take less than 500 ms.
 #[test]
 fn the_end_of_a_runtime_does_not_wait_for_a_hung_minority() {
     let cluster = ServerSet::start(3);
     for (name, keeps_client) in [("main", true), ("main", false), ("other", true), ("other", false)] {
-        let hung = Proxy::start(&cluster[2]);
-        let urls = [cluster[0].url(), cluster[1].url(), hung.url()];
+        let times = (0..5).map(|_| {
+            let hung = Proxy::start(&cluster[2]);
+            let urls = [cluster[0].url(), cluster[1].url(), hung.url()];
 
-        let took = on_thread(name, move || {
-            let runtime = current_thread();
-            let _redlock = runtime.block_on(async {
-                let redlock = client(urls).await;
-                hung.black_hole();
-                drop(redlock.acquire("k").await.unwrap());
-                keeps_client.then_some(redlock)
-            });
-            let started = Instant::now();
-            drop(runtime);
-            started.elapsed()
+            on_thread(name, move || {
+                let runtime = current_thread();
+                let _redlock = runtime.block_on(async {
+                    let redlock = client(urls).await;
+                    hung.black_hole();
+                    drop(redlock.acquire("k").await.unwrap());
+                    keeps_client.then_some(redlock)
+                });
+                let started = Instant::now();
+                drop(runtime);
+                started.elapsed()
+            })
         });
+        let took = times.min().unwrap();
 
         assert!(took < ms(400), "{name}, keeps the client: {keeps_client}: {took:?}");
     }

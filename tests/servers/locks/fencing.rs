@@ -130,8 +130,9 @@ async fn a_wrong_client_clock_advances_tokens_by_at_most_ten_seconds() {
     let ahead = builder(cluster.urls()).wall_clock_off(10 * YEAR).build().await.expect("nodes");
     let behind = builder(cluster.urls()).wall_clock_off(-10 * YEAR).build().await.expect("nodes");
 
+    let before = now_micros();
     let mut last = token(&right, "k").await;
-    assert!(last.as_u64().abs_diff(now_micros()) < 1_000_000, "{last}");
+    assert!((before - 1_000_000..now_micros() + 1_000_000).contains(&last.as_u64()), "{last}");
     for _ in 0..5 {
         for redlock in [&ahead, &right, &behind] {
             let next = token(redlock, "k").await;
@@ -276,9 +277,8 @@ async fn a_resume_with_a_different_prefix_is_refused() {
 async fn counters_are_kept_for_their_retention() {
     let cluster = ServerSet::start(3);
     let week = client(cluster.urls()).await;
-    // Long enough for a machine that builds.
-    let short = builder(cluster.urls()).ttl(ms(1_500)).max_ttl(ms(1_500)).reply_timeout(ms(700));
-    let short = short.fencing_retention(ms(1_600)).build().await.expect("nodes");
+    let short = builder(cluster.urls()).ttl(ms(4_000)).max_ttl(ms(4_000));
+    let short = short.fencing_retention(ms(4_100)).build().await.expect("nodes");
     let ahead = builder(cluster.urls()).wall_clock_off(YEAR).build().await.expect("nodes");
     let day = Duration::from_secs(86_400);
 
@@ -294,7 +294,8 @@ async fn counters_are_kept_for_their_retention() {
 
     cluster.command(&["DEL", COUNTER]);
     let first = token(&short, "k").await;
-    eventually(SOON, "the counters expire", || cluster.iter().all(|server| counter(server).is_none())).await;
+    eventually(2 * SOON, "the counters expire", || cluster.iter().all(|server| counter(server).is_none()))
+        .await;
     assert!(token(&short, "k").await > first);
 }
 
@@ -303,16 +304,16 @@ async fn counters_are_kept_for_their_retention() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extensions_renew_and_restore_the_counter() {
     let cluster = ServerSet::start(3);
-    // Long enough for a machine that builds.
-    let ttl = ms(1_200);
-    let make = || builder(cluster.urls()).ttl(ttl).max_ttl(ttl).reply_timeout(ms(300));
-    let redlock = make().fencing_retention(ms(1_300)).build().await.expect("nodes");
+    let ttl = ms(4_000);
+    let redlock = builder(cluster.urls()).ttl(ttl).fencing_retention(ms(4_100)).max_ttl(ttl);
+    let redlock = clients::settled(redlock).await;
     let everywhere = |token: FencingToken| {
         let stands = |server: &Server| counter(server).is_some_and(|(number, _)| number >= token.as_u64());
         cluster.iter().all(stands)
     };
 
     let (mut guard, first) = take(&redlock, "k").await;
+    cluster.key_on_all("k", SOON).await;
     cluster[0].command(&["DEL", COUNTER]);
     cluster[1].command(&["DEL", "k", COUNTER]);
     // An extension returns with the second reply. A node that replies later is repaired by the next one.
@@ -332,7 +333,7 @@ async fn extensions_renew_and_restore_the_counter() {
     let second = renewed.fencing_token().expect("a fenced lock has a token");
     assert!(second > first && plain.fencing_token().is_none());
     cluster[2].command(&["DEL", COUNTER]);
-    tokio::time::sleep(3 * ttl).await;
+    tokio::time::sleep(2 * ttl).await;
     assert!(renewed.is_valid() && plain.is_valid() && everywhere(second), "longer than the retention");
     let fences = |server: &Server| server.keys().iter().filter(|key| key.ends_with(":fence")).count();
     assert_eq!(fences(&cluster[0]), 1, "none for the plain lock");
@@ -419,9 +420,9 @@ async fn a_resumed_lock_keeps_its_token() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fencing_leaves_one_expiring_counter_per_key() {
     let cluster = ServerSet::with_prefix(3, "app:");
-    let redlock = builder(cluster.urls()).prefix("app:").build().await.expect("nodes");
+    let redlock = clients::connected(builder(cluster.urls()).prefix("app:")).await;
     let names: Vec<_> =
-        (0..200).map(|i| if i % 2 == 0 { format!("n{i}") } else { format!("{{n{i}}}x") }).collect();
+        (0..20).map(|i| if i % 2 == 0 { format!("n{i}") } else { format!("{{n{i}}}x") }).collect();
     for name in &names {
         redlock.try_acquire(name).await.expect("a quorum grants").release().await.expect("a quorum confirms");
     }

@@ -3,7 +3,7 @@
 use std::future::{Future, IntoFuture};
 use std::time::Duration;
 
-use clients::{SOON, builder, client, lock_commands, ms};
+use clients::{SOON, builder, client, held_on_all, lock_commands, ms};
 use harness::{Server, ServerSet};
 use redquorum::{AcquireError, BuildError, ExtendError, InvalidRequest, LockGuard, Redlock};
 
@@ -90,9 +90,8 @@ async fn malformed_addresses_are_reported_by_position() {
 async fn out_of_range_ttls_are_refused() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
-    let mut guard = redlock.try_acquire("held").await.expect("acquired");
+    let mut guard = held_on_all(&redlock, "held").await;
     let remaining = guard.remaining();
-    tokio::time::sleep(ms(50)).await;
     let before = lock_commands(&cluster[0]);
     let check = |error: &InvalidRequest, ttl: Duration| match error {
         InvalidRequest::ZeroTtl => ttl.is_zero(),

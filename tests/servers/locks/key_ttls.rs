@@ -106,7 +106,7 @@ async fn no_operation_shortens_a_keys_ttl() {
             let (operation, reply) = (&operations[0], node.execute_together(&operations).await.remove(0));
 
             let left = server.pttl(KEY).expect("it is there");
-            let least = if sets(&server) && denied.contains(&"pexpire") { SHORT - ms(500) } else { MOSTLY };
+            let least = if sets(&server) && denied.contains(&"pexpire") { SHORT - SOON } else { MOSTLY };
             assert!(left > least, "as {name}, {operation:?} leaves {left:?}, and answers {reply:?}");
             assert_eq!(server.get(KEY), Some(owner_text()));
         }
@@ -162,9 +162,8 @@ async fn a_confirmed_key_has_the_requested_ttl() {
     }
 }
 
-/// A lock with a TTL of a second is extended to a minute. After that, renewals never leave a key with a
-/// shorter TTL than the holder's validity, even if the client may not run `PTTL`. No other client gets the
-/// lock.
+/// A lock with a short TTL is extended to a long one. After that, renewals never leave a key with a shorter TTL than the
+/// holder's validity, even if the client may not run `PTTL`. No other client gets the lock.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn renewal_never_shortens_a_keys_ttl() {
     let cluster = ServerSet::start(3);
@@ -174,21 +173,21 @@ async fn renewal_never_shortens_a_keys_ttl() {
             continue;
         }
         let urls: Vec<_> = cluster.iter().map(|server| user_without(server, "app", denied)).collect();
-        let redlock = connected(builder(urls).ttl(ms(1_000)).max_ttl(LONG)).await;
+        let redlock = connected(builder(urls).ttl(ms(3_000)).max_ttl(LONG)).await;
         let before = clients::scripts(&cluster[0]);
         let mut guard = redlock.lock(KEY).keep_alive().without_waiting().await.expect("free");
 
         guard.extend(LONG).await.expect("extended");
 
         let has_renewed = || clients::scripts(&cluster[0]) >= before + 6;
-        eventually(SOON, "the renewal task extends", has_renewed).await;
+        eventually(2 * SOON, "the renewal task extends", has_renewed).await;
         assert!(guard.remaining() > MOSTLY, "{:?}", guard.remaining());
         for server in cluster.iter() {
             // Read the key's TTL first, since it only decreases.
             let left = server.pttl(KEY).expect("it is there");
             assert!(left + ms(50) > guard.remaining(), "{left:?} on a node, without {denied:?}");
         }
-        tokio::time::sleep(ms(1_100)).await;
+        tokio::time::sleep(ms(3_100)).await;
         assert!(rival.try_acquire(KEY).await.is_err(), "without {denied:?}");
         assert!(guard.is_valid());
         guard.release().await.expect("a quorum confirms");
@@ -200,7 +199,7 @@ async fn renewal_never_shortens_a_keys_ttl() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn extensions_request_at_least_the_remaining_validity() {
     let cluster = ServerSet::start(1);
-    let redlock = builder(cluster.urls()).ttl(ms(1_000)).max_ttl(LONG).build().await.expect("a node");
+    let redlock = builder(cluster.urls()).max_ttl(LONG).build().await.expect("a node");
     let mut guard = redlock.acquire(KEY).await.expect("free");
     guard.extend(LONG).await.expect("extended");
     cluster[0].command(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);

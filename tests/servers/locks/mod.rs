@@ -3,6 +3,7 @@
 mod batching;
 mod blocking;
 mod client_thread;
+mod costs;
 mod defaults;
 mod executors;
 mod exit;
@@ -14,6 +15,7 @@ mod keys;
 mod multi_set;
 mod outcomes;
 mod primitives;
+mod queue;
 mod quorum;
 mod renewal;
 mod starved_work;

@@ -148,7 +148,7 @@ async fn each_key_of_an_unanswered_batch_is_cleaned_up() {
         proxy.reset();
         proxy.pass();
 
-        eventually(ms(5_000), "no key stays until its TTL", || lock_keys(&server).is_empty()).await;
+        eventually(SOON, "no key stays until its TTL", || lock_keys(&server).is_empty()).await;
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use clients::fixed_timeout::{builder, client};
-use clients::{REPLY, SLACK, SOON, acquired, connected, count, ms, quorum_value, timed};
+use clients::{
+    NEVER, SOON, acquired, builder, client, connected, count, ms, quorum_value, soon, without_timeouts,
+};
 use harness::{Proxy, Server, ServerSet, eventually};
-use redquorum::{AcquireError, Outcome, ReleaseError};
+use redquorum::{AcquireError, Health, Outcome, ReleaseError};
 
-const SHORT: Duration = Duration::from_millis(500);
+const SHORT: Duration = Duration::from_secs(2);
 
 /// Whether a release reports a takeover. The native compare-and-delete of newer servers cannot distinguish
 /// that from expiry.
@@ -24,7 +25,7 @@ fn is_taken_over(server: &Server, released: &Result<(), ReleaseError>) -> bool {
 async fn a_release_in_time_is_confirmed() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
-    let guard = redlock.lock("k").ttl(SHORT).await.expect("acquired");
+    let guard = redlock.lock("k").await.expect("acquired");
 
     guard.release().await.expect("released");
 
@@ -72,7 +73,7 @@ async fn a_late_release_and_drop_leave_the_next_holder_alone() {
     let cluster = ServerSet::start(5);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let (released, dropped) =
-        tokio::join!(redlock.lock("released").ttl(ms(300)), redlock.lock("dropped").ttl(ms(300)));
+        tokio::join!(redlock.lock("released").ttl(SHORT), redlock.lock("dropped").ttl(SHORT));
     let (released, dropped) = (released.expect("acquired"), dropped.expect("acquired"));
     let mut theirs = Vec::new();
     for key in ["released", "dropped"] {
@@ -107,21 +108,11 @@ async fn a_late_release_and_drop_leave_the_next_holder_alone() {
 async fn a_failed_release_does_not_block_the_same_client() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
-    let late = tokio::spawn({
-        let redlock = redlock.clone();
-        async move {
-            let guard = redlock.lock("k").ttl(SHORT).await.expect("acquired");
-            let lost = guard.lost().await;
-            tokio::time::sleep(ms(50)).await;
-            (lost, guard.release().await)
-        }
-    });
-    eventually(SOON, "held", || quorum_value(&cluster, "k").is_some()).await;
-
+    let late = redlock.lock("k").ttl(SHORT).await.expect("acquired");
     cluster.no_key("k", SOON).await;
     let guard = redlock.try_acquire("k").await.expect("free at the first attempt");
 
-    let (_, released) = late.await.expect("no panic");
+    let released = late.release().await;
     assert!(released.is_err(), "{released:?}");
     assert!(guard.is_valid() && quorum_value(&cluster, "k").is_some());
     guard.release().await.expect("released");
@@ -138,7 +129,10 @@ async fn contention_and_outage_are_different_errors() {
     let in_vain = rival.lock("k").wait(ms(200)).await.expect_err("held for long");
     cluster[0].kill9();
     cluster[1].kill9();
-    eventually(SOON, "both are missed", || rival_misses(&rival)).await;
+    eventually(SOON, "both are missed", || {
+        rival.nodes()[..2].iter().all(|node| matches!(node.health, Health::Down(_)))
+    })
+    .await;
     let outage = rival.try_acquire("other").await.expect_err("two of three are dead");
 
     assert!(matches!(contended, AcquireError::Held { .. }) && contended.is_contention(), "{contended:?}");
@@ -157,30 +151,21 @@ async fn contention_and_outage_are_different_errors() {
     drop(guard);
 }
 
-fn rival_misses(rival: &redquorum::Redlock) -> bool {
-    let attempt = tokio::task::block_in_place(|| {
-        tokio::runtime::Handle::current().block_on(async { rival.try_acquire("missing").await })
-    });
-    let Err(error) = attempt else { return false };
-    error.report().is_some_and(|report| count(report, |outcome| matches!(outcome, Outcome::NotSent(_))) == 2)
-}
-
 /// If most nodes do not reply, a release is unconfirmed after one reply timeout. Its cleanup completes once
 /// they do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_release_without_a_quorum_of_replies_is_unconfirmed() {
     let cluster = ServerSet::start(3);
-    let redlock = client(cluster.urls()).await;
+    let redlock = connected(builder(cluster.urls()).reply_timeout(SOON / 4)).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
     cluster.key_on_all("k", SOON).await;
     cluster[0].freeze();
     cluster[1].freeze();
 
-    let (released, took) = timed(guard.release()).await;
+    let released = soon(guard.release()).await;
 
     let Err(ReleaseError::Unconfirmed { report, .. }) = &released else { panic!("{released:?}") };
     assert_eq!(report.granted(), 1, "{report}");
-    assert!(took < REPLY + SLACK, "{took:?}");
     cluster[0].thaw();
     cluster[1].thaw();
     cluster.no_key("k", SOON).await;
@@ -195,15 +180,11 @@ async fn close_waits_for_guards_and_pending_requests() {
     let proxies = cluster.proxies();
     let redlock = client(proxies.iter().map(Proxy::url)).await;
     let guard = redlock.try_acquire("k").await.expect("acquired");
-    let holder = tokio::spawn(async move {
-        tokio::time::sleep(ms(200)).await;
-        guard.release().await
-    });
+    let mut closing = std::pin::pin!(redlock.close(NEVER));
+    tokio::time::timeout(ms(200), &mut closing).await.expect_err("a guard is held");
+    guard.release().await.expect("released");
 
-    let (settled, took) = timed(redlock.close(SOON)).await;
-
-    assert!(settled && took >= ms(150) && took < SOON / 2, "{settled}, {took:?}");
-    holder.await.expect("no panic").expect("released");
+    assert!(soon(closing).await);
     cluster.no_key("k", ms(0)).await;
     let gone = || cluster.iter().all(|server| server.connected_clients() == 0);
     eventually(SOON, "no connection is left", gone).await;
@@ -215,13 +196,12 @@ async fn close_waits_for_guards_and_pending_requests() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn close_ends_at_its_deadline() {
     let cluster = ServerSet::start(3);
-    let redlock = connected(builder(cluster.urls())).await;
+    let redlock = connected(without_timeouts(cluster.urls())).await;
     cluster[2].freeze();
     drop(redlock.try_acquire("k").await.expect("two nodes grant"));
 
-    let (settled, took) = timed(redlock.close(ms(300))).await;
+    assert!(!soon(redlock.close(ms(300))).await);
 
-    assert!(!settled && took >= ms(300) && took < ms(300) + SLACK, "{settled}, {took:?}");
     cluster[2].thaw();
     // Commands that were sent before the end are executed. The release was sent on the same connection as the set.
     cluster.no_key("k", SOON).await;

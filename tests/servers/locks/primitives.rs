@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clients::{SOON, TTL, all_vote, builder, client, held_on_all, ms, quorum_value, until_waiting};
-use harness::{Mode, ServerSet, eventually};
+use futures::future::join_all;
+use harness::{Mode, ServerSet, eventually, eventually_blocking};
 use redquorum::{AcquireError, ListError, Once, Redlock, RevokeError};
 
 /// A client with the prefix `app:` and the ACL of the manual, changed by `more` rules.
@@ -18,7 +19,7 @@ async fn restricted(cluster: &ServerSet, more: &[&str]) -> Redlock {
         .collect();
     cluster.command(&command);
     let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("secret"), 0));
-    clients::settled(builder(urls).prefix("app:").reply_timeout(ms(2_000))).await
+    clients::settled(builder(urls).prefix("app:")).await
 }
 
 #[tokio::test]
@@ -225,9 +226,29 @@ fn guards_that_are_dropped_at_the_end_of_main_are_released() {
 
     let left =
         || cluster.iter().flat_map(|server| server.keys()).filter(|key| !key.starts_with("redquorum:"));
-    let deadline = std::time::Instant::now() + TTL / 4;
-    while let Some(key) = left().next() {
-        assert!(std::time::Instant::now() < deadline, "{key} is left to its TTL");
-        std::thread::sleep(ms(10));
+    eventually_blocking(SOON, "no key is left", || left().next().is_none());
+}
+
+/// The commands of simultaneous tries interleave on a real server.
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn one_of_three_tries_wins_two_free_keys() {
+    for nodes in [1, 3] {
+        let servers = ServerSet::start(nodes);
+        let clients = join_all((0..3).map(|_| client(servers.urls()))).await;
+        let mut without_winner = 0;
+        for round in 0..harness::repeats::<u32>(200, 1_000) {
+            let start = Arc::new(tokio::sync::Barrier::new(clients.len()));
+            let tries = clients.iter().map(|client| {
+                let request = client.lock_all([format!("a{round}"), format!("b{round}")]).without_waiting();
+                let start = start.clone();
+                tokio::spawn(async move {
+                    start.wait().await;
+                    request.await
+                })
+            });
+            let results = join_all(tries).await;
+            without_winner += usize::from(results.into_iter().all(|result| result.unwrap().is_err()));
+        }
+        assert_eq!(without_winner, 0, "on {nodes} nodes");
     }
 }

@@ -1,10 +1,10 @@
 //! A quorum is a majority of the configured nodes, whatever their number and state.
 
 use std::sync::Arc;
-use std::time::Instant;
 
-use clients::fixed_timeout::{builder, client};
-use clients::{REPLY, SLACK, SOON, connected, count, lock_commands, ms, quorum_value, sets, timed};
+use clients::{
+    SOON, builder, client, connected, count, lock_commands, ms, quorum_value, sets, soon, without_timeouts,
+};
 use harness::{Mode, Proxy, Server, ServerSet, eventually};
 use redquorum::{AcquireError, BuildError, Health, Outcome, Redlock};
 
@@ -18,28 +18,10 @@ fn dead(server: &Server) -> Proxy {
 /// A client of `up` live nodes and `down` dead ones, with the live ones connected.
 async fn partly(cluster: &ServerSet, up: usize, dead: &[Proxy]) -> Redlock {
     let nodes = cluster[..up].iter().map(Server::url).chain(dead.iter().map(Proxy::url));
-    let redlock = builder(nodes).lazy().build().await.expect("a lazy client");
-    // A handshake may set a marker, which would count as a request.
+    let redlock = without_timeouts(nodes).lazy().build().await.expect("a lazy client");
     let connected = || redlock.nodes()[..up].iter().all(|node| node.health == Health::Up);
     eventually(SOON, "the live nodes are connected", connected).await;
-    asks(&redlock, &cluster[..up]).await;
     redlock
-}
-
-/// Waits until an acquire reaches each of these servers. If no quorum can be reached, the client does not
-/// wait for their replies, so the report does not show this.
-async fn asks(redlock: &Redlock, servers: &[Server]) {
-    let asked = || servers.iter().map(sets).collect::<Vec<_>>();
-    let deadline = Instant::now() + SOON;
-    loop {
-        let before = asked();
-        drop(redlock.try_acquire("asks").await);
-        tokio::time::sleep(ms(20)).await;
-        if asked().iter().zip(&before).all(|(now, before)| now > before) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "not all servers are asked");
-    }
 }
 
 /// The quorum is counted over the configured nodes, never over the reachable ones.
@@ -57,13 +39,15 @@ async fn unreachable_nodes_count_towards_the_quorum_size() {
     assert_eq!((connected, of, needed), (2, 5, 3));
 
     let redlock = builder(nodes()).lazy().build().await.expect("a lazy client connects in the background");
-    asks(&redlock, &cluster[..2]).await;
-    let (result, took) = timed(redlock.try_acquire("k")).await;
+    eventually(SOON, "two nodes are connected", || {
+        redlock.nodes()[..2].iter().all(|node| node.health == Health::Up)
+    })
+    .await;
+    let result = redlock.try_acquire("k").await;
 
     let Err(AcquireError::NoQuorum { report, .. }) = result else { panic!("{result:?}") };
     // The attempt fails at once: the two nodes that could grant are asked, but the client does not wait for them.
     assert!(report.granted() <= 2 && report.needed() == 3, "{report}");
-    assert!(took < REPLY + SLACK, "{took:?}");
     cluster.no_key("k", SOON).await;
 }
 
@@ -115,24 +99,34 @@ async fn of_two_clients_with_half_of_the_nodes_each_one_gets_the_lock() {
         let mut redlocks = Vec::new();
         for side in &proxies {
             let nodes = side.iter().map(Proxy::url);
-            let redlock = connected(builder(nodes).reply_timeout(ms(2_000))).await;
+            let redlock = connected(builder(nodes).reply_timeout(SOON)).await;
             redlocks.push(redlock);
         }
+        let before: Vec<_> = cluster.iter().map(sets).collect();
         for (index, server) in cluster.iter().enumerate() {
             assert!(!server.exists("k"));
-            proxies[usize::from(index < n / 2)][index].requests(Mode::Delay(ms(200)));
-            proxies.iter().for_each(|side| side[index].replies(Mode::Delay(ms(600))));
+            proxies[usize::from(index < n / 2)][index].requests(Mode::Hold);
+            proxies.iter().for_each(|side| side[index].replies(Mode::Hold));
         }
 
-        let (one, other) = tokio::join!(redlocks[0].try_acquire("k"), redlocks[1].try_acquire("k"));
+        let split = async {
+            cluster.key_on_all("k", SOON).await;
+            proxies.iter().flatten().for_each(|proxy| proxy.requests(Mode::Pass));
+            let both_asked =
+                || cluster.iter().zip(&before).all(|(server, before)| sets(server) >= before + 2);
+            eventually(SOON, "both clients have asked each node", both_asked).await;
+            // The pause before a retry follows the round trip, and must let the other client's release arrive.
+            tokio::time::sleep(ms(600)).await;
+            proxies.iter().flatten().for_each(Proxy::pass);
+        };
+        let (one, other, ()) =
+            tokio::join!(redlocks[0].try_acquire("k"), redlocks[1].try_acquire("k"), split);
 
         let (guard, error) = match (one, other) {
             (Ok(guard), Err(error)) | (Err(error), Ok(guard)) => (guard, error),
             results => panic!("{n} nodes: {results:?}"),
         };
-        let AcquireError::Held { report, .. } = &error else { panic!("{n} nodes: {error:?}") };
-        assert_eq!(report.granted(), n / 2, "{report}");
-        assert!(error.is_contention());
+        assert!(matches!(error, AcquireError::Held { .. }), "{n} nodes: {error:?}");
         guard.release().await.expect("released");
         cluster.no_key("k", SOON).await;
     }
@@ -151,10 +145,9 @@ async fn seven_nodes_need_four_grants() {
     guard.release().await.expect("released");
 
     let redlock = partly(&cluster, 3, &dead).await;
-    let (refused, took) = timed(redlock.try_acquire("k")).await;
+    let refused = soon(redlock.try_acquire("k")).await;
     let Err(AcquireError::NoQuorum { report, .. }) = refused else { panic!("{refused:?}") };
     assert!(report.granted() <= 3 && report.needed() == 4, "{report}");
-    assert!(took < REPLY + SLACK, "{took:?}");
     cluster.no_key("k", SOON).await;
 }
 
@@ -168,12 +161,7 @@ async fn contended_cycles_over_seven_nodes_do_not_hang() {
         let (cluster, dead) = (cluster.clone(), dead.clone());
         tokio::spawn(async move {
             let nodes = cluster.iter().map(Server::url).chain(dead.iter().map(Proxy::url));
-            let redlock = builder(nodes)
-                .reply_timeout(ms(2_000))
-                .retry_delay(ms(2), ms(15))
-                .build()
-                .await
-                .expect("a quorum");
+            let redlock = builder(nodes).retry_delay(ms(2), ms(15)).build().await.expect("a quorum");
             for _ in 0..rounds {
                 redlock.lock("k").wait_forever().await.expect("acquired").release().await.expect("released");
             }

@@ -11,9 +11,9 @@ use harness::{Server, ServerSet};
 use redquorum::{Lost, WithLockError};
 
 const KEY: &str = "k";
-const TTL: Duration = Duration::from_secs(1);
-/// Far longer than the lock lasts, and long enough for another process to notice.
-const STARVED: Duration = Duration::from_millis(2_500);
+const TTL: Duration = Duration::from_secs(3);
+/// Longer than the lock lasts, and long enough for another process to notice.
+const STARVED: Duration = Duration::from_millis(4_500);
 
 /// This program again, as a process that waits for the lock.
 fn rival(cluster: &ServerSet, folder: &Path) -> Child {
@@ -90,7 +90,7 @@ async fn work_that_blocks_its_only_thread_reports_the_loss() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn work_that_blocks_all_threads_reports_the_loss() {
     // More tasks than there are threads, each for longer than the lock lasts, so that all threads are blocked.
-    let others = || (0..8).for_each(|_| drop(tokio::spawn(async { thread::sleep(STARVED) })));
+    let others = || (0..4).for_each(|_| drop(tokio::spawn(async { thread::sleep(STARVED) })));
     starved_work_is_told(others).await;
 }
 

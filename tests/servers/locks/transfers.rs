@@ -1,7 +1,7 @@
 //! Transferring a lock that passed from one task of a client to another. The second task claims without waiting for the
 //! queue node, so that node may still send it a wake-up, or keep its queue entry.
 
-use clients::{builder, client, connected, fixed_timeout, held_on_all, ms, until_waiting};
+use clients::{builder, client, connected, held_on_all, ms, until_waiting};
 use harness::{Mode, Proxy, ServerSet};
 
 const QUEUE: &str = "{k}:redquorum:line";
@@ -10,7 +10,7 @@ const QUEUE: &str = "{k}:redquorum:line";
 async fn a_late_wake_up_leaves_a_transferred_lock_alone() {
     let cluster = ServerSet::start(3);
     let proxies = cluster.proxies();
-    let giver = fixed_timeout::client(proxies.iter().map(Proxy::url)).await;
+    let giver = client(proxies.iter().map(Proxy::url)).await;
     let other = client(cluster.urls()).await;
     let guard = held_on_all(&other, "k").await;
     let first = tokio::spawn(giver.lock("k").into_future());

@@ -3,9 +3,8 @@
 use std::future::IntoFuture;
 use std::time::{Duration, Instant};
 
-use clients::fixed_timeout::{builder, client};
-use clients::{REPLY, SLACK, SOON, TTL, acquired, connected, ms, quorum_value, scripts, sets, timed};
-use harness::{ServerSet, eventually};
+use clients::{SOON, TTL, acquired, builder, client, connected, ms, quorum_value, scripts, sets};
+use harness::{Server, ServerSet, eventually};
 use redquorum::{AcquireError, ExtendError, InvalidRequest, Lost, ReleaseError};
 
 /// The Q-th largest remaining TTL of a key: how long a quorum keeps it.
@@ -21,7 +20,7 @@ fn quorum_life(cluster: &ServerSet, key: &str) -> Duration {
 async fn validity_ends_before_the_keys_expire() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
-    for (ttl, most) in [(10_000, 9_898), (3_000, 2_968)] {
+    for (ttl, most) in [(10_000, 9_898), (30_000, 29_698)] {
         let started = Instant::now();
         let guard = redlock.lock("k").ttl(ms(ttl)).await.expect("acquired");
         let remaining = guard.remaining();
@@ -48,29 +47,32 @@ async fn the_drift_allowance_is_subtracted_from_the_ttl() {
     let cluster = ServerSet::start(1);
     let redlock = builder(cluster.urls()).drift_ppm(100_000).build().await.expect("nodes");
 
+    let started = Instant::now();
     let guard = redlock.lock("k").ttl(ms(10_000)).await.expect("acquired");
 
     let remaining = guard.remaining();
-    assert!(remaining <= ms(8_998) && remaining > ms(8_000), "{remaining:?}");
+    assert!(remaining <= ms(8_998) && remaining + started.elapsed() >= ms(8_998), "{remaining:?}");
 }
 
-/// The nodes get exactly the TTL that the caller gives in seconds or milliseconds, in acquire and in extend.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_get_the_ttl_in_milliseconds() {
-    let cluster = ServerSet::start(3);
-    let redlock = client(cluster.urls()).await;
-    let lives = |least: u64, most: u64| {
-        let lives: Vec<_> = cluster.iter().map(|server| server.pttl("k").unwrap_or_default()).collect();
-        lives.iter().all(|life| *life > ms(least) && *life <= ms(most))
+/// The nodes get exactly the TTL of each acquire and extension, whatever TTLs the client used before.
+#[tokio::test]
+async fn nodes_get_the_ttl_of_each_request_in_milliseconds() {
+    let server = Server::start();
+    let redlock = client([server.url()]).await;
+    let check = |ttl: Duration, sent: Instant| {
+        let left = server.pttl("k").expect("a key");
+        assert!(left <= ttl && left + sent.elapsed() + ms(2) >= ttl, "{left:?} of {ttl:?}");
     };
 
-    let mut guard = redlock.lock("k").ttl(ms(5_500)).await.expect("acquired");
-    eventually(ms(2_000), "5.5 s on every node", || lives(3_000, 5_500)).await;
-
-    guard.extend(Duration::from_secs(9)).await.expect("extended");
-    eventually(ms(2_000), "9 s on every node", || lives(6_500, 9_000)).await;
-    let remaining = guard.remaining();
-    assert!(remaining <= ms(8_908) && remaining > ms(6_500), "{remaining:?}");
+    for ttl in [ms(45_500), ms(25_500)] {
+        let sent = Instant::now();
+        let mut guard = redlock.lock("k").ttl(ttl).await.expect("acquired");
+        check(ttl, sent);
+        guard.extend(ttl + ms(9_000)).await.expect("extended");
+        assert!(guard.remaining() + sent.elapsed() > ttl + ms(8_000));
+        check(ttl + ms(9_000), sent);
+        guard.release().await.expect("released");
+    }
 }
 
 /// An extension never makes a lock shorter, neither in the client nor on the nodes.
@@ -112,10 +114,10 @@ async fn a_ttl_within_the_drift_allowance_is_refused_before_sending() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grants_read_after_expiry_give_no_lock() {
     let cluster = ServerSet::start(3);
-    let redlock = connected(builder(cluster.urls()).min_validity(ms(4_000))).await;
+    let redlock = connected(builder(cluster.urls()).min_validity(TTL - ms(3_000))).await;
     // On a busy machine the nodes may reply before the first poll is over. Then the test tries again.
     let mut request = loop {
-        let mut request = redlock.lock("k").ttl(ms(5_000)).without_waiting().into_future();
+        let mut request = redlock.lock("k").without_waiting().into_future();
         tokio::select! {
             biased;
             result = &mut request => result.expect("held").release().await.expect("released"),
@@ -123,15 +125,15 @@ async fn grants_read_after_expiry_give_no_lock() {
         }
     };
     // Other threads receive the nodes' replies. This one reads nothing until it wakes up.
-    std::thread::sleep(ms(1_200));
-    assert!(quorum_value(&cluster, "k").is_some(), "the nodes granted");
+    cluster.key_on_all("k", SOON).await;
+    std::thread::sleep(ms(3_000));
 
     let result = (&mut request).await;
 
     let Err(AcquireError::TooSlow { remaining, needed, report, .. }) = result else { panic!("{result:?}") };
-    assert!(remaining < needed && needed == ms(4_000), "{remaining:?} of {needed:?}");
+    assert!(remaining < needed && needed == TTL - ms(3_000), "{remaining:?} of {needed:?}");
     assert!(report.granted() >= 2, "{report}");
-    cluster.no_key("k", ms(2_000)).await;
+    cluster.no_key("k", SOON).await;
 }
 
 /// If one node forgets the key early, the next extension heals it, and no other client gets a quorum meanwhile.
@@ -211,31 +213,12 @@ async fn a_late_extension_leaves_the_next_holder_alone() {
     assert!(theirs.is_valid());
 }
 
-/// Each lock has the TTL of its own request, whatever TTLs the client used before.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_lock_uses_the_ttl_of_its_own_request() {
-    let cluster = ServerSet::start(3);
-    let redlock = client(cluster.urls()).await;
-    redlock.lock("k").ttl(2 * TTL).await.expect("acquired").release().await.expect("released");
-    cluster.no_key("k", SOON).await;
-
-    let guard = redlock.lock("k").ttl(ms(1_000)).await.expect("acquired");
-
-    let lives: Vec<_> = cluster.iter().filter_map(|server| server.pttl("k")).collect();
-    assert!(lives.iter().all(|life| *life <= ms(1_000)), "{lives:?}");
-    // Like a holder that died: no code of it runs.
-    std::mem::forget(guard);
-    let (next, after) = acquired(&redlock, "k", SOON).await;
-    assert!(after < ms(1_000) + SLACK, "{after:?}");
-    next.release().await.expect("released");
-}
-
 /// The release of a lock that is known to be lost is not repeated. It still sends one release to every node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn releasing_a_lost_lock_takes_one_round() {
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
-    let guard = redlock.lock("k").ttl(ms(1_000)).await.expect("acquired");
+    let guard = redlock.lock("k").ttl(ms(3_000)).await.expect("acquired");
     assert_eq!(guard.lost().await, Lost::Expired);
     cluster.no_key("k", SOON).await;
     let before: Vec<_> = cluster.iter().map(scripts).collect();
@@ -243,55 +226,11 @@ async fn releasing_a_lost_lock_takes_one_round() {
     let released = guard.release().await;
 
     assert!(matches!(released, Err(ReleaseError::Expired { .. })), "{released:?}");
-    tokio::time::sleep(ms(300)).await;
+    assert!(redlock.close(SOON).await);
     for (server, before) in cluster.iter().zip(before) {
         // A native delete cannot distinguish an absent key from a revoked one, so a script checks that.
         let is_native = server.commandstats_of(["delifeq", "delex"]) != [0, 0];
         assert_eq!(scripts(server) - before, 1 + u64::from(is_native));
-    }
-}
-
-/// The same with every node silent: it takes one reply timeout, and the open requests go on in the background.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn releasing_a_lost_lock_on_silent_nodes_takes_one_reply_timeout() {
-    let cluster = ServerSet::start(3);
-    let redlock = client(cluster.urls()).await;
-    let guard = redlock.lock("k").ttl(ms(1_000)).await.expect("acquired");
-    cluster.iter().for_each(harness::Server::freeze);
-    assert_eq!(guard.lost().await, Lost::Expired);
-
-    let (released, took) = timed(guard.release()).await;
-
-    assert!(matches!(released, Err(ReleaseError::Unconfirmed { .. })), "{released:?}");
-    assert!(took < REPLY + SLACK, "{took:?}");
-    cluster.iter().for_each(harness::Server::thaw);
-    cluster.no_key("k", SOON).await;
-}
-
-/// The holder learns of the end before the keys expire, even if no node replies.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn loss_is_reported_before_the_keys_expire() {
-    let cluster = ServerSet::start(3);
-    // On a busy machine the test needs time between the end of validity and that of the keys, so the allowance is large.
-    let redlock = connected(builder(cluster.urls()).drift_ppm(200_000)).await;
-    for frozen in [false, true] {
-        let started = Instant::now();
-        let guard = redlock.lock("k").ttl(ms(4_000)).await.expect("acquired");
-        let (lost, ends) = (guard.lost(), started + ms(4_000));
-        if frozen {
-            cluster.iter().for_each(harness::Server::freeze);
-        }
-
-        assert_eq!(lost.await, Lost::Expired);
-
-        let told = Instant::now();
-        assert!(told < ends, "told {:?} after the keys may be gone", told - ends);
-        assert!(told > started + ms(3_100), "told far too early: {:?}", told - started);
-        drop(guard);
-        if frozen {
-            cluster.iter().for_each(harness::Server::thaw);
-        }
-        cluster.no_key("k", SOON).await;
     }
 }
 

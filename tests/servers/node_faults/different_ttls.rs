@@ -85,7 +85,7 @@ async fn keys_on_a_wiped_minority_are_restored_before_the_next_renewal() {
     cluster[1].command(&["FLUSHALL"]);
 
     for guard in &guards {
-        cluster.key_on_all(&guard.key().to_string(), SOON / 2).await;
+        cluster.key_on_all(&guard.key().to_string(), SOON).await;
         assert!(guard.is_valid());
     }
 }

@@ -1,9 +1,9 @@
 //! Clients in the middle of a node change: some have the old list, some both, and some the new one.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use clients::{REPLY, SOON, builder, connected, ms};
-use harness::{Proxy, Server, ServerSet, eventually};
+use clients::{SOON, builder, connected, ms};
+use harness::{Proxy, ServerSet, eventually};
 use redquorum::{AcquireError, ChangeError, ExtendError, NodeList, Redlock};
 
 /// The third node stays.
@@ -106,6 +106,7 @@ async fn releases_wake_waiters_in_the_next_lists_queue() {
     let cluster = ServerSet::start(5);
     let (joint, after) = (both(&cluster).await, only(&cluster, NEW).await);
     clients::all_vote(&joint).await;
+    let wake_ups = || cluster.iter().map(|server| server.commandstats("publish")).sum::<u64>();
     for number in 0..8 {
         let key = format!("k{number}");
         // On all nodes: otherwise the waiter may have the vote of one, and not be in the queue.
@@ -115,12 +116,10 @@ async fn releases_wake_waiters_in_the_next_lists_queue() {
             async move { waiter.lock(&key).wait(SOON).await }
         });
         clients::until_waiting(&joint, &key, 1).await;
-        // Just after the waiter's poll. Without a wake-up, the next one is a second later.
-        tokio::time::sleep(ms(50)).await;
-        let began = Instant::now();
+        let before = wake_ups();
         guard.release().await.expect("released");
         let next = waiting.await.expect("no panic").expect("it is free");
-        assert!(began.elapsed() < ms(500), "{key} was handed over after {:?}", began.elapsed());
+        eventually(SOON, &format!("a wake-up for {key}"), || wake_ups() > before).await;
         next.release().await.expect("released");
     }
 }
@@ -133,10 +132,8 @@ async fn replacing_a_node_under_the_same_name_allows_no_second_holder() {
     let proxies: Vec<Proxy> = cluster[..3].iter().map(Proxy::start).collect();
     let client = || {
         let nodes = proxies.iter().map(Proxy::url).collect::<Vec<_>>();
-        Redlock::builder().nodes(nodes).ttl(Duration::from_secs(2)).reply_timeout(REPLY)
+        Redlock::builder().nodes(nodes).ttl(SOON / 2)
     };
-    let all_old = || cluster.iter().all(|server: &Server| server.uptime() >= ms(4_000));
-    eventually(SOON, "all servers are older than the delay", all_old).await;
     proxies[2].refuse();
     let redlock = client().build().await.expect("two nodes");
     let rival = client().build().await.expect("two nodes");

@@ -3,18 +3,24 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
 use clients::{SOON, builder, ms};
-use harness::{Mode, Server, ServerSet, eventually};
+use harness::{LogCapture, Mode, Server, ServerSet, eventually};
 use redquorum::{BuildError, Redlock, RedlockBuilder};
 
 /// One node is replaced: the first one leaves, and the last one is new.
 const OLD: [usize; 3] = [0, 1, 2];
 const NEW: [usize; 3] = [1, 2, 3];
 
-/// A start that does not have to wait for the record of other clients.
-const AT_ONCE: Duration = Duration::from_secs(3);
+/// From the log line of a client that waits at its start.
+const WAITS: &str = "waiting to see";
+
+/// Builds a client, which must not wait for the records of other clients to get old.
+async fn starts_at_once(what: &str, builder: RedlockBuilder) {
+    let (logs, _capturing) = LogCapture::start();
+    builder.build().await.expect(what);
+    assert!(!logs.text().contains(WAITS), "{what}: {}", logs.text());
+}
 
 fn nodes(cluster: &ServerSet, list: [usize; 3]) -> RedlockBuilder {
     builder(list.map(|node| cluster[node].url()))
@@ -57,7 +63,9 @@ async fn a_client_with_an_outdated_list_is_refused() {
     let cluster = ServerSet::start(4);
     let working = working(&cluster, NEW, nodes(&cluster, NEW)).await;
 
+    let (logs, _capturing) = LogCapture::start();
     let refused = nodes(&cluster, OLD).build().await;
+    assert!(logs.text().contains(WAITS), "{}", logs.text());
     let Err(error @ BuildError::OtherLists { .. }) = &refused else { panic!("{refused:?}") };
     let (short, long) = (error.to_string(), format!("{error:#}"));
     assert!(short.contains("allow_other_lists") && !short.contains("127.0.0.1"), "{short}");
@@ -74,10 +82,7 @@ async fn a_client_with_an_outdated_list_is_refused() {
         ("on purpose", nodes(&cluster, OLD).allow_other_lists()),
         ("without waiting for nodes", nodes(&cluster, OLD).lazy()),
     ] {
-        let began = Instant::now();
-        let built = builder.build().await;
-        assert!(built.is_ok(), "{what}: {built:?}");
-        assert!(began.elapsed() < AT_ONCE, "{what}: after {:?}", began.elapsed());
+        starts_at_once(what, builder).await;
     }
 
     // Once the others have ended, their entries get old. The client waits for that.
@@ -108,9 +113,7 @@ async fn one_outdated_client_does_not_block_the_new_list() {
     new.close(SOON).await;
     changing.close(SOON).await;
 
-    let began = Instant::now();
-    nodes(&cluster, NEW).build().await.expect("the new list was the last to come");
-    assert!(began.elapsed() < AT_ONCE, "{:?}", began.elapsed());
+    starts_at_once("the new list was the last to come", nodes(&cluster, NEW)).await;
     forgotten.try_acquire("work").await.expect("free").release().await.expect("it still works");
 }
 
@@ -142,13 +145,7 @@ async fn a_node_list_record_on_a_single_node_cannot_block_a_client() {
         for node in [2, 3] {
             cluster[node].command(lose);
         }
-        let began = Instant::now();
-        let built = nodes(&cluster, NEW).build().await;
-        assert!(
-            built.is_ok() && began.elapsed() < AT_ONCE,
-            "{lose:?}: {built:?} after {:?}",
-            began.elapsed()
-        );
+        starts_at_once(lose[0], nodes(&cluster, NEW)).await;
     }
     over.store(true, Ordering::Relaxed);
     lying.join().expect("no panic");
@@ -176,7 +173,7 @@ async fn locks_work_without_permission_for_the_list_record() {
 #[tokio::test]
 async fn node_lists_that_share_only_a_minority_cause_a_warning_at_the_first_lock() {
     let cluster = ServerSet::start(5);
-    let (logs, _capturing) = harness::LogCapture::start();
+    let (logs, _capturing) = LogCapture::start();
     let first = nodes(&cluster, [0, 1, 2]).build().await.expect("nodes");
     let second = nodes(&cluster, [2, 3, 4]).build().await.expect("nodes");
     // The shared node has to vote.

@@ -135,8 +135,11 @@ async fn metric_handles_are_kept_and_follow_the_recorder() {
     // The client takes up to a second to learn that the new recorder is the global one.
     tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
     LOOKUPS.store(0, Ordering::Relaxed);
+    let started = std::time::Instant::now();
     cycles(500).await;
     assert!(global.render().contains(&held(501)));
     let lookups = LOOKUPS.load(Ordering::Relaxed);
-    assert!(lookups < 500, "{lookups} lookups");
+    // Each handle is looked up again once a second.
+    let seconds = started.elapsed().as_secs() as usize + 2;
+    assert!(lookups < 40 * seconds, "{lookups} lookups in {seconds} s");
 }

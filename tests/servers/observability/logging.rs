@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use clients::{REPLY, SOON, ms};
+use clients::{SOON, ms};
 use futures::future::join_all;
 use harness::{LogCapture, Server, eventually};
 use redquorum::{NodeVote, Redlock};
@@ -71,7 +71,8 @@ async fn each_node_state_change_logs_one_warning() {
     })
     .await;
     let (logs, listening) = LogCapture::start();
-    let build = |server: &Server| Redlock::builder().node(server.url()).ttl(TTL).reply_timeout(REPLY).build();
+    let build =
+        |server: &Server| Redlock::builder().node(server.url()).ttl(TTL).reply_timeout(TTL * 3 / 4).build();
     let clients = join_all(changed.iter().map(|(server, ..)| build(server))).await;
     let clients: Vec<_> = clients.into_iter().map(|client| client.expect("a node")).collect();
     let all_count = || clients.iter().all(|redlock| redlock.nodes()[0].vote == NodeVote::Counts);
@@ -208,7 +209,7 @@ async fn each_missing_permission_is_logged_once() {
             .node(server.url_with(Some(&user), Some("secret"), 0))
             .prefix("app:")
             .ttl(TTL)
-            .reply_timeout(REPLY)
+            .reply_timeout(TTL * 3 / 4)
             .build()
             .await
             .expect("a node");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::future::IntoFuture;
 use std::time::Duration;
 
-use clients::{SOON, TTL, builder, client, connected, ms};
+use clients::{SOON, TTL, builder, client, connected, ms, until_waiting};
 use futures::StreamExt as _;
 
 use harness::{Server, ServerSet, eventually};
@@ -271,10 +271,8 @@ async fn the_documented_permissions_are_enough() {
     );
     set_user(&cluster, "app", rules.iter().map(String::as_str));
     let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("secret"), 0));
-    let ttl = ms(2_000);
-    let of_user = |nodes: Vec<String>| {
-        redquorum::Redlock::builder().nodes(nodes).prefix("app:").ttl(ttl).reply_timeout(ms(600))
-    };
+    let ttl = clients::TTL;
+    let of_user = |nodes: Vec<String>| redquorum::Redlock::builder().nodes(nodes).prefix("app:").ttl(ttl);
     let urls: Vec<_> = urls.collect();
     let (one, other) = tokio::join!(of_user(urls.clone()).build(), of_user(urls).build());
     let (one, other) = (one.expect("nodes"), other.expect("nodes"));
@@ -284,23 +282,15 @@ async fn the_documented_permissions_are_enough() {
     let mut guard = clients::held_on_all(&one, "k").await;
     let (waiter, second) =
         (tokio::spawn(other.lock("k").into_future()), tokio::spawn(other.lock("k").into_future()));
-    let waiting = async || one.inspect("k").await.expect("a name").waiting();
-    // On a busy machine they may need longer than the lock lasts.
-    let both_wait = async {
-        while waiting().await < 2 {
-            guard.extend(ttl).await.expect("extended");
-            tokio::time::sleep(ms(5)).await;
-        }
-    };
-    tokio::time::timeout(SOON, both_wait).await.expect("both wait");
+    until_waiting(&one, "k", 2).await;
     guard.extend(ttl).await.expect("extended");
     guard.release().await.expect("released");
     let mut fenced = one.lock("fenced").fenced().await.expect("with a token");
     fenced.extend(ttl).await.expect("extended");
     fenced.release().await.expect("released");
-    let (first, second) = (waiter.await.expect("no panic"), tokio::time::timeout(ms(200), second).await);
-    first.expect("handed over").release().await.expect("released");
-    drop(second);
+    let (first, second) = futures::future::select(waiter, second).await.factor_first();
+    first.expect("no panic").expect("handed over").release().await.expect("released");
+    drop(second.await);
     // Waits for the next probe of each server.
     tokio::time::sleep(ms(5_200)).await;
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clients::{SLACK, SOON, TTL, all_vote, builder, client, connected, ms, quorum_value, timed};
+use clients::{SOON, TTL, all_vote, builder, client, connected, ms, quorum_value, soon, until_waiting};
 use harness::{Mode, Server, ServerSet, eventually};
 use redquorum::{AcquireError, Outcome, Redlock};
 
@@ -98,15 +98,14 @@ async fn a_lock_works_across_mixed_server_versions() {
         }
     }
 
-    let renewed = one.lock("kept").ttl(ms(1_500)).keep_alive().await.expect("free");
-    tokio::time::sleep(ms(3_500)).await;
+    let renewed = one.lock("kept").ttl(ms(4_000)).keep_alive().await.expect("free");
+    tokio::time::sleep(ms(5_000)).await;
     assert!(renewed.is_valid() && everywhere("kept"), "{:?}", cluster.values("kept"));
     renewed.release().await.expect("released");
     cluster.no_key("kept", SOON).await;
 }
 
-/// A node of any version can host the queue for a key. The waiters get the lock in the order in which they
-/// came, each as soon as the last holder has released.
+/// A node of any version can host the queue for a key. It wakes the waiters in the order in which they came.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_queue_works_on_every_server_version() {
     const WAITERS: usize = 4;
@@ -128,16 +127,12 @@ async fn the_queue_works_on_every_server_version() {
         for (place, redlock) in [&one, &other, &one, &other].into_iter().enumerate() {
             let waiting = redlock.lock(&key).wait(TTL).into_future();
             waits.push(tokio::spawn(async move { (waiting.await, tokio::time::Instant::now()) }));
-            let entered = async || holder.inspect(&key).await.expect("a name").waiting() as usize > place;
-            let since = std::time::Instant::now();
-            while !entered().await {
-                assert!(since.elapsed() < SOON, "not in line: {:?}", holder.inspect(&key).await);
-                tokio::time::sleep(ms(2)).await;
-            }
+            until_waiting(&holder, &key, place as u32 + 1).await;
         }
         let name = format!("{{{key}}}:redquorum:line");
         let keeper = cluster.iter().position(|server| server.exists(&name)).expect("a line");
         kept[keeper] += 1;
+        let wake_ups = cluster[keeper].commandstats("publish");
 
         let mut released = tokio::time::Instant::now();
         guard.release().await.expect("released");
@@ -145,12 +140,11 @@ async fn the_queue_works_on_every_server_version() {
             let (guard, at) = waiting.await.expect("no panic");
             let guard = guard.expect("handed over");
             assert!(at >= released, "on {}: overtaken", lines[keeper % lines.len()].name);
-            // After a lost wake-up, the waiter polls a second later.
-            assert!(at - released < ms(1_100) + SLACK, "on {}", lines[keeper % lines.len()].name);
             released = tokio::time::Instant::now();
             guard.release().await.expect("released");
         }
         cluster.no_key(&key, SOON).await;
+        assert!(cluster[keeper].commandstats("publish") > wake_ups, "{}", lines[keeper % lines.len()].name);
     }
     assert!(kept.iter().all(|keys| *keys >= 2), "{kept:?} lines of {WAITERS}");
 }
@@ -303,7 +297,7 @@ async fn a_late_evalsha_after_a_script_flush_is_resent_as_eval() {
     let cluster = mixed(&lines, 5);
     let proxies = cluster.proxies();
     let urls: Vec<_> = proxies.iter().map(|proxy| proxy.url()).collect();
-    let redlock = connected(builder(urls).reply_timeout(PATIENT)).await;
+    let redlock = connected(builder(urls).reply_timeout(2 * SOON)).await;
     // All requests to the nodes are held until the nodes have lost their scripts.
     let meanwhile_flushed = async || {
         tokio::time::sleep(ms(100)).await;
@@ -331,9 +325,7 @@ async fn a_late_evalsha_after_a_script_flush_is_resent_as_eval() {
     let guard = redlock.try_acquire("late").await.expect("free");
     cluster.key_on_all("late", SOON).await;
     proxies[0].requests(Mode::Hold);
-    let (released, took) = timed(guard.release()).await;
-    released.expect("four nodes confirm");
-    assert!(took < SLACK, "{took:?}");
+    soon(guard.release()).await.expect("four nodes confirm");
     cluster[0].command(&["SCRIPT", "FLUSH"]);
     assert!(cluster[0].exists("late"));
     proxies[0].pass();

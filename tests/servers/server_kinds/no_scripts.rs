@@ -49,8 +49,7 @@ fn urls(cluster: &ServerSet, way: Refused) -> Vec<String> {
 }
 
 fn client(cluster: &ServerSet, way: Refused) -> RedlockBuilder {
-    // Long enough for a machine that builds.
-    builder(urls(cluster, way)).reply_timeout(ms(1_000))
+    builder(urls(cluster, way))
 }
 
 /// Refuses scripts, like a proxy with a list of allowed ones. The server gives the refusal in its place, so
@@ -128,7 +127,7 @@ fn has_set_ifeq(version: Version) -> bool {
 
 async fn clean(cluster: &ServerSet) {
     let none_left = || cluster.iter().all(|server| clients::lock_keys(server).is_empty());
-    eventually(ms(2_000), "no key is left", none_left).await;
+    eventually(SOON, "no key is left", none_left).await;
 }
 
 /// If a server has its own commands for it, locks work without scripts: they are taken, extended, renewed, waited for and
@@ -187,7 +186,7 @@ async fn locks_work_without_scripts() {
         let Err(AcquireError::NoQuorum { report, .. }) = &fenced else { panic!("{way:?}: {fenced:?}") };
         assert!(report.to_string().contains("EVALSHA"), "{report}");
         clean(&cluster).await;
-        assert_eq!(redlock.pending_cleanups(), 0);
+        eventually(SOON, "no cleanup is pending", || redlock.pending_cleanups() == 0).await;
     }
 }
 
