@@ -2,10 +2,14 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
+
+/// A runtime that has not started a task for this long counts as blocked. Held locks need the new connection well within a TTL.
+const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 
 /// What a [credentials provider](crate::RedlockBuilder::credentials_provider) returns. `Debug` hides the password.
 #[derive(Clone, PartialEq, Eq)]
@@ -39,16 +43,20 @@ type Fetch = dyn Fn(&str) -> BoxFuture<'static, Result<Credentials, String>> + S
 pub(crate) struct CredentialsProvider(pub(crate) Arc<Fetch>);
 
 impl CredentialsProvider {
-    /// Runs the provider on the application's runtime for as long as that exists. It may depend on that runtime's resources,
-    /// and must not block the client's thread.
+    /// Runs the provider on the application's runtime, unless that has ended or is blocked. It may depend on that runtime's
+    /// resources, and must not block the client's thread.
     pub(crate) fn on(self, runtime: Handle) -> Self {
         Self(Arc::new(move |node| {
             let (mut sender, fetched) = oneshot::channel();
+            let (start, started) = oneshot::channel();
             let node: Arc<str> = node.into();
             let (provider, name) = (self.0.clone(), node.clone());
             crate::task::spawn(
                 &runtime,
                 Box::pin(async move {
+                    if start.send(()).is_err() {
+                        return;
+                    }
                     let credentials = tokio::select! {
                         biased;
                         () = sender.closed() => return,
@@ -59,10 +67,11 @@ impl CredentialsProvider {
             );
             let provider = self.0.clone();
             Box::pin(async move {
-                match fetched.await {
-                    Ok(credentials) => credentials,
-                    Err(_) => provider(&node).await,
+                let has_started = tokio::time::timeout(BLOCKED_AFTER, started).await.is_ok();
+                if has_started && let Ok(credentials) = fetched.await {
+                    return credentials;
                 }
+                provider(&node).await
             })
         }))
     }

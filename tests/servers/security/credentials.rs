@@ -2,65 +2,54 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
-use clients::ms;
+use clients::{SOON, connected, ms};
 use futures::future::try_join_all;
-use harness::{Server, ServerSet};
+use harness::{Server, ServerSet, eventually_blocking};
 use redquorum::{BuildError, Credentials, Redlock};
+use tokio::runtime::{Builder, Runtime};
 
-#[tokio::test]
-async fn locks_survive_rotating_passwords() {
-    // More than two TTLs.
-    rotate_passwords(12).await;
-}
-
-#[tokio::test]
-#[ignore = "full size; part of make soak"]
-async fn locks_survive_rotating_passwords_for_a_minute() {
-    rotate_passwords(harness::soak_size::<u64>(60).max(12)).await;
-}
-
-/// 100 renewed locks survive a new password and killed connections every second.
-async fn rotate_passwords(seconds: u64) {
+/// Each rotation kills the connections, and the next one waits until every lock has been renewed over new ones.
+fn rotate_passwords(callers_runtime: &Runtime) {
     let (cluster, current) = (ServerSet::start(3), Arc::<AtomicU64>::default());
     let set_password = |number: u64| {
-        for server in cluster.iter() {
-            server.command(&[
-                "ACL",
-                "SETUSER",
-                "app",
-                "on",
-                "resetpass",
-                &format!(">token-{number}"),
-                "~*",
-                "&*",
-                "+@all",
-            ]);
-            server.command(&["CLIENT", "KILL", "USER", "app"]);
-        }
+        let password = format!(">token-{number}");
+        cluster.command(&["ACL", "SETUSER", "app", "on", "resetpass", &password, "~*", "&*", "+@all"]);
+        cluster.command(&["CLIENT", "KILL", "USER", "app"]);
         current.store(number, Ordering::SeqCst);
     };
     cluster.command(&["ACL", "SETUSER", "default", "off"]);
     set_password(0);
     let read = current.clone();
-    let builder = Redlock::builder().nodes(cluster.urls()).ttl(ms(5_000)).keep_alive().credentials_provider(
-        move |_| {
-            let token = format!("token-{}", read.load(Ordering::SeqCst));
-            async { Ok::<_, String>(Credentials::new("app", token)) }
-        },
-    );
-    let redlock = builder.build().await.expect("connected");
-    let guards = try_join_all((0..100).map(|key| redlock.acquire(format!("k{key}")))).await.expect("granted");
+    let builder = Redlock::builder().nodes(cluster.urls()).keep_alive().credentials_provider(move |_| {
+        let token = format!("token-{}", read.load(Ordering::SeqCst));
+        async { Ok::<_, String>(Credentials::new("app", token)) }
+    });
+    let redlock = callers_runtime.block_on(connected(builder));
+    let requests = try_join_all((0..100).map(|key| redlock.acquire(format!("k{key}"))));
+    let guards = callers_runtime.block_on(requests).expect("granted");
 
-    for number in 1..=seconds {
+    for number in 1..=harness::repeats(3, 20) {
         set_password(number);
-        tokio::time::sleep(ms(1_000)).await;
+        let beyond_any_earlier_ttl = Instant::now() + ms(10_000);
+        eventually_blocking(SOON, "every lock is renewed", || {
+            guards
+                .iter()
+                .all(|guard| guard.is_valid() && Instant::now() + guard.remaining() > beyond_any_earlier_ttl)
+        });
     }
+}
 
-    for guard in guards {
-        assert!(guard.is_valid(), "{guard:?}");
-        guard.release().await.expect("released");
-    }
+#[test]
+fn locks_survive_rotating_passwords() {
+    rotate_passwords(&Runtime::new().expect("a runtime"));
+}
+
+/// This runtime runs no task outside `block_on`, as if work blocked it.
+#[test]
+fn locks_survive_rotating_passwords_while_the_callers_runtime_is_blocked() {
+    rotate_passwords(&Builder::new_current_thread().enable_all().build().expect("a runtime"));
 }
 
 /// A provider that is slower than a stalled connection, or than a whole attempt, is called once and not dropped.
@@ -83,7 +72,7 @@ async fn a_slow_credentials_provider_still_connects() {
     patient.expect("connected with the default timeouts");
     let impatient = impatient.expect("a lazy client");
     let is_up = || impatient.nodes()[0].health == redquorum::Health::Up;
-    harness::eventually(clients::SOON, "a later attempt gets the token", is_up).await;
+    harness::eventually(SOON, "a later attempt gets the token", is_up).await;
     assert_eq!(calls.load(Ordering::SeqCst), 2);
 }
 
