@@ -55,8 +55,6 @@ pub struct LockGuard {
     lease: LeaseHandle,
     /// The gate lock of a read-write lock's writer.
     pub(crate) gate: Option<Gate>,
-    /// Whether a call that runs work skips the wait for its release. Of several keys, the first decides.
-    pub(super) releases_in_background: bool,
     key: Key,
     owner: Owner,
     token: Option<FencingToken>,
@@ -73,7 +71,6 @@ impl LockGuard {
             token: driver.lease().fencing_token(),
             lease: LeaseHandle::new(&running.renewal, driver, renew_to),
             gate: None,
-            releases_in_background: false,
             epoch: running.epoch.clone(),
         }
     }
@@ -82,6 +79,10 @@ impl LockGuard {
     pub(crate) async fn dissolve(self) -> Option<(Arc<Epoch>, Driver)> {
         let driver = self.lease.take().await?;
         Some((self.epoch, driver))
+    }
+
+    pub(super) fn releases_in_background(&self) -> bool {
+        self.lease.with_driver(|driver| driver.releases_in_background) == Some(true)
     }
 
     /// Hands the release to the nodes. Drop the guard afterwards.

@@ -121,11 +121,11 @@ impl Target {
             if !self.options.min_hold.is_zero() {
                 driver.hold_at_least(self.options.min_hold, runtime);
             }
+            driver.releases_in_background = self.options.releases_in_background;
             LockGuard::new(running, driver, is_renewed.then_some(ttl))
         };
         let gate = matches!(self.kind, Kind::Write).then(|| leases.remove(0));
         let mut first = guard(leases.remove(0));
-        first.releases_in_background = self.options.releases_in_background;
         if let Some(driver) = gate {
             let handle = LeaseHandle::new(&running.renewal, driver, Some(ttl));
             first.gate = Some(Gate::new(handle, first.lost(), runtime));

@@ -77,7 +77,7 @@ pub(crate) async fn finish<T>(
 
 /// Releases the lock as its request asked. The release of a lost lock is always awaited, so that the loss is reported.
 pub(crate) async fn release_after_work(guard: impl Guard) -> Result<(), ReleaseError> {
-    if guard.locks()[0].releases_in_background && guard.is_valid() {
+    if guard.locks()[0].releases_in_background() && guard.is_valid() {
         for lock in guard.locks() {
             lock.queue_release().await;
         }

@@ -45,6 +45,8 @@ pub(crate) struct Driver {
     extras: Option<Box<extras::Extras>>,
     /// Whether the lease's guard renews it automatically; `None` until it has a guard.
     pub(crate) is_renewed: Option<bool>,
+    /// Whether a call that runs work returns without waiting for the release.
+    pub(crate) releases_in_background: bool,
     /// Whether the latest renewal started so late that missing replies are no sign of a node's failure.
     pub(super) is_renewal_late: bool,
     epoch: Arc<Epoch>,
@@ -70,6 +72,7 @@ impl Driver {
             listening,
             extras,
             is_renewed,
+            releases_in_background: false,
             is_renewal_late: false,
             counted,
             is_registered,
