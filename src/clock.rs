@@ -23,7 +23,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use self::timer::Timer;
@@ -102,11 +101,10 @@ impl Drop for ShutdownSentinel {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Correction {
     nanos: AtomicU64,
     times: AtomicU64,
-    changed: watch::Sender<()>,
 }
 
 impl Steady {
@@ -135,12 +133,7 @@ impl Clock {
     }
 
     fn steady(timers: RuntimeTimers) -> Self {
-        let forward = Arc::new(Correction {
-            nanos: AtomicU64::new(0),
-            times: AtomicU64::new(0),
-            changed: watch::Sender::new(()),
-        });
-        Self::System(Steady { runtime: Arc::new(timers), forward })
+        Self::System(Steady { runtime: Arc::new(timers), forward: Arc::default() })
     }
 
     /// Corrects for a pause of the clock, which moves every existing deadline closer by `by`. Test clocks ignore it.
@@ -151,7 +144,7 @@ impl Clock {
             let _ = forward.nanos.fetch_update(Ordering::AcqRel, Ordering::Acquire, sum);
             // Count after adding, so that a thread which sees the new count also sees the correction.
             forward.times.fetch_add(1, Ordering::AcqRel);
-            forward.changed.send_replace(());
+            Timer::current().inspect(|timer| timer.wake_all());
         }
     }
 
@@ -181,14 +174,6 @@ impl Clock {
         }
     }
 
-    /// Changes when the clock is put forward. `None` for a clock that never is.
-    fn corrections(&self) -> Option<watch::Receiver<()>> {
-        match self {
-            Self::System(steady) => Some(steady.forward.changed.subscribe()),
-            _ => None,
-        }
-    }
-
     pub(crate) fn now(&self) -> Instant {
         match self {
             Self::System(steady) => steady.now(),
@@ -212,16 +197,18 @@ impl Clock {
 
     /// Like [`Clock::sleep_until`], but on time, also after a suspend or a correction of the clock.
     pub(crate) async fn wake_at(&self, deadline: Instant) {
-        let Some((mut corrections, timer)) = self.corrections().and_then(|it| Some((it, Timer::current()?)))
-        else {
-            return self.sleep_until(deadline).await;
+        let Some(timer) = matches!(self, Self::System(_)).then(Timer::current).flatten() else {
+            // Boxed, because all work under a lock carries this future.
+            return Box::pin(self.sleep_until(deadline)).await;
         };
         loop {
+            let at = self.to_machine(deadline);
+            // A correction wakes every sleep, and this is polled after the sleep has registered.
+            let corrected = || if self.to_machine(deadline) == at { Poll::Pending } else { Poll::Ready(()) };
             tokio::select! {
                 biased;
-                () = timer.sleep_until(self.to_machine(deadline)) => return,
-                // The sender lives in `self`, so this cannot fail.
-                _ = corrections.changed() => {}
+                () = timer.sleep_until(at) => return,
+                () = std::future::poll_fn(|_| corrected()) => {}
             }
         }
     }

@@ -21,14 +21,15 @@ async fn advancing_the_clock_affects_all_its_clones() {
     let clone = clock.clone();
     let before = clone.now();
     let hour = Duration::from_secs(3_600);
-    let mut corrections = clone.corrections().expect("a clock of the machine's");
+    let sleeper = clock.clone();
+    let sleeping = tokio::spawn(async move { sleeper.wake_at(before.after(hour)).await });
+    tokio::task::yield_now().await;
 
     clock.put_forward(hour);
 
     let after = clone.now();
     assert!(after >= before.after(hour) && after < before.after(2 * hour));
-    assert!(corrections.has_changed().expect("the clock lives"));
-    corrections.borrow_and_update();
+    assert!(tokio::time::timeout(Duration::from_secs(20), sleeping).await.is_ok(), "the sleep has ended");
     assert_eq!(clone.to_machine(clone.of_machine(before)), before);
     assert_eq!(clone.of_machine(before), before.after(hour));
     clock.put_forward(Duration::MAX);

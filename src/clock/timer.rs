@@ -90,16 +90,24 @@ impl Timer {
             sleepers.armed = later.keys().next().map(|(first, _)| *first).inspect(|at| self.alarm.set(*at));
             std::mem::replace(&mut sleepers.by_deadline, later)
         };
-        for waker in due.into_values() {
-            // An executor's waker that panics must not stop the others.
-            let _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
-        }
+        due.into_values().for_each(wake);
+    }
+
+    /// Wakes the task of every sleep, and ends none of them.
+    pub(super) fn wake_all(&self) {
+        let wakers: Vec<_> = self.lock().by_deadline.values().cloned().collect();
+        wakers.into_iter().for_each(wake);
     }
 
     /// Never wake or drop a waker under this lock: that may drop a task, and with it another sleep.
     fn lock(&self) -> MutexGuard<'_, Sleepers> {
         self.sleepers.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// An executor's waker that panics must not stop the others.
+fn wake(waker: Waker) {
+    let _ = catch_unwind(AssertUnwindSafe(|| waker.wake()));
 }
 
 impl Future for Sleep<'_> {

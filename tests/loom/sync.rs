@@ -24,11 +24,15 @@ impl AtomicWaker {
     }
 }
 
-/// As `tokio::sync::Notify`, for one who waits.
+/// As `tokio::sync::Notify`.
 #[derive(Debug, Default)]
-pub(crate) struct Notify {
-    told: Mutex<bool>,
-    waker: AtomicWaker,
+pub(crate) struct Notify(Mutex<Notifications>);
+
+#[derive(Debug, Default)]
+struct Notifications {
+    has_permit: bool,
+    broadcasts: u64,
+    wakers: Vec<Waker>,
 }
 
 impl Notify {
@@ -37,20 +41,32 @@ impl Notify {
     }
 
     pub(crate) fn notify_one(&self) {
-        *lock(&self.told) = true;
-        self.waker.wake();
+        self.notify(|state| state.has_permit = true);
     }
 
-    pub(crate) async fn notified(&self) {
-        std::future::poll_fn(|cx| {
-            self.waker.register(cx.waker());
-            if std::mem::take(&mut *lock(&self.told)) {
+    pub(crate) fn notify_waiters(&self) {
+        self.notify(|state| state.broadcasts += 1);
+    }
+
+    fn notify(&self, change: impl FnOnce(&mut Notifications)) {
+        let mut state = lock(&self.0);
+        change(&mut state);
+        let wakers = std::mem::take(&mut state.wakers);
+        drop(state);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
+    pub(crate) fn notified(&self) -> impl Future<Output = ()> {
+        let seen = lock(&self.0).broadcasts;
+        std::future::poll_fn(move |cx| {
+            let mut state = lock(&self.0);
+            if state.broadcasts != seen || std::mem::take(&mut state.has_permit) {
                 std::task::Poll::Ready(())
             } else {
+                state.wakers.push(cx.waker().clone());
                 std::task::Poll::Pending
             }
         })
-        .await;
     }
 }
 

@@ -12,17 +12,18 @@ use crate::protocol::lock::holder_view::HolderView;
 pub use crate::protocol::lock::holder_view::Lost;
 use crate::protocol::lock::lease::Lease;
 use crate::protocol::lock::{Instant, Validity};
-use crate::sync::{Mutex, MutexGuard, watch};
+use crate::sync::{Mutex, MutexGuard, Notify};
 
 /// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine takes milliseconds: with
 /// a lead time of 2 ms, 1 % of them woke too late.
 pub(crate) const LOSS_LEAD_TIME: Duration = Duration::from_millis(4);
 
-/// The holder's view of one lease. The channel is created for the first watcher, since most leases have none.
+/// The holder's view of one lease.
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     view: Mutex<HolderView>,
-    watchers: OnceLock<watch::Sender<HolderView>>,
+    /// Created for the first watcher, since many leases have none.
+    changed: OnceLock<Box<Notify>>,
 }
 
 impl Watched {
@@ -49,14 +50,14 @@ impl Watched {
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut HolderView) -> T) -> T {
-        let result = change(&mut self.lock());
-        // Notify without holding the mutex, because a woken watcher may use the guard immediately. Send the latest
-        // state rather than this call's, in case another thread has changed it since.
-        if let Some(watchers) = self.watchers.get() {
-            watchers.send_if_modified(|seen| {
-                let latest = self.view();
-                std::mem::replace(seen, latest) != latest
-            });
+        let mut view = self.lock();
+        let before = *view;
+        let result = change(&mut view);
+        let has_changed = *view != before;
+        // Notify without holding the mutex, because a woken watcher may use the guard immediately.
+        drop(view);
+        if has_changed && let Some(changed) = self.changed.get() {
+            changed.notify_waiters();
         }
         result
     }
@@ -76,27 +77,20 @@ impl Watched {
         self: &Arc<Self>,
         clock: Clock,
     ) -> impl Future<Output = Lost> + Send + Sync + use<> + 'static {
-        // A weak reference, so that the future does not keep the guard's state alive.
-        let watched = Arc::downgrade(self);
-        let watchers = {
-            let current = self.lock();
-            self.watchers.get_or_init(|| watch::Sender::new(*current))
-        };
-        let mut view = watchers.subscribe();
+        let watched = self.clone();
         async move {
             loop {
-                let deadline = match *view.borrow_and_update() {
+                // Before reading the view, so that no change is missed.
+                let changed = watched.changed.get_or_init(Box::default).notified();
+                let deadline = match watched.view() {
                     HolderView::NotHeld => return Lost::Released,
                     HolderView::Over(lost) => return lost,
                     HolderView::Until(validity, _) => validity.until(),
                 };
                 tokio::select! {
                     biased;
-                    changed = view.changed() => if changed.is_err() {
-                        return Lost::Released;
-                    },
+                    () = changed => {}
                     () = clock.wake_at(deadline.before(LOSS_LEAD_TIME)) => {
-                        let Some(watched) = watched.upgrade() else { return Lost::Released };
                         if let Some(lost) = watched.change(|view| view.expire_by(deadline)) {
                             return lost;
                         }
