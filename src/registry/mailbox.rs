@@ -126,6 +126,10 @@ impl Mailbox {
         ready.map_or(Poll::Pending, Poll::Ready)
     }
 
+    pub(crate) fn has_answers(&self) -> bool {
+        !self.lock().news.answers.is_empty()
+    }
+
     /// Takes all replies that have arrived.
     pub(crate) fn take(&self) -> Answers {
         self.lock().news.take_answers()

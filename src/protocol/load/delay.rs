@@ -65,8 +65,10 @@ pub fn slow_after(usual: Duration) -> Duration {
 impl Delay {
     /// The delay of the quickest quorum among the nodes that have one.
     pub fn of_quorum(quorum: Quorum, nodes: NodeSet, delay: impl Fn(NodeId) -> Option<Self>) -> Option<Self> {
-        let of_quorum = |part: fn(Self) -> Duration| {
-            let mut delays = [(Duration::ZERO, NodeId::new(0)); MAX_NODES];
+        // Filling an array for the most nodes would cost more than all the rest.
+        let empty = (Duration::ZERO, NodeId::new(0));
+        let delays: &mut [_] = if nodes.len() <= 8 { &mut [empty; 8] } else { &mut [empty; MAX_NODES] };
+        let mut of_quorum = |part: fn(Self) -> Duration| {
             let mut count = 0;
             for known in nodes.filter_map(|node| Some((part(delay(node)?), node))) {
                 delays[count] = known;

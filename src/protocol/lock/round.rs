@@ -224,8 +224,8 @@ impl Round {
     /// reply. The timeout for the remaining nodes is derived from it. A node that may not vote is no more help than one that
     /// is down.
     pub fn quorum_replied(&self) -> Option<Duration> {
-        let voted = self.nodes_where(|reply| reply.is_an_answer() && !matches!(reply, Reply::Uncounted(_)));
-        let has_replied = !self.is_unanimous() && self.quorum.is_reached_by(voted);
+        let is_vote = |reply: &Reply| reply.is_an_answer() && !matches!(reply, Reply::Uncounted(_));
+        let has_replied = !self.is_unanimous() && self.quorum.is_reached_by(self.nodes_where(is_vote));
         has_replied.then(|| self.votes().map(|vote| vote.elapsed).max()).flatten()
     }
 

@@ -279,11 +279,8 @@ impl Driver {
 
     /// Processes the replies that have arrived, without waiting.
     pub(crate) fn take_answers(&mut self) {
-        let Some(mailbox) = &self.mailbox else { return };
-        let mut answers = mailbox.take();
-        if !answers.is_empty() {
-            self.handle(&mut answers);
-        }
+        let Some(mailbox) = self.mailbox.as_ref().filter(|mailbox| mailbox.has_answers()) else { return };
+        self.handle(&mut mailbox.take());
     }
 
     fn handle(&mut self, answers: &mut Answers) {
