@@ -50,12 +50,12 @@ fn held_since(now: Instant) -> Lease {
 fn a_reported_loss_is_not_undone_by_an_extension() {
     crate::every_order(|| {
         let watched = Arc::new(Watched::default());
-        watched.tell(&held_since(at(0)));
+        watched.publish(&held_since(at(0)));
         let lost = watched.lost(Clock);
         let renewal = {
             let watched = watched.clone();
             thread::spawn(move || {
-                watched.tell(&held_since(at(5)));
+                watched.publish(&held_since(at(5)));
                 watched.validity().is_some()
             })
         };
@@ -73,13 +73,13 @@ fn a_reported_loss_is_not_undone_by_an_extension() {
 fn all_observers_see_the_same_loss_reason() {
     crate::every_order_of_three(|| {
         let watched = Arc::new(Watched::default());
-        watched.tell(&held_since(at(0)));
+        watched.publish(&held_since(at(0)));
         let watchers = [(); 2].map(|()| {
             let lost = watched.lost(Clock);
             thread::spawn(move || block_on(lost))
         });
 
-        watched.over(Lost::Released);
+        watched.end(Lost::Released);
 
         let told = watchers.map(|watcher| watcher.join().expect("no panic"));
         let stands = watched.lost_by(at(0));

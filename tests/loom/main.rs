@@ -24,11 +24,11 @@ mod signal;
 #[path = "../../src/runtime/executor/worker.rs"]
 mod worker;
 
-mod admission;
 mod alarms;
 mod ends;
 mod losses;
 mod mailboxes;
+mod node_handle;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

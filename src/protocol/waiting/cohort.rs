@@ -526,7 +526,7 @@ impl Cohorts {
                     QueueRequest::Poll => (cohort.is_some() && state.unconfirmed, Signal::Nudged),
                 };
                 if is_needed {
-                    pacer.gone(owner, now);
+                    pacer.handle_sent(owner, now);
                     self.signals.push_back((owner, signal));
                 }
             }

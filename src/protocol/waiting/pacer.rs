@@ -34,6 +34,10 @@ const INITIAL_INTERVAL: Duration = Duration::from_micros(60);
 const MIN_INTERVAL: Duration = Duration::from_micros(20);
 const MAX_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The weight of the present interval against that of a reply. So the gain is 1/8 for a plain request: its reply shortens the
+/// interval by at most that share.
+const INTERVAL_INERTIA: u32 = 7;
+
 /// Why a waiter needs to send a request to the queue node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum QueueRequest {
@@ -84,7 +88,7 @@ impl EnqueuePacer {
     pub fn enter_at_once(&mut self, owner: Owner, now: Instant) -> bool {
         let free = self.keys.is_empty() && self.allowed_from() <= now;
         if free {
-            self.gone(owner, now);
+            self.handle_sent(owner, now);
         }
         free
     }
@@ -98,7 +102,7 @@ impl EnqueuePacer {
         requests.push_back((owner, request));
     }
 
-    /// Takes the next queued request, if the rate limit allows one now. Call [`EnqueuePacer::gone`] if it is actually
+    /// Takes the next queued request, if the rate limit allows one now. Call [`EnqueuePacer::handle_sent`] if it is actually
     /// sent.
     pub fn pop(&mut self, now: Instant) -> Option<(Owner, QueueRequest)> {
         if self.allowed_from() > now {
@@ -116,7 +120,7 @@ impl EnqueuePacer {
     }
 
     /// Counts a request as sent, which postpones the time at which the next one is allowed.
-    pub fn gone(&mut self, owner: Owner, now: Instant) {
+    pub fn handle_sent(&mut self, owner: Owner, now: Instant) {
         // Even the largest request may be sent once in each round trip.
         self.weight = (poll_size(owner) as u32).min(MIN_IN_FLIGHT);
         let growth = self.in_flight - MIN_IN_FLIGHT;
@@ -150,7 +154,7 @@ impl EnqueuePacer {
         self.in_flight = self.in_flight.min(fitting).clamp(MIN_IN_FLIGHT, MAX_IN_FLIGHT);
         self.unanswered = 0;
         self.paused_until = Instant::default();
-        let shrunk = self.interval / (7 + self.weight) * 7;
+        let shrunk = self.interval / (INTERVAL_INERTIA + self.weight) * INTERVAL_INERTIA;
         self.interval =
             (delay.latest / self.in_flight).max(shrunk).clamp(MIN_INTERVAL / self.weight, MAX_INTERVAL);
     }
@@ -175,13 +179,13 @@ mod tests {
     }
 
     /// The number of requests released within a second, if each reply takes this long.
-    fn gone(pacer: &mut EnqueuePacer, took: Duration) -> usize {
+    fn sent(pacer: &mut EnqueuePacer, took: Duration) -> usize {
         let each = (0..1_000).map(|milli| {
             let now = at(milli * 1_000);
             pacer.handle_delay(near(took));
             std::iter::from_fn(|| {
                 let request = pacer.pop(now)?;
-                pacer.gone(request.0, now);
+                pacer.handle_sent(request.0, now);
                 Some(request)
             })
             .count()
@@ -197,8 +201,8 @@ mod tests {
         {
             let mut pacer = EnqueuePacer::new(MAX_BURST);
             (0..30_000).for_each(|_| pacer.push(&key(b'k'), owner(1), QueueRequest::Enter));
-            let gone = gone(&mut pacer, Duration::from_micros(took));
-            assert!(gone >= least && gone <= most, "{gone} if each takes {took} µs");
+            let sent = sent(&mut pacer, Duration::from_micros(took));
+            assert!(sent >= least && sent <= most, "{sent} if each takes {took} µs");
         }
         let mut pacer = EnqueuePacer::new(MAX_BURST);
         let free = (0..100).take_while(|_| pacer.enter_at_once(owner(1), at(0))).count();

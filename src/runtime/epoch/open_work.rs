@@ -70,8 +70,8 @@ impl OpenWork {
             // so every lease in `over` is still counted.
             (self.leases.load(Ordering::SeqCst), over)
         };
-        // Call `has_ended` only after unlocking, because it wakes watchers.
-        let ended = over.iter().filter(|watched| watched.has_ended(now)).count();
+        // Call `expire_by` only after unlocking, because it wakes watchers.
+        let ended = over.iter().filter(|watched| watched.expire_by(now)).count();
         leases > ended || now < self.transferred_until()
     }
 

@@ -32,20 +32,20 @@ impl Watched {
     }
 
     /// Publishes the lease's current state.
-    pub(crate) fn tell(&self, lease: &Lease) {
+    pub(crate) fn publish(&self, lease: &Lease) {
         if lease.validity().is_some() || lease.end().is_some() {
             self.change(|view| view.follow(lease));
         }
     }
 
     /// Ends the validity now, for this reason.
-    pub(crate) fn over(&self, lost: Lost) {
+    pub(crate) fn end(&self, lost: Lost) {
         self.change(|view| view.end(lost));
     }
 
-    /// Whether the lock has been lost by `now`, as opposed to released or transferred. If the validity has run out,
-    /// this call makes the loss final, so that a late extension cannot undo it.
-    pub(crate) fn has_ended(&self, now: Instant) -> bool {
+    /// Makes the loss final if the validity has run out by `now`, so that a late extension cannot undo it. Returns whether
+    /// the lock is lost, as opposed to valid, released or transferred.
+    pub(crate) fn expire_by(&self, now: Instant) -> bool {
         self.change(|view| view.expire_by(now)).is_some_and(|lost| lost != Lost::Released)
     }
 

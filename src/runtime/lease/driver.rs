@@ -302,7 +302,7 @@ impl Driver {
     /// Publishes the lease's state, and then hands its pending calls to the nodes. In this order, the holder learns
     /// that the lock has ended before any release is sent (rule 8).
     fn pump(&mut self) {
-        self.watched.tell(&self.lease);
+        self.watched.publish(&self.lease);
         self.hold.see(&self.lease, LOSS_LEAD_TIME, || self.epoch.clock.now());
         if !self.lease.may_resend_writes()
             && let Some(mailbox) = &self.mailbox

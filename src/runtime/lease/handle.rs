@@ -108,8 +108,8 @@ impl Drop for LeaseHandle {
         let driver = self.slot.try_lock().map(|mut locked| locked.take());
         if self.slot.is_renewed || driver.is_none() {
             // End the validity before the release, which may be sent later by the task. One that has run out is a loss.
-            self.watched.has_ended(self.slot.renewal.clock.now());
-            self.watched.over(Lost::Released);
+            self.watched.expire_by(self.slot.renewal.clock.now());
+            self.watched.end(Lost::Released);
         }
         drop(driver);
         if Arc::strong_count(&self.slot) > 1 {

@@ -32,23 +32,16 @@ pub(crate) fn acquire(
         // Without a connected node a request fails immediately. Yield, so that a retry loop cannot starve the tasks
         // that reconnect.
         consume_budget().await;
-        // A lock that comes from the shared places has been ceded to earlier callers already.
-        let mut was_shared = false;
+        let mut comes_from_places = false;
         loop {
             running.host.check()?;
-            let request = &running.request;
-            let shares = if request.has_won() {
-                !was_shared && places.has_callers_like(&running)
-            } else {
-                request.has_place()
-            };
-            was_shared =
-                shares && epoch.clock.now() < request.wait_end() && !epoch.stop_waiting.is_cancelled();
-            if was_shared {
+            if must_share_place(&running, places, epoch, comes_from_places) {
                 // Boxed, because most requests never queue.
                 running = Box::pin(places.wait(running, epoch, metadata)).await;
+                comes_from_places = true;
                 continue;
             }
+            comes_from_places = false;
             let Running { request, host } = &mut *running;
             match request.poll_outcome() {
                 Some(Outcome::Acquired) => return Ok(host.take_leases()),
@@ -67,4 +60,22 @@ pub(crate) fn acquire(
             }
         }
     }
+}
+
+/// Whether the request must join this client's other callers for the same lock, so that they get it in their order.
+///
+/// One that has queued shares its place with them. One that has won first offers its lock to those that began earlier, unless
+/// it just comes from there, and so has made that offer.
+fn must_share_place(
+    running: &Running,
+    places: &SharedPlaces,
+    epoch: &Epoch,
+    comes_from_places: bool,
+) -> bool {
+    let request = &running.request;
+    let may_wait = || epoch.clock.now() < request.wait_end() && !epoch.stop_waiting.is_cancelled();
+    if request.has_won() {
+        return !comes_from_places && places.has_callers_like(running) && may_wait();
+    }
+    request.has_place() && may_wait()
 }

@@ -191,7 +191,7 @@ impl Work {
         self.unschedule(id);
         let Some(entry) = self.leases.remove(&id) else { return };
         if let Some(driver) = entry.slot.lock().as_mut() {
-            driver.watched().over(Lost::Closed);
+            driver.watched().end(Lost::Closed);
         }
     }
 

@@ -190,7 +190,7 @@ fn a_client_is_not_idle_while_a_cleanup_moves_between_queues() {
         // In the order of `OpenWork::is_idle`.
         let idle = node.is_idle() && cleanups.under_way() == 0 && kept.load(Ordering::SeqCst) == 0;
 
-        assert!(!idle, "a debt is open, and none shows");
+        assert!(!idle, "a cleanup is pending, but the client seems idle");
         let _ends = (task.join(), janitor.join());
     });
 }
