@@ -3,14 +3,13 @@
 //! The task wakes watchers and waiters while it holds this mutex. Some executors run a woken task at once, on the same
 //! thread, and that task may use the guard. So a guard never waits for the mutex inside the renewal task.
 
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 
 use super::driver::Driver;
-use super::renewal::{Order, Renewal};
+use super::renewal::{Order, Renewal, Slot};
 use crate::clock::Clock;
 use crate::node::redis::LINGER;
 use crate::protocol::lock::lease::Event;
@@ -26,16 +25,14 @@ pub(crate) struct LeaseHandle {
 impl LeaseHandle {
     /// Registers a lease as held by this client. With `renew_to`, the renewal task keeps extending it to that TTL.
     pub(crate) fn new(renewal: &Arc<Renewal>, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
-        let id = LeaseId(renewal.next.fetch_add(1, Ordering::Relaxed));
         let schedule = renew_to.map(|ttl| renewal::Renewal::new(driver.lease(), ttl, driver.jitter()));
         let watched = driver.watched().clone();
         let started = driver.lease().round().started();
         driver.register();
-        let driver = Mutex::new(Some(driver));
-        let slot = Arc::new(Slot { id, is_renewed: schedule.is_some(), renewal: renewal.clone(), driver });
+        let slot = Slot::new(renewal, driver, schedule.is_some());
         match schedule {
             Some(schedule) => renewal.order(Order::Renew { slot: slot.clone(), schedule }),
-            None => drop(renewal.unrenewed().insert(id, Arc::downgrade(&slot))),
+            None => drop(renewal.unrenewed().insert(slot.id, Arc::downgrade(&slot))),
         }
         // `check_all` stores its time first, so either its order covers this lease or the lease sees that time.
         if started < renewal.data_loss_seen() {
@@ -135,44 +132,5 @@ impl Drop for Borrowed<'_> {
         if started < renewal.data_loss_seen() || Arc::strong_count(self.slot) > 1 {
             renewal.check(self.slot);
         }
-    }
-}
-
-tokio::task_local! {
-    /// Set while this thread polls a renewal task.
-    pub(super) static IN_RENEWAL_TASK: ();
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(super) struct LeaseId(pub(super) u64);
-
-/// A held lease. The slot is empty while the guard uses the driver itself, and once it has taken it for good.
-pub(super) struct Slot {
-    pub(super) id: LeaseId,
-    pub(super) is_renewed: bool,
-    /// The orders of the renewal task of the lease's epoch.
-    renewal: Arc<Renewal>,
-    driver: Mutex<Option<Driver>>,
-}
-
-pub(super) type Locked<'a> = MutexGuard<'a, Option<Driver>>;
-
-impl Slot {
-    pub(super) fn lock(&self) -> Locked<'_> {
-        // A panic in the protocol leaves the lease in a sound state, so poisoning can be ignored.
-        self.driver.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn try_lock(&self) -> Option<Locked<'_>> {
-        match self.driver.try_lock() {
-            Ok(locked) => Some(locked),
-            Err(TryLockError::Poisoned(error)) => Some(error.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
-    }
-
-    /// Locks the slot for its guard. `None` if the renewal task may hold the mutex on this thread.
-    fn lock_for_guard(&self) -> Option<Locked<'_>> {
-        if IN_RENEWAL_TASK.try_with(|()| ()).is_ok() { self.try_lock() } else { Some(self.lock()) }
     }
 }

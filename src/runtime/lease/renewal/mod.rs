@@ -1,5 +1,5 @@
 //! Automatic renewal. One [`task`] per client extends all auto-renewed leases. After data loss it also checks the others; until
-//! then it does not know them. This module has its orders.
+//! then it does not know them. This module has what the task shares with the guards: its orders, and their slots.
 //!
 //! [`renewal::Renewal`] decides when a lease is extended, and the lease whether that succeeded. The task starts the
 //! extensions that are due at about the same time together, so that each node's pipeline can batch them.
@@ -11,12 +11,12 @@ pub(crate) mod task;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::handle::{LeaseId, Slot};
+use super::driver::Driver;
 use crate::clock::Clock;
 use crate::protocol::lock::lease::Event;
 use crate::protocol::lock::renewal;
@@ -26,7 +26,7 @@ use crate::protocol::lock::{Instant, Ttl};
 pub(crate) struct Renewal {
     orders: mpsc::UnboundedSender<Order>,
     pub(super) clock: Clock,
-    pub(super) next: AtomicU64,
+    next: AtomicU64,
     /// The guards' slots that are not renewed. The task knows the others.
     unrenewed: Mutex<BTreeMap<LeaseId, Weak<Slot>>>,
     /// In nanoseconds: rounds that started before this time may have preceded a loss of data.
@@ -113,3 +113,47 @@ impl Renewal {
 
 /// The renewal task's receiver.
 pub(crate) struct Orders(mpsc::UnboundedReceiver<Order>);
+
+tokio::task_local! {
+    /// Set while this thread polls a renewal task.
+    static IN_RENEWAL_TASK: ();
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(super) struct LeaseId(u64);
+
+/// A held lease. The slot is empty while the guard uses the driver itself, and once it has taken it for good.
+pub(super) struct Slot {
+    pub(super) id: LeaseId,
+    pub(super) is_renewed: bool,
+    /// The orders of the renewal task of the lease's epoch.
+    pub(super) renewal: Arc<Renewal>,
+    driver: Mutex<Option<Driver>>,
+}
+
+pub(super) type Locked<'a> = MutexGuard<'a, Option<Driver>>;
+
+impl Slot {
+    pub(super) fn new(renewal: &Arc<Renewal>, driver: Driver, is_renewed: bool) -> Arc<Self> {
+        let id = LeaseId(renewal.next.fetch_add(1, Ordering::Relaxed));
+        Arc::new(Self { id, is_renewed, renewal: renewal.clone(), driver: Mutex::new(Some(driver)) })
+    }
+
+    pub(super) fn lock(&self) -> Locked<'_> {
+        // A panic in the protocol leaves the lease in a sound state, so poisoning can be ignored.
+        self.driver.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn try_lock(&self) -> Option<Locked<'_>> {
+        match self.driver.try_lock() {
+            Ok(locked) => Some(locked),
+            Err(TryLockError::Poisoned(error)) => Some(error.into_inner()),
+            Err(TryLockError::WouldBlock) => None,
+        }
+    }
+
+    /// Locks the slot for its guard. `None` if the renewal task may hold the mutex on this thread.
+    pub(super) fn lock_for_guard(&self) -> Option<Locked<'_>> {
+        if IN_RENEWAL_TASK.try_with(|()| ()).is_ok() { self.try_lock() } else { Some(self.lock()) }
+    }
+}

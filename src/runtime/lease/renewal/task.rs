@@ -7,7 +7,7 @@ use std::task::{Context, Wake, Waker};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{Order, Orders};
+use super::{IN_RENEWAL_TASK, LeaseId, Order, Orders, Slot};
 use crate::clock::Clock;
 use crate::node::redis::MAX_BATCH;
 use crate::node::{Cork, Node};
@@ -16,7 +16,6 @@ use crate::protocol::lock::lease::{Event, NotExtended};
 use crate::protocol::lock::renewal::{Due, Renewal};
 use crate::runtime::epoch::watched::Lost;
 use crate::runtime::lease::driver::Driver;
-use crate::runtime::lease::handle::{IN_RENEWAL_TASK, LeaseId, Slot};
 
 /// The most undecided extensions: about half of a node's limit for releases, so that those always find room. At a
 /// round trip of 10 ms this allows 200,000 a second.
