@@ -38,7 +38,7 @@ const MAX_WAIT_FOR_IO: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug)]
 pub(crate) enum Clock {
     /// The machine's monotonic clock.
-    System(Steady),
+    System(Arc<Steady>),
     /// Tokio's clock, counted from this moment.
     #[cfg_attr(not(feature = "testing"), allow(dead_code, reason = "chosen by the testing builder only"))]
     Tokio(tokio::time::Instant),
@@ -48,10 +48,21 @@ pub(crate) enum Clock {
 }
 
 /// The machine's monotonic clock, plus the correction that a client and its clones share.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Steady {
-    runtime: Arc<RuntimeTimers>,
-    forward: Arc<Correction>,
+    runtime: RuntimeTimers,
+    forward: Correction,
+    /// The process that has the client's own thread. A client on the caller's runtime can go on in a forked child.
+    home_process: Option<u32>,
+}
+
+/// What a wait knows about its process. A forked child needs a timer thread of its own, or its waits would never end. But to
+/// find out whether this is one takes a system call.
+#[derive(Clone, Copy)]
+pub(crate) enum Process {
+    MayHaveForked,
+    /// The client's tasks have just delivered a reply here, and none of the caller's code has run since.
+    HasClientTasks,
 }
 
 /// The client's runtime, and whether its timers still work. A thread in `Handle::block_on` counts as inside the runtime
@@ -123,22 +134,24 @@ const TEST_CLOCK_START: Instant = Instant::from_nanos(1_700_000_000_000_000_000)
 impl Clock {
     /// The machine's clock, without a correction.
     pub(crate) fn system(runtime: Handle) -> Self {
-        Self::steady(RuntimeTimers::new(runtime))
+        Self::steady(RuntimeTimers::new(runtime), None)
     }
 
     /// The same for a client's own runtime. Nobody is inside that one when it ends, so it needs no sentinel task, which
     /// would delay its end for as long as a future holds the clock.
     pub(crate) fn system_on_own_thread(handle: Handle) -> Self {
-        Self::steady(RuntimeTimers { handle, runs: Arc::new(RwLock::new(true)), sentinel: None })
+        let timers = RuntimeTimers { handle, runs: Arc::new(RwLock::new(true)), sentinel: None };
+        Self::steady(timers, Some(std::process::id()))
     }
 
-    fn steady(timers: RuntimeTimers) -> Self {
-        Self::System(Steady { runtime: Arc::new(timers), forward: Arc::default() })
+    fn steady(runtime: RuntimeTimers, home_process: Option<u32>) -> Self {
+        Self::System(Arc::new(Steady { runtime, forward: Correction::default(), home_process }))
     }
 
     /// Corrects for a pause of the clock, which moves every existing deadline closer by `by`. Test clocks ignore it.
     pub(crate) fn put_forward(&self, by: Duration) {
-        if let Self::System(Steady { forward, .. }) = self {
+        if let Self::System(steady) = self {
+            let forward = &steady.forward;
             let nanos = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
             let sum = |before: u64| Some(before.saturating_add(nanos));
             let _ = forward.nanos.fetch_update(Ordering::AcqRel, Ordering::Acquire, sum);
@@ -196,8 +209,8 @@ impl Clock {
     }
 
     /// Like [`Clock::sleep_until`], but on time, also after a suspend or a correction of the clock.
-    pub(crate) async fn wake_at(&self, deadline: Instant) {
-        let Some(timer) = matches!(self, Self::System(_)).then(Timer::current).flatten() else {
+    pub(crate) async fn wake_at(&self, deadline: Instant, process: Process) {
+        let Some(timer) = self.timer_thread(process) else {
             // Boxed, because all work under a lock carries this future.
             return Box::pin(self.sleep_until(deadline)).await;
         };
@@ -213,14 +226,25 @@ impl Clock {
         }
     }
 
+    fn timer_thread(&self, process: Process) -> Option<&'static Timer> {
+        let Self::System(steady) = self else { return None };
+        match (process, steady.home_process) {
+            (Process::HasClientTasks, Some(home)) => Timer::of(home),
+            _ => Timer::current(),
+        }
+    }
+
     async fn wait_until(&self, deadline: Instant, recheck_interval: Duration) {
         loop {
-            let left = deadline.since(self.now());
+            let now = self.now();
+            let left = deadline.since(now);
             if left.is_zero() {
                 return;
             }
             match self {
-                Self::System(steady) => sleep_on(&steady.runtime, left.min(recheck_interval)).await,
+                Self::System(steady) => {
+                    sleep_on(&steady.runtime, self.to_machine(now), left.min(recheck_interval)).await
+                }
                 Self::Tokio(_) => tokio::time::sleep(left).await,
                 #[cfg(feature = "testing")]
                 Self::Manual(manual) => manual.reached(deadline).await,
@@ -256,14 +280,14 @@ impl Clock {
         tokio::select! {
             biased;
             _ = turn => {}
-            () = sleep_on(&steady.runtime, MAX_WAIT_FOR_IO) => {}
+            () = sleep_on(&steady.runtime, system_now(), MAX_WAIT_FOR_IO) => {}
         }
     }
 
     /// Sleeps between polls. Unlike [`Clock::sleep_until`], it uses real time on a manual clock.
     pub(crate) async fn pause(&self, duration: Duration) {
         match self {
-            Self::System(steady) => sleep_on(&steady.runtime, duration).await,
+            Self::System(steady) => sleep_on(&steady.runtime, system_now(), duration).await,
             _ => tokio::time::sleep(duration).await,
         }
     }
@@ -297,8 +321,8 @@ fn system_identity() -> Option<String> {
 }
 
 /// A sleep for a future that any executor may poll. In the client's own runtime it uses tokio's timer, which costs less.
-async fn sleep_on(runtime: &RuntimeTimers, duration: Duration) {
-    let began = std::time::Instant::now();
+/// `now` is on the machine's clock.
+async fn sleep_on(runtime: &RuntimeTimers, now: Instant, duration: Duration) {
     let mut sleep = std::pin::pin!(None);
     let mut poll_sleep = |cx: &mut Context<'_>| {
         if sleep.is_none() {
@@ -311,10 +335,10 @@ async fn sleep_on(runtime: &RuntimeTimers, duration: Duration) {
         return;
     }
     sleep.set(None);
-    let left = duration.saturating_sub(began.elapsed());
+    let end = now.after(duration);
     match Timer::current() {
-        Some(timer) => timer.sleep_until(system_now().after(left)).await,
-        None => Box::pin(in_runtime(&runtime.handle, left)).await,
+        Some(timer) => timer.sleep_until(end).await,
+        None => Box::pin(in_runtime(&runtime.handle, end.since(system_now()))).await,
     }
 }
 

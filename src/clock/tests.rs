@@ -22,7 +22,8 @@ async fn advancing_the_clock_affects_all_its_clones() {
     let before = clone.now();
     let hour = Duration::from_secs(3_600);
     let sleeper = clock.clone();
-    let sleeping = tokio::spawn(async move { sleeper.wake_at(before.after(hour)).await });
+    let sleeping =
+        tokio::spawn(async move { sleeper.wake_at(before.after(hour), Process::MayHaveForked).await });
     tokio::task::yield_now().await;
 
     clock.put_forward(hour);

@@ -19,6 +19,11 @@ fn system_now() -> Instant {
     NOW.get()
 }
 
+#[derive(Clone, Copy)]
+pub(crate) enum Process {
+    MayHaveForked,
+}
+
 /// A clock on which a deadline may pass at any moment.
 #[derive(Clone, Debug)]
 pub(crate) struct Clock;
@@ -28,7 +33,7 @@ impl Clock {
         system_now()
     }
 
-    pub(crate) async fn wake_at(&self, _: Instant) {}
+    pub(crate) async fn wake_at(&self, _: Instant, _: Process) {}
 }
 
 pub(crate) mod alarm {

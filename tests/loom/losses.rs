@@ -5,7 +5,7 @@ use std::sync::Arc;
 use loom::future::block_on;
 use loom::thread;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, Process};
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::lease::{Asking, Lease, Options, Params};
 use crate::protocol::lock::message::{ConnectionId, Key, Owner, Reply};
@@ -51,7 +51,7 @@ fn a_reported_loss_is_not_undone_by_an_extension() {
     crate::every_order(|| {
         let watched = Arc::new(Watched::default());
         watched.publish(&held_since(at(0)));
-        let lost = watched.lost(Clock);
+        let lost = watched.lost(Clock, Process::MayHaveForked);
         let renewal = {
             let watched = watched.clone();
             thread::spawn(move || {
@@ -75,7 +75,7 @@ fn all_observers_see_the_same_loss_reason() {
         let watched = Arc::new(Watched::default());
         watched.publish(&held_since(at(0)));
         let watchers = [(); 2].map(|()| {
-            let lost = watched.lost(Clock);
+            let lost = watched.lost(Clock, Process::MayHaveForked);
             thread::spawn(move || block_on(lost))
         });
 

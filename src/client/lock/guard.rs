@@ -10,6 +10,7 @@ use tracing::Instrument;
 use crate::client::error::{ExtendError, ReleaseError};
 use crate::client::nodes::epochs::RunningEpoch;
 use crate::client::report::replies::Report;
+use crate::clock::Process;
 use crate::protocol::lock::Ttl;
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::lease::{Event, NotExtended, Released};
@@ -96,6 +97,10 @@ impl LockGuard {
         self.lease.watched()
     }
 
+    pub(super) fn lost_in(&self, process: Process) -> impl Future<Output = Lost> + Send + Sync + use<> {
+        self.watched().lost(self.epoch.clock.clone(), process)
+    }
+
     /// Why the lock is lost, or `None` while it is valid.
     pub(crate) fn lost_now(&self) -> Option<Lost> {
         self.watched().lost_by(self.epoch.clock.now())
@@ -153,7 +158,7 @@ impl LockGuard {
     /// # }
     /// ```
     pub fn lost(&self) -> impl Future<Output = Lost> + Send + Sync + use<> {
-        self.watched().lost(self.epoch.clock.clone())
+        self.lost_in(Process::MayHaveForked)
     }
 
     /// The lock's remaining validity, or zero once it is lost. Reads the clock and sends nothing.

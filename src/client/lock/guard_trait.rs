@@ -8,6 +8,7 @@ use futures::stream::FuturesUnordered;
 
 use super::guard::LockGuard;
 use crate::client::error::{ExtendError, ReleaseError};
+use crate::clock::Process;
 use crate::protocol::lock::message::Key;
 use crate::runtime::epoch::watched::Lost;
 
@@ -30,14 +31,7 @@ pub trait Guard: Sealed + std::fmt::Debug + Send + Sync + Sized + 'static {
 
     /// Resolves as soon as any key is lost. See [`LockGuard::lost`].
     fn lost(&self) -> impl Future<Output = Lost> + Send + Sync + 'static + use<Self> {
-        match self.locks() {
-            [lock] => Either::Left(lock.lost()),
-            locks => {
-                // Unlike `select_all`, this polls only the futures that were woken.
-                let mut losses: FuturesUnordered<_> = locks.iter().map(LockGuard::lost).collect();
-                Either::Right(async move { losses.next().await.unwrap_or(Lost::Released) })
-            }
-        }
+        any_lost(self.locks(), Process::MayHaveForked)
     }
 
     /// Extends every key, as [`LockGuard::extend`] does.
@@ -63,6 +57,20 @@ impl Guard for LockGuard {
 
     fn release(self) -> impl Future<Output = Result<(), ReleaseError>> + Send {
         self.release()
+    }
+}
+
+pub(super) fn any_lost(
+    locks: &[LockGuard],
+    process: Process,
+) -> impl Future<Output = Lost> + Send + Sync + use<> {
+    match locks {
+        [lock] => Either::Left(lock.lost_in(process)),
+        locks => {
+            // Unlike `select_all`, this polls only the futures that were woken.
+            let mut losses: FuturesUnordered<_> = locks.iter().map(|lock| lock.lost_in(process)).collect();
+            Either::Right(async move { losses.next().await.unwrap_or(Lost::Released) })
+        }
     }
 }
 

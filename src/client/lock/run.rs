@@ -159,6 +159,6 @@ async fn run_and_release<G: Guard, T, E: From<Error>>(
     work: impl AsyncFnOnce(&G) -> Result<T, E>,
 ) -> Result<T, E> {
     let ended = watched(&guard, work(&guard)).await;
-    let cause = loss_cause(&guard);
+    let cause = if ended.is_err() { loss_cause(&guard) } else { None };
     finish(guard, ended).await.map_err(|error| Error::from(error).caused_by(cause))?
 }

@@ -4,9 +4,10 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-use super::guard_trait::{Guard, first_loss};
+use super::guard_trait::{Guard, any_lost, first_loss};
 use crate::client::error::{AcquireError, Error};
 use crate::client::{LockGuard, ReleaseError, WithLockError};
+use crate::clock::Process;
 use crate::protocol::lock::Instant;
 use crate::runtime::epoch::watched::Lost;
 
@@ -19,13 +20,13 @@ pub(crate) fn unless_held<G>(acquired: Result<G, AcquireError>) -> Result<Option
     }
 }
 
-/// Polls the work as long as the lock is held.
+/// Polls the work as long as the lock is held. The guard must be new.
 pub(crate) async fn watched<T>(
     guard: &impl Guard,
     work: impl Future<Output = T>,
 ) -> Result<T, WithLockError<T>> {
     let mut work = pin!(work);
-    let mut lost = pin!(guard.lost());
+    let mut lost = pin!(any_lost(guard.locks(), Process::HasClientTasks));
     let clock = &guard.locks()[0].epoch().clock;
     let mut valid_until = Instant::default();
     poll_fn(|cx| {
@@ -35,7 +36,9 @@ pub(crate) async fn watched<T>(
             // With several keys, only the earliest deadline is compared. `lost` reports any other end.
             Poll::Pending if guard.locks().len() > 1 && clock.now() < valid_until => None,
             Poll::Pending => {
-                valid_until = clock.now().after(guard.remaining());
+                if guard.locks().len() > 1 {
+                    valid_until = clock.now().after(guard.remaining());
+                }
                 first_loss(guard).map(|(_, reason)| reason)
             }
         };

@@ -7,7 +7,7 @@ use std::future::Future;
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, Process};
 use crate::protocol::lock::holder_view::HolderView;
 pub use crate::protocol::lock::holder_view::Lost;
 use crate::protocol::lock::lease::Lease;
@@ -76,6 +76,7 @@ impl Watched {
     pub(crate) fn lost(
         self: &Arc<Self>,
         clock: Clock,
+        mut process: Process,
     ) -> impl Future<Output = Lost> + Send + Sync + use<> + 'static {
         let watched = self.clone();
         async move {
@@ -90,12 +91,13 @@ impl Watched {
                 tokio::select! {
                     biased;
                     () = changed => {}
-                    () = clock.wake_at(deadline.before(LOSS_LEAD_TIME)) => {
+                    () = clock.wake_at(deadline.before(LOSS_LEAD_TIME), process) => {
                         if let Some(lost) = watched.change(|view| view.expire_by(deadline)) {
                             return lost;
                         }
                     }
                 }
+                process = Process::MayHaveForked;
             }
         }
     }
