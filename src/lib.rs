@@ -1,4 +1,4 @@
-//! A distributed lock for Rust services, held on a majority of independent Redis-compatible servers.
+//! A distributed lock for Rust services, on one Redis-compatible server or on a majority of several.
 #![cfg_attr(feature = "runtime", doc = "```no_run")]
 #![cfg_attr(not(feature = "runtime"), doc = "```ignore")]
 //! use redquorum::Redlock;
@@ -8,25 +8,31 @@
 //!     let redlock = Redlock::connect("redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3").await?;
 //!
 //!     // Waits for the lock, renews it during the work, and releases it, also after an error.
-//!     redlock.run("invoice:4711", async |_guard| pay(4711).await).await?;
+//!     redlock.lock("invoice:4711").run_to_completion(async |_guard| pay_if_unpaid(4711).await).await?;
 //!     Ok(())
 //! }
-//! # async fn pay(_invoice: u32) -> std::io::Result<()> { Ok(()) }
+//! # async fn pay_if_unpaid(_invoice: u32) -> std::io::Result<()> { Ok(()) }
 //! ```
 //!
 //! [`Redlock::connect`] uses the default settings, and [`Redlock::builder`] changes them.
 //!
-//! | To | Use |
-//! | --- | --- |
-//! | Run work under a lock | [`Redlock::run`] |
-//! | Finish work whose caller may hang up, as in a request handler that writes | [`Redlock::lock`], then [`run_to_completion`](LockRequest::run_to_completion) |
-//! | Skip the work if the lock is held | [`Redlock::try_run`] |
-//! | Wait with a limit, or set other options | [`Redlock::lock`], then [`wait`](LockRequest::wait) and [`run`](LockRequest::run) |
-//! | Keep a renewed [`LockGuard`] | [`Redlock::lock`], then [`keep_alive`](LockRequest::keep_alive) and `.await` |
-//! | Test without a server | [`testing::MemoryCluster`](docs::guide#testing-your-service) |
-//! | Shut down | [`Redlock::close`] |
+//! A node is an independent server, or a whole Sentinel group, cluster or hosted primary: see [failover](docs::failover). Tests
+//! need [no server](docs::guide#testing-your-service).
 //!
-//! A node is an independent server, or a whole Sentinel group, cluster or hosted primary: see [failover](docs::failover).
+//! # Which call
+//!
+//! Start a request with [`Redlock::lock`], set any options, and end it with one of these. Each renews the lock.
+//!
+//! | | Wait for the lock | Skip it if held |
+//! | --- | --- | --- |
+//! | Work that must finish, as in a handler | [`run_to_completion`](LockRequest::run_to_completion) | [`try_run_to_completion`](LockRequest::try_run_to_completion) |
+//! | Work that may stop at any `await` | [`run`](LockRequest::run) | [`try_run`](LockRequest::try_run) |
+//! | A guard that you keep | [`keep_alive().await`](LockRequest::keep_alive) | [`without_waiting().keep_alive().await`](LockRequest::without_waiting) |
+//!
+//! - Finishing work owns its data, as with `tokio::spawn`. It goes on after a loss, so a loop must check its guard.
+//! - **A guard or permit without `keep_alive` expires after one TTL.** [`Redlock::builder().keep_alive()`](RedlockBuilder::keep_alive)
+//!   sets it for all.
+//! - Skipping prevents overlap, not repetition: a later call runs the work again.
 //!
 //! # What a held lock means
 //!
@@ -60,7 +66,7 @@
 //!
 //! # Choosing a TTL
 //!
-//! Keep the default of 10 s however long the work takes, since [`Redlock::run`] renews the lock. On a single replicated
+//! Keep the default of 10 s however long the work takes, since the calls above renew the lock. On a single replicated
 //! group, use 30 s, which outlasts a failover. [Concepts](docs::concepts#which-ttl) has the reasons and other cases.
 //! A TTL above the client's needs [`RedlockBuilder::max_ttl`].
 //!
@@ -69,7 +75,7 @@
 //! Any future may be dropped at any `await`, and a guard on any thread: the client cleans up in the background. Dropping
 //! [`Redlock::run`] also drops its work; [`LockRequest::run_to_completion`] lets it finish under the lock.
 //!
-//! Call [`Redlock::close`] before the program ends, to let running work finish and release its locks.
+//! Call [`Redlock::close`] before the program ends. It gives running work time to finish, and waits for the releases.
 //!
 //! A `tracing` subscriber or metrics recorder that panics in a background task closes the client.
 //!

@@ -77,7 +77,7 @@ impl Redlock {
 
 /// # Running work under a lock
 impl Redlock {
-    /// Acquires the lock `key`, renews it while `work` runs, and releases it, even if the work panics.
+    /// Waits for the lock `key`, and renews it while running `work`, which nothing cancels. It releases the lock even after a panic.
     ///
     /// The work **is not stopped if the lock is lost**, so it should [check its guard](crate::blocking#losing-a-lock).
     ///
@@ -92,7 +92,7 @@ impl Redlock {
         self.lock(key).run(work)
     }
 
-    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It does not wait for the holder.
+    /// Returns `Ok(None)` if the lock `key` is held, and otherwise renews it while running `work`, which nothing cancels.
     ///
     /// **A skip does not mean that the work gets done:** the holder may be dead, or may fail. So do not acknowledge a skipped message.
     ///
@@ -108,7 +108,8 @@ impl Redlock {
         self.lock(key).try_run(work)
     }
 
-    /// Like [`run`](Self::run), for work whose error type cannot hold a lock error, or whose output you need even after a loss.
+    /// Waits for the lock `key`, and renews it while running `work`, which nothing cancels. Unlike [`run`](Self::run), it keeps
+    /// the work's output apart from the lock's error.
     ///
     /// The work runs on the caller's thread and **is not stopped if the lock is lost**. It should check its guard
     /// ([`LockGuard::is_valid`], [`LockGuard::lost`]) before each step that matters. If the lock was lost before the
@@ -168,7 +169,8 @@ impl Redlock {
         LockRequest::new(self.inner.lock(key), self.runtime.clone())
     }
 
-    /// For work that ends well within the TTL: waits for the lock `key`, and returns a guard that is **not renewed** by default.
+    /// Waits for the lock `key`, and returns a guard that by default is **not renewed**: it expires after one TTL, and
+    /// does not cancel your work. See [which call to use](crate#which-call).
     ///
     /// # Errors
     ///
@@ -182,7 +184,8 @@ impl Redlock {
         self.lock(key).acquire()
     }
 
-    /// Like [`acquire`](Self::acquire), but never waits for a holder. Prefer [`try_run`](Self::try_run) unless you need the guard.
+    /// Takes the lock `key` without waiting, and returns a guard that by default is **not renewed**: it expires after one TTL, and
+    /// does not cancel your work. See [which call to use](crate#which-call).
     ///
     /// # Errors
     ///

@@ -9,6 +9,7 @@
 //! | `Semaphore::try_acquire` | Likewise: `request().without_waiting()` |
 //! | `Redlock::list` | Takes the limit as an argument. For options, use [`Redlock::list_request`], and end with `.list()` |
 //! | `LockRequest::run_to_completion` | [`LockRequest::run`], since nothing can cancel a function |
+//! | `LockRequest::try_run_to_completion` | Likewise: [`LockRequest::try_run`] |
 //! | `LockRequest::with_boxed` | [`LockRequest::with`], since there is no future to box |
 //!
 //! ```no_run

@@ -69,12 +69,12 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    /// Acquires a permit with the client's settings.
+    /// Waits for a permit, which by default is **not renewed**. To run work under one, use [`request`](Self::request).
     pub fn acquire(&self) -> Result<SemaphorePermit, AcquireError> {
         self.request().acquire()
     }
 
-    /// Acquires a permit without waiting.
+    /// Takes a permit without waiting, which by default is **not renewed**.
     pub fn try_acquire(&self) -> Result<SemaphorePermit, AcquireError> {
         self.request().without_waiting().acquire()
     }

@@ -36,7 +36,7 @@ impl<G: Guard> LockRequest<G> {
 
 /// # Ending the request
 impl<G: Guard> LockRequest<G> {
-    /// Acquires the lock, renews it while `work` runs, and releases it. The work is not stopped if the lock is lost.
+    /// Waits for the lock, and renews it while running `work`, which is not cancelled even if the lock is lost.
     ///
     /// # Errors
     ///
@@ -49,8 +49,8 @@ impl<G: Guard> LockRequest<G> {
         run_and_release(guard, work)
     }
 
-    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It waits for the holder only if
-    /// this request sets a [`wait`](Self::wait).
+    /// Returns `Ok(None)` if the lock is held, and otherwise renews it while running `work`, which nothing cancels. It waits for
+    /// the holder only if this request sets a [`wait`](Self::wait).
     ///
     /// # Errors
     ///
@@ -64,7 +64,7 @@ impl<G: Guard> LockRequest<G> {
         run_and_release(guard, work).map(Some)
     }
 
-    /// Acquires the lock. Blocks until it is held or the wait is over.
+    /// Waits for the lock, and returns a guard that is **not renewed** unless [`keep_alive`](Self::keep_alive) is set.
     ///
     /// # Errors
     ///
@@ -79,7 +79,7 @@ impl<G: Guard> LockRequest<G> {
         Ok(LockGuard::new(acquired?, runtime))
     }
 
-    /// Like [`run`](Self::run), for work whose error type cannot hold a lock error.
+    /// Waits for the lock, and renews it while running `work`, which nothing cancels.
     /// See [`Redlock::with_lock`](super::Redlock::with_lock).
     ///
     /// ```no_run

@@ -59,29 +59,23 @@ pub use report::status::{
 pub use resume::ResumeRequest;
 pub use setup::builder::RedlockBuilder;
 
-/// A client that takes locks on a majority of independent nodes.
+/// A client that takes locks on one node, or on a majority of several.
 ///
 /// Build one client per process and clone it: clones are cheap and share one connection per node.
 ///
 /// ```no_run
-/// # async fn pay(_invoice: u32) -> std::io::Result<()> { Ok(()) }
+/// # async fn pay_if_unpaid(_invoice: u32) -> std::io::Result<()> { Ok(()) }
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let redlock = redquorum::Redlock::connect("redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3").await?;
 ///
 /// // Waits for the lock, renews it during the work, and releases it.
-/// redlock.run("invoice:4711", async |_guard| pay(4711).await).await?;
+/// redlock.lock("invoice:4711").run_to_completion(async |_guard| pay_if_unpaid(4711).await).await?;
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// | To | Use |
-/// | --- | --- |
-/// | Run work under a lock | [`run`](Self::run) |
-/// | Finish work whose caller may hang up, as in a request handler that writes | [`lock`](Self::lock), then [`run_to_completion`](LockRequest::run_to_completion) |
-/// | Skip the work if the lock is held | [`try_run`](Self::try_run) |
-/// | Wait with a limit, or set other options | [`lock`](Self::lock), then [`wait`](LockRequest::wait) and [`run`](LockRequest::run) |
-/// | Keep a renewed guard | [`lock`](Self::lock), then [`keep_alive`](LockRequest::keep_alive) and `.await` |
-/// | Shut down | [`close`](Self::close) |
+/// Start each request with [`lock`](Self::lock), and see [which call to use](crate#which-call). Before the program ends, call
+/// [`close`](Self::close).
 #[derive(Clone)]
 pub struct Redlock {
     epochs: Arc<Epochs>,
@@ -247,7 +241,7 @@ impl Redlock {
 /// first, to learn whether all locks were released, and before [`std::process::exit`].
 impl Redlock {
     /// Closes the client and all its clones. Drain your service's requests first. The work of
-    /// [`run_to_completion`](LockRequest::run_to_completion) can outlive its request, and this call waits for it.
+    /// [`run_to_completion`](LockRequest::run_to_completion) can outlive its request, and this call waits for its lock.
     ///
     /// 1. Waiting and future acquires fail with [`AcquireError::Closed`].
     /// 2. The client waits up to `deadline` for all guards to be released and their keys deleted. It stops waiting for
@@ -262,6 +256,8 @@ impl Redlock {
     ///
     /// Returns `true` if no key of this client remains on any node. If the client's runtime has ended, it returns
     /// immediately, with `false` if a lock was left to expire.
+    ///
+    /// **`true` does not mean that all work has finished.** Work that was dropped with its runtime leaves no key either.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {

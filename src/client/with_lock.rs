@@ -7,7 +7,11 @@ use crate::client::{Guard, LockGuard, LockRequest, Redlock, WithLockError};
 
 /// # Keeping the work's result apart
 impl Redlock {
-    /// Like [`run`](Self::run), for work whose error type cannot hold a lock error, or whose output you need even after a loss.
+    /// Waits for the lock `key`, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is
+    /// dropped.
+    ///
+    /// Unlike [`run`](Self::run), it keeps the work's output apart from the lock's error. Do not use it in a request handler that
+    /// writes: see [which call to use](crate#which-call).
     ///
     /// The work runs in the caller's task. If the lock is lost, the work is dropped at its next `await`; code between
     /// two `await`s cannot be interrupted. If the work finishes after the lock has ended, the error contains its
@@ -82,7 +86,9 @@ impl Redlock {
 
 /// # Keeping the work's result apart
 impl<G: Guard> LockRequest<G> {
-    /// Like [`run`](Self::run), for work whose error type cannot hold a lock error. See [`Redlock::with_lock`].
+    /// Waits for the lock, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is dropped.
+    ///
+    /// See [`Redlock::with_lock`], and [which call to use](crate#which-call).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -115,8 +121,10 @@ impl<G: Guard> LockRequest<G> {
         .await
     }
 
-    /// Like [`LockRequest::with`], for work that returns a boxed future. It is needed only in generic functions and trait
-    /// objects that must have a [`Send`] future. Elsewhere, prefer [`run`](Self::run).
+    /// Waits for the lock, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is dropped.
+    ///
+    /// This is [`LockRequest::with`] for work that returns a boxed future. It is needed only in generic functions and trait
+    /// objects that must have a [`Send`] future. Elsewhere, see [which call to use](crate#which-call).
     ///
     /// ```no_run
     /// # use redquorum::{LockGuard, Redlock, WithLockError};

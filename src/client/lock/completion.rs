@@ -17,11 +17,11 @@ use crate::runtime::executor::thread::applications_runtime;
 
 /// # Work that must finish
 impl<G: Guard> LockRequest<G> {
-    /// Like [`run`](Self::run), but work that has started runs to its end, even if this future is dropped. Use it in a
-    /// request handler that writes.
+    /// Waits for the lock, and renews it while `work` runs to its end, even if this future is dropped. Use it in a request handler
+    /// that writes.
     ///
-    /// A web server drops a handler when its caller hangs up. `run` then releases the lock at once, although a write may still
-    /// be on its way to the database. This call spawns the work on the caller's Tokio runtime, in the caller's `tracing` span,
+    /// A web server drops a handler when its caller hangs up. [`run`](Self::run) then releases the lock at once, although a write may
+    /// still be on its way to the database. This call spawns the work on the caller's Tokio runtime, in the caller's `tracing` span,
     /// and renews the lock until the work has ended.
     ///
     /// ```no_run
@@ -34,7 +34,12 @@ impl<G: Guard> LockRequest<G> {
     /// # }
     /// ```
     ///
-    /// As with [`tokio::spawn`], the work must own what it uses, and does not see the caller's task-local values.
+    /// As with [`tokio::spawn`], the work must own what it uses, so a method gives it a clone of `self`. It does not see the
+    /// caller's task-local values, and cannot call `spawn_local`.
+    ///
+    /// For an error type of another crate, such as axum's `StatusCode`, wrap the work's result in `Ok::<_, redquorum::Error>(…)`.
+    ///
+    /// The work keeps only this lock. Inside [`run`](Self::run), a caller that hangs up still frees the outer one.
     ///
     /// If you limit your open requests with a [`tokio::sync::Semaphore`], move the permit into the work. It is then kept until
     /// the work ends, even if the caller hangs up.
@@ -57,6 +62,8 @@ impl<G: Guard> LockRequest<G> {
     /// Call [`close`](crate::Redlock::close) before the runtime ends. It waits for work whose caller has left, which a web
     /// server's graceful shutdown does not. Work that outlasts the deadline of `close` loses its lock, and goes on for as long as
     /// the runtime does. A closing client grants no more locks, so take all that the work needs before it starts.
+    ///
+    /// actix-web ends its workers' runtimes before you can call `close`. The [guide](crate::docs::guide) has a recipe for it.
     ///
     /// # Errors
     ///

@@ -15,9 +15,8 @@ use crate::protocol::waiting::strategy::Wait;
 
 /// # Options and guards
 impl Redlock {
-    /// Starts a request for the lock `key`. Set its options, then end it with [`run`](LockRequest::run),
-    /// [`run_to_completion`](LockRequest::run_to_completion) or [`try_run`](LockRequest::try_run). For a guard, add
-    /// [`keep_alive`](LockRequest::keep_alive) and `.await` it.
+    /// Starts a request for the lock `key`, which by default is **not renewed** if you only await it. Set its options, then see
+    /// [which call to use](crate#which-call).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -30,10 +29,11 @@ impl Redlock {
         LockRequest::of(self.clone(), key.as_ref().into(), Kind::Plain, |acquired| acquired.first)
     }
 
-    /// For work that ends well within the TTL: waits for the lock `key`, and returns a guard that is **not renewed** by default.
+    /// Waits for the lock `key`, and returns a guard that by default is **not renewed**: it expires after one TTL, and does not
+    /// cancel your work.
     ///
-    /// This is short for `redlock.lock(key).await`, and waits for up to 30 s by default. Otherwise prefer [`Redlock::run`], or
-    /// a guard with [`keep_alive`](LockRequest::keep_alive).
+    /// This is short for `redlock.lock(key).await`, and waits for up to 30 s by default. Unless the work ends well within the TTL,
+    /// see [which call to use](crate#which-call).
     ///
     /// # Errors
     ///
@@ -77,12 +77,14 @@ impl Redlock {
         self.lock(key).await
     }
 
-    /// Like [`acquire`](Self::acquire), but never waits for a holder. Prefer [`try_run`](Self::try_run) unless you need the guard.
+    /// Takes the lock `key` without waiting, and returns a guard that by default is **not renewed**: it expires after one TTL, and
+    /// does not cancel your work. See [which call to use](crate#which-call).
     ///
-    /// It acquires the lock `key` unless somebody holds it, is about to, or waits for it.
+    /// It fails if somebody holds the lock, is about to, or waits for it.
     ///
     /// That usually takes one round trip. If clients try at the same moment, one of them wins, usually after two or three,
-    /// and at most about twelve. A client that has recently seen waiters for the key also asks their queue, which takes one more.
+    /// and at most about twelve. A client that has recently seen waiters for the key also asks their queue. That takes one more,
+    /// or up to three more for the winner of simultaneous tries.
     ///
     /// A try, or the end of a wait, can take about half a second if a release has left its key on the node that keeps the queue.
     /// Such a key looks like that of a waiter who is just taking the lock, so the client asks again until it can tell.
@@ -121,17 +123,17 @@ impl Redlock {
     }
 }
 
-/// A request for a lock. Set its options, then end it with [`run`](Self::run), [`run_to_completion`](Self::run_to_completion) or
-/// [`try_run`](Self::try_run). For a guard, add [`keep_alive`](Self::keep_alive) and `.await` it.
+/// A request for a lock. Set its options, then see [which call to use](crate#which-call). If you only await it, its guard is
+/// **not renewed** by default.
 ///
 /// Multi-key locks, semaphores, read-write locks and elections use the same request. `G` is the guard that it yields.
 ///
 /// ```no_run
-/// # async fn publish() -> std::io::Result<()> { Ok(()) }
+/// # async fn check_links() -> std::io::Result<()> { Ok(()) }
 /// # async fn example(redlock: redquorum::Redlock) -> std::io::Result<()> {
 /// use std::time::Duration;
 ///
-/// redlock.lock("report").wait(Duration::from_millis(500)).run(async |_guard| publish().await).await?;
+/// redlock.lock("link-check").wait(Duration::from_millis(500)).run(async |_guard| check_links().await).await?;
 /// # Ok(())
 /// # }
 /// ```
@@ -183,7 +185,7 @@ impl<G> LockRequest<G> {
         self
     }
 
-    /// Makes a single attempt, for a guard, or if a held lock is an error. To skip work, prefer [`try_run`](Self::try_run).
+    /// Makes a single attempt, for a guard, or if a held lock is an error. To skip work, see [which call to use](crate#which-call).
     ///
     /// A failure is reported directly, such as
     /// [`AcquireError::Held`], not as [`AcquireError::TimedOut`].

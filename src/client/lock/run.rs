@@ -7,17 +7,19 @@ use crate::client::{LockGuard, LockRequest, Redlock};
 
 /// # Running work under a lock
 impl Redlock {
-    /// Acquires the lock `key`, renews it while `work` runs, and releases it. This is the usual way to use a lock; for
-    /// options, start with [`lock`](Self::lock).
+    /// Waits for the lock `key`, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is
+    /// dropped.
     ///
-    /// **The work may stop at any `await`:** it is dropped if the lock is lost, or if this future is, as when a web server's
-    /// caller hangs up. For a request handler that writes, use [`run_to_completion`](LockRequest::run_to_completion). With either,
-    /// commit inside the work, or the next holder may read the old data.
+    /// It releases the lock afterwards. For options, start with [`lock`](Self::lock), and see [which call to use](crate#which-call).
+    ///
+    /// **The work may stop at any `await`,** as when a web server's caller hangs up. For a request handler that writes, use
+    /// [`run_to_completion`](LockRequest::run_to_completion). With either, commit inside the work, or the next holder may
+    /// read the old data.
     ///
     /// The lock's errors are returned in the work's error type. That type can be `anyhow::Error`, `Box<dyn Error>`, `io::Error`,
-    /// or your own with `#[from] redquorum::Error`. For another crate's type, such as axum's `StatusCode`, use
-    /// [`with_lock`](Self::with_lock). If the closure uses `?` and ends in `Ok(…)`, state its return type: Rust cannot infer a type
-    /// between two `?`.
+    /// or your own with `#[from] redquorum::Error`. For another crate's type, such as axum's `StatusCode`, wrap the work's
+    /// result in `Ok::<_, redquorum::Error>(…)`. If the closure uses `?` and ends in `Ok(…)`, state its return type: Rust cannot
+    /// infer a type between two `?`.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -78,12 +80,15 @@ impl Redlock {
         self.lock(key).run(work).await
     }
 
-    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. It does not wait for the holder.
+    /// Returns `Ok(None)` if the lock `key` is held, and otherwise renews it while running `work`, which is **cancelled** if the
+    /// lock is lost or this future is dropped.
+    ///
+    /// It does not wait for the holder. For work that must finish, use [`try_run_to_completion`](LockRequest::try_run_to_completion).
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// # async fn rebuild() -> std::io::Result<()> { Ok(()) }
-    /// if redlock.try_run("lock:cache", async |_guard| rebuild().await).await?.is_none() {
+    /// # async fn check_links() -> std::io::Result<()> { Ok(()) }
+    /// if redlock.try_run("link-check", async |_guard| check_links().await).await?.is_none() {
     ///     println!("skipped: the next call tries again");
     /// }
     /// # Ok(())
@@ -93,7 +98,7 @@ impl Redlock {
     /// **A skip does not mean that the work gets done.** The holder may fail, or may be dead, since a killed process keeps its
     /// lock for up to one TTL. So do not acknowledge a skipped message: leave it in its queue, or wait with [`run`](Self::run).
     ///
-    /// A lock needs a key of its own. If `rebuild` stored its data under the lock's key, every later call would be skipped.
+    /// A lock needs a key of its own. If the work stored its data under the lock's key, every later call would be skipped.
     ///
     /// The lock also counts as held if somebody is about to get it, or waits for it: see [`try_acquire`](Self::try_acquire).
     ///
@@ -117,7 +122,9 @@ impl Redlock {
 
 /// # Running work
 impl<G: Guard> LockRequest<G> {
-    /// Acquires the lock, renews it while the fallible `work` runs, and releases it. See [`Redlock::run`].
+    /// Waits for the lock, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is dropped.
+    ///
+    /// See [`Redlock::run`], and [which call to use](crate#which-call).
     ///
     /// # Errors
     ///
@@ -132,7 +139,8 @@ impl<G: Guard> LockRequest<G> {
         Box::pin(run_and_release(guard, work)).await
     }
 
-    /// Like [`run`](Self::run), but skips the work and returns `Ok(None)` if the lock is held. See [`Redlock::try_run`].
+    /// Returns `Ok(None)` if the lock is held, and otherwise renews it while running `work`, which is **cancelled** if the lock is
+    /// lost or this future is dropped. See [`Redlock::try_run`].
     ///
     /// It waits for the holder only if this request sets a [`wait`](Self::wait). The client's wait does not apply.
     ///

@@ -61,7 +61,7 @@ pub struct Leader {
 }
 
 impl Election {
-    /// A request to become the leader. Observers see `value`, such as an address, of at most 512 bytes.
+    /// A request to become the leader, whose lock is renewed. Observers see `value`, such as an address, of at most 512 bytes.
     ///
     /// By default it waits without limit, and the leadership is kept alive regardless of the client's `max_hold`.
     /// A crashed leader is replaced after the TTL.

@@ -73,11 +73,11 @@ impl LockRequest {
     /// remember it for `retention`, whatever the TTL.
     ///
     /// ```no_run
-    /// # async fn bill() -> std::io::Result<()> { Ok(()) }
+    /// # async fn purge_sessions() -> std::io::Result<()> { Ok(()) }
     /// # async fn example(redlock: redquorum::Redlock) -> std::io::Result<()> {
     /// let week = std::time::Duration::from_secs(7 * 86_400);
-    /// let job = redlock.lock("billing").once_per("2027-01-31", week).wait_forever();
-    /// println!("{:?}", job.attempts(3).run(async |_| bill().await).await?);
+    /// let job = redlock.lock("purge").once_per("2027-01-31", week).wait_forever();
+    /// println!("{:?}", job.attempts(3).run(async |_| purge_sessions().await).await?);
     /// # Ok(())
     /// # }
     /// ```
@@ -95,7 +95,8 @@ impl LockRequest {
         }
     }
 
-    /// Like [`OnceRequest::run`], for work whose error type cannot hold a lock error.
+    /// Like [`OnceRequest::run`], renews the lock while running `work`, which is **cancelled** if the lock is lost or this future
+    /// is dropped. It keeps the work's error apart from the lock's.
     ///
     /// Prefer [`once_per`](Self::once_per), which has more options.
     /// It waits for a run in progress only if the request sets [`wait`](Self::wait) or [`wait_forever`](Self::wait_forever).
@@ -236,8 +237,8 @@ impl OnceRequest {
         self
     }
 
-    /// Runs `work` under the lock if the period is due, as [`LockRequest::run`] does. `Ok` marks the period as done. This is
-    /// the usual way to run a job.
+    /// If the period is due, renews the lock while running `work`, which is **cancelled** if the lock is lost or this future is
+    /// dropped. `Ok` marks the period as done. For work that must finish, use [`begin`](Self::begin).
     ///
     /// After an `Err`, the history names only the error's type, unless the work called [`OnceGuard::mark_failed`].
     /// [`run_reporting`](Self::run_reporting) stores the message.
@@ -273,7 +274,7 @@ impl OnceRequest {
         merge_errors(run_if_due(self.begin().await.map_err(Error::from)?, work, error_message).await)
     }
 
-    /// Returns a guard if the period is due, for work that must not be dropped when the lock is lost. Call
+    /// Returns a renewed guard if the period is due, for work that must not be dropped when the lock is lost. Call
     /// [`OnceGuard::mark_done`] after it has succeeded. For other work, prefer [`run`](Self::run).
     ///
     /// # Errors

@@ -14,9 +14,11 @@ impl Redlock {
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn search() -> std::io::Result<()> { Ok(()) }
+    /// # async fn import() -> std::io::Result<()> { Ok(()) }
     /// let catalog = redlock.rw_lock("catalog");
-    /// catalog.read().with(async |_| println!("reading, beside other readers")).await?;
-    /// catalog.write().with(async |_| println!("writing, alone")).await?;
+    /// catalog.read().run(async |_| search().await).await?; // beside other readers
+    /// catalog.write().run_to_completion(async |_| import().await).await?; // alone
     /// # Ok(())
     /// # }
     /// ```
@@ -42,27 +44,31 @@ pub struct RwLock {
 }
 
 impl RwLock {
-    /// A request for shared access. It needs Lua scripts, and takes neither `fenced` nor `metadata`.
+    /// A request for shared access, which by default is **not renewed** if you only await it. See
+    /// [which call to use](crate#which-call).
+    ///
+    /// It needs Lua scripts, and takes neither `fenced` nor `metadata`.
     pub fn read(&self) -> LockRequest<ReadGuard> {
         LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Read, |acquired| ReadGuard {
             locks: acquired.into_locks(),
         })
     }
 
-    /// A request for exclusive access.
+    /// A request for exclusive access, which by default is **not renewed** if you only await it. See
+    /// [which call to use](crate#which-call).
     pub fn write(&self) -> LockRequest {
         LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Write, |acquired| acquired.first)
     }
 
-    /// As [`read`](Self::read), without waiting.
+    /// A [`read`](Self::read) without waiting, which by default is **not renewed** if you only await it.
     pub fn try_read(&self) -> LockRequest<ReadGuard> {
         self.read().without_waiting()
     }
 
-    /// As [`write`](Self::write), without waiting.
+    /// A [`write`](Self::write) without waiting, which by default is **not renewed** if you only await it.
     ///
     /// Simultaneous calls can all be refused, because a write lock consists of two keys. If one caller must win, use
-    /// [`Redlock::try_acquire`] with the same name, which also excludes readers and writers.
+    /// [`Redlock::lock`] with the same name, which also excludes readers and writers.
     pub fn try_write(&self) -> LockRequest {
         self.write().without_waiting()
     }

@@ -43,8 +43,8 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    /// A request for one permit, which waits as [`Redlock::acquire`] does. End it with [`run`](LockRequest::run): a permit
-    /// that is only awaited expires after one TTL.
+    /// A request that waits for one permit, which by default is **not renewed** if you only await it. See
+    /// [which call to use](crate#which-call).
     pub fn acquire(&self) -> LockRequest<SemaphorePermit> {
         LockRequest::of(self.redlock.clone(), self.name.clone(), Kind::Slots(self.permits), |acquired| {
             let slot = slots::Semaphore::of_slot(acquired.first.key()).map_or(0, |(_, slot)| slot.into());
@@ -52,7 +52,8 @@ impl Semaphore {
         })
     }
 
-    /// A request that does not wait for a holder. See [`LockRequest::without_waiting`].
+    /// A request for one permit [without waiting](LockRequest::without_waiting), which by default is **not renewed** if you only
+    /// await it. See [which call to use](crate#which-call).
     pub fn try_acquire(&self) -> LockRequest<SemaphorePermit> {
         self.acquire().without_waiting()
     }
