@@ -11,4 +11,4 @@ REDQUORUM_REDIS_SERVER=$(scripts/servers.sh default)
 REDQUORUM_VALKEY=${REDQUORUM_VALKEY:-$(scripts/servers.sh valkey)}
 export REDQUORUM_REDIS_SERVER REDQUORUM_VALKEY
 
-cargo bench --bench peers --bench one-server --manifest-path benches/peers/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}" -- "$@"
+cargo bench --bench calls --bench peers --manifest-path benches/peers/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}" -- "$@"

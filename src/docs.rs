@@ -23,7 +23,7 @@ macro_rules! document {
         /// [addresses.md#replicated-groups]: crate::docs::addresses#replicated-groups
         /// [benchmarks.md]: crate::docs::benchmarks
         /// [benchmarks.md#failover]: crate::docs::benchmarks#failover
-        /// [benchmarks.md#one-server]: crate::docs::benchmarks#one-server
+        /// [benchmarks.md#peak-rate]: crate::docs::benchmarks#peak-rate
         /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
         /// [benchmarks.md#what-a-client-costs-a-server]: crate::docs::benchmarks#what-a-client-costs-a-server
         /// [cli.md#bench]: crate::docs::cli#bench
@@ -65,6 +65,7 @@ macro_rules! document {
         /// [guide.md]: crate::docs::guide
         /// [guide.md#errors]: crate::docs::guide#errors
         /// [guide.md#from-a-long-ttl-to-renewal]: crate::docs::guide#from-a-long-ttl-to-renewal
+        /// [guide.md#release-in-the-background]: crate::docs::guide#release-in-the-background
         /// [guide.md#skip-the-work-if-the-lock-is-held]: crate::docs::guide#skip-the-work-if-the-lock-is-held
         /// [guide.md#testing-your-service]: crate::docs::guide#testing-your-service
         /// [guide.md#the-client]: crate::docs::guide#the-client

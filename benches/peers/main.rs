@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use comparison::rslock::Rslock;
-use harness::{Mode, Proxy, Server};
+use harness::Server;
 use redquorum_bench::baseline::{Baseline, RESPONSE_TIMEOUT};
 use redquorum_bench::contention::{self, HOLD, PROCESSES, QUEUED, Retrying, Shift, TASKS, WORKER};
 use redquorum_bench::measure::{self, Entrant, interleave};
@@ -28,10 +28,8 @@ use clients::{DISTRIBUTED_LOCK, DistributedLock, OldRedlock, REDLOCK, RSLOCK, RS
 use machine::Machine;
 use run::{Leftover, Run};
 
-/// Situations beside those of the shared crate.
+/// A situation beside those of the shared crate.
 const DURABLE: &str = "fsync on every write";
-const DISTANT: &str = "behind 1 ms proxies";
-const WITHOUT_THREAD: &str = "`on_current_runtime`";
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
@@ -87,7 +85,7 @@ fn compare(arguments: Vec<String>) -> Result<(), Box<dyn Error>> {
         println!("\n{name}");
         publish(name, &table)?;
     }
-    plot::draw(&run, &page::folder()?)?;
+    plot::waits(&run, &page::folder()?.join("waits.svg"))?;
     println!("\nTables and plots are in target/bench/");
     Ok(())
 }
@@ -99,26 +97,15 @@ async fn latency(settings: &Settings) -> Result<Vec<Row>, Box<dyn Error>> {
     let valkey = Nodes::start_with(|| Server::builder().binary(&valkey));
     let version = valkey.healthy()[0].version();
     let (plain, durable) = (Nodes::start()?, Nodes::start_with(|| Server::builder().aof()));
-    let proxies: Vec<_> = plain.healthy()[..N].iter().map(Proxy::start).collect();
-    proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(Duration::from_millis(1))));
 
     let everybody = Everybody::connect(&plain.urls(N), None).await?;
     let mut entrants = everybody.entrants(HEALTHY);
-    // The plot compares the baseline, this library and rslock.
-    entrants.extend(Everybody::connect(&durable.urls(N), None).await?.entrants(DURABLE).into_iter().take(3));
-    for (situation, urls) in [
-        (DISTANT, proxies.iter().map(Proxy::url).collect()),
-        (&format!("Valkey {}.{}", version.major, version.minor), valkey.urls(N)),
-    ] {
+    for (situation, urls) in
+        [(DURABLE, durable.urls(N)), (&format!("Valkey {}.{}", version.major, version.minor), valkey.urls(N))]
+    {
         entrants.push(Entrant::new(OURS, situation, N, Ours::connect(&urls, How::Plain).await?));
     }
     entrants.push(Entrant::new(OURS, FENCED, N, everybody.ours.used(How::Fenced)));
-    entrants.push(Entrant::new(
-        OURS,
-        WITHOUT_THREAD,
-        N,
-        Ours::connect_on_current_runtime(&plain.urls(N)).await?,
-    ));
     let mut rows = Vec::new();
     for tasks in [1, 64] {
         rows.extend(interleave(&plain, RUNTIMES[0], &entrants, tasks, settings).await);

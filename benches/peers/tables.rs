@@ -1,7 +1,7 @@
 //! The tables of the comparison.
 
 use redquorum_bench::nodes::N;
-use redquorum_bench::results::{DEAD, HEALTHY, HUNG, OURS, Row};
+use redquorum_bench::results::{DEAD, HEALTHY, HUNG, Row};
 use redquorum_bench::table::{self, Table, count, time};
 
 use crate::etcd;
@@ -31,11 +31,7 @@ fn latency(run: &Run) -> Table {
         "cycles/s, 64 tasks",
         "CPU, 64 tasks",
     ]);
-    let is_shown = |row: &&Row| match &*row.situation {
-        HEALTHY => true,
-        HUNG | DEAD => false,
-        _ => row.who == OURS,
-    };
+    let is_shown = |row: &&Row| !matches!(&*row.situation, HUNG | DEAD);
     for row in run.rows.iter().filter(|row| row.nodes == N && row.tasks == 1).filter(is_shown) {
         let many_tasks = run.row(&row.who, &row.situation, N, 64);
         table.push([

@@ -24,15 +24,9 @@ type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
 
 pub fn run(settings: &Settings) -> crate::Outcome {
     let length = settings.contention.min(LENGTH);
-    let mut table = Table::new([
-        "what sets the capacity",
-        "callers",
-        "served at 2×",
-        "at 10×",
-        "held locks lost",
-        "goal",
-    ]);
-    compare(&mut table, "the cores", LOOPBACK, length)?;
+    let mut table =
+        Table::new(["bottleneck", "callers", "served at 2×", "at 10×", "held locks lost", "goal"]);
+    compare(&mut table, "CPU", LOOPBACK, length)?;
     // These end with the scenario's process.
     for _ in 0..2 * std::thread::available_parallelism()?.get() {
         std::thread::spawn(|| {
@@ -43,7 +37,7 @@ pub fn run(settings: &Settings) -> crate::Outcome {
     }
     compare(
         &mut table,
-        "the network, with busy cores",
+        "network, with a busy CPU",
         Workload { warm_up: Duration::ZERO, ..THIN_LINKS },
         length,
     )?;

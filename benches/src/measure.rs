@@ -210,10 +210,6 @@ impl Section {
 
 fn row(runtime: &str, entrant: &Entrant, tasks: usize, sections: Vec<Section>) -> Row {
     let rounds: Vec<Round> = sections.iter().map(Section::round).collect();
-    let mut all = histogram();
-    for section in &sections {
-        all.add(&section.cycle).expect("histograms of one kind");
-    }
     let of = |figure: fn(&Round) -> f64| median(rounds.iter().map(figure).collect());
     let latencies = |of: fn(&Round) -> Latency| over_rounds(rounds.iter().map(of).collect());
     Row {
@@ -228,10 +224,9 @@ fn row(runtime: &str, entrant: &Entrant, tasks: usize, sections: Vec<Section>) -
         rate: of(|round| round.rate),
         cpu: of(|round| round.cpu),
         served: of(|round| round.served),
-        cycles: all.len(),
+        cycles: sections.iter().map(|section| section.cycle.len()).sum(),
         failures: sections.iter().map(|section| section.failures).sum(),
         stuck: sections.iter().any(|section| section.stuck),
-        distribution: distribution(&all),
         rounds,
     }
 }
@@ -244,16 +239,6 @@ fn over_rounds(rounds: Vec<Latency>) -> Latency {
         p999: of(|latency| latency.p999),
         max: rounds.iter().map(|latency| latency.max).fold(0.0, f64::max),
     }
-}
-
-/// The shares that a plot of the distribution needs: ever denser towards the end, as far as there are samples.
-fn distribution(histogram: &Histogram<u64>) -> Vec<(f64, f64)> {
-    let nines = (0..=200).map(|step| f64::from(step) / 40.0);
-    nines
-        .map(|nines| 1.0 - 10_f64.powf(-nines))
-        .filter(|share| (1.0 - share) * histogram.len() as f64 >= 1.0)
-        .map(|share| (share, micros(histogram.value_at_quantile(share))))
-        .collect()
 }
 
 fn latency(histogram: &Histogram<u64>) -> Latency {

@@ -35,11 +35,6 @@ impl Ours {
         Ok(Self { redlock, how })
     }
 
-    /// Connects a client that has no thread of its own.
-    pub async fn connect_on_current_runtime(urls: &[String]) -> Result<Self, redquorum::BuildError> {
-        Ok(Redlock::builder().nodes(urls).on_current_runtime().build().await?.into())
-    }
-
     /// The same client, used in another way.
     pub fn used(&self, how: How) -> Self {
         Self { how, ..self.clone() }
@@ -81,20 +76,6 @@ impl Locker for Ours {
         // Counted as a cycle, however the release ended: only its time matters.
         let _ = held.release().await;
     }
-}
-
-/// Calls `run` with empty work. The whole call counts as the acquire, so only the figures of a cycle have a meaning.
-#[derive(Clone)]
-pub struct WholeRun(pub Ours);
-
-impl Locker for WholeRun {
-    type Held = ();
-
-    async fn acquire(&self, key: &str) -> Option<()> {
-        self.0.redlock.lock(key).run(async |_guard| Ok::<_, redquorum::Error>(())).await.ok()
-    }
-
-    async fn release(&self, (): ()) {}
 }
 
 /// How many keys [`How::AmongHeld`] expects to be held.

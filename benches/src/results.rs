@@ -52,8 +52,6 @@ pub struct Row {
     pub stuck: bool,
     /// The figures of each round, for ratios within a round.
     pub rounds: Vec<Round>,
-    /// Share of the cycles, and the time within which that share ended.
-    pub distribution: Vec<(f64, f64)>,
 }
 
 /// Medians over the rounds; the maximum is that of all.

@@ -1,6 +1,6 @@
 //! What waiting costs, for twelve clients at a round trip of 20 ms.
 //!
-//! The row "a lock with its first waiter" checks that the first hand-over of a lock is no slower than later ones. The rows
+//! The row "a lock that had no waiter before" checks that the first hand-over of a lock is no slower than later ones. The rows
 //! with 100 clients or permits vary widely, because clients, servers and proxies compete for CPU time.
 
 use std::cell::Cell;
@@ -59,7 +59,7 @@ pub fn turns(settings: &Settings) -> crate::Outcome {
         Ok(vec![
             row("round trips per turn: a lock", in_trips(plain), AtMost(2.1)),
             row(
-                "round trips per turn: a lock with its first waiter",
+                "round trips per turn: a lock that had no waiter before",
                 in_trips(percentile(first, 50)),
                 AtMost(2.2),
             ),
