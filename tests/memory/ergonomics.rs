@@ -232,7 +232,9 @@ async fn errors_that_a_test_meets_on_new_nodes_name_the_way_out() {
     for shown_to_callers in [too_young.to_string(), timed_out.to_string()] {
         assert!(!shown_to_callers.contains("without_restart_delay"), "{shown_to_callers}");
     }
-    for error in [too_long.to_string(), format!("{too_young:#}"), format!("{timed_out:#}")] {
+    let through_anyhow = format!("{:#}", anyhow::Error::from(redquorum::Error::from(timed_out.clone())));
+    assert_eq!(through_anyhow, format!("{timed_out:#}"));
+    for error in [too_long.to_string(), format!("{too_young:#}"), through_anyhow] {
         assert!(error.contains("tests") && error.contains("`without_restart_delay`"), "{error}");
     }
 }

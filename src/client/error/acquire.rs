@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::fmt;
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use super::{NodeTroubles, RUNTIME_ENDED, with_answers};
@@ -126,9 +127,6 @@ pub enum AcquireError {
     },
 }
 
-/// Advice for developers. Only `{:#}` has it, since a service may show `{}` to its callers.
-const DELAY_IN_TESTS: &str = " (in tests only, `without_restart_delay` turns the delay off)";
-
 impl fmt::Display for AcquireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -175,7 +173,7 @@ impl fmt::Display for AcquireError {
                     "no quorum for lock \"{key}\": {granted} of {nodes} nodes granted it, need {needed}"
                 )?;
             }
-            Self::NodesTooYoung { key, remaining, report } => {
+            Self::NodesTooYoung { key, remaining, .. } => {
                 let time = remaining.map_or_else(
                     || "for an unknown time".to_owned(),
                     |left| format!("for another {}", rounded(left)),
@@ -185,14 +183,6 @@ impl fmt::Display for AcquireError {
                     "lock \"{key}\" not acquired: the restart delay keeps too many nodes from voting, {time}. They are \
                      new, restarted or lost data, and may have forgotten a held lock"
                 )?;
-                if f.alternate() {
-                    f.write_str(DELAY_IN_TESTS)?;
-                }
-                if f.alternate() && report.hint().is_none() {
-                    f.write_str(
-                        ". Wait; the delay is the longest TTL, so prefer a short TTL with `keep_alive`",
-                    )?;
-                }
             }
             Self::TooSlow { key, remaining, needed, .. } => write!(
                 f,
@@ -200,12 +190,7 @@ impl fmt::Display for AcquireError {
                  longer TTL or nearer nodes"
             )?,
             Self::TokensExhausted { key, .. } => write!(f, "no fencing token is left for lock \"{key}\"")?,
-            Self::TimedOut { waited, last } => {
-                write!(f, "gave up after {waited:.1?}: {last}")?;
-                if f.alternate() && matches!(**last, Self::NodesTooYoung { .. }) {
-                    f.write_str(DELAY_IN_TESTS)?;
-                }
-            }
+            Self::TimedOut { waited, last } => write!(f, "gave up after {waited:.1?}: {last}")?,
             Self::PeriodUnknown { key, nodes } => {
                 write!(f, "too few nodes told whether job \"{key}\" is already done")?;
                 if f.alternate() {
@@ -375,10 +360,12 @@ impl AcquireError {
     fn of_failure(failed: &Failed, key: Key, params: &Params, epoch: &Epoch) -> Self {
         let mut report = Report::new(&failed.round, &epoch.nodes);
         report.is_overload = failed.is_overload();
+        report.is_too_young = matches!(failed.failure, Failure::TooYoung { .. });
         if report.is_overload {
             report.quorum_delay_ms = epoch
                 .quorum_delay()
-                .map(|delay| delay.latest.as_micros().div_ceil(1_000).try_into().unwrap_or(u16::MAX));
+                .map(|delay| delay.latest.as_micros().div_ceil(1_000).try_into().unwrap_or(u16::MAX))
+                .and_then(NonZeroU16::new);
         }
         let report = report.with_hint(super::hint::of(failed, params, epoch));
         match failed.failure {

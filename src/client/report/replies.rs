@@ -1,6 +1,7 @@
 //! Reports of a round or an inspection: what each node replied, and when.
 
 use std::fmt;
+use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,10 +36,12 @@ pub struct Report {
     pub(crate) is_slot: bool,
     /// Whether the client was too busy to ask a quorum.
     pub(crate) is_overload: bool,
+    /// Whether an acquire failed because of the restart delay.
+    pub(crate) is_too_young: bool,
     pub(crate) is_lost_in_failover: bool,
     /// In an overload, how many milliseconds a quorum took to reply at that time. A wider type would make
     /// `AcquireError` so large that Clippy warns in its users' code.
-    pub(crate) quorum_delay_ms: Option<u16>,
+    pub(crate) quorum_delay_ms: Option<NonZeroU16>,
     /// The likely cause of a failure and its fix.
     hint: Option<Arc<str>>,
 }
@@ -351,6 +354,7 @@ impl Report {
             is_own: false,
             is_slot: false,
             is_overload: false,
+            is_too_young: false,
             is_lost_in_failover: false,
             quorum_delay_ms: None,
             hint: None,
@@ -570,7 +574,16 @@ impl fmt::Display for Report {
             write!(f, "{separator}n{} ", index + 1)?;
             node.tell(f, self.done)?;
         }
-        f.write_str(")")
+        f.write_str(")")?;
+        // Advice for developers. A service may show the error's own text to its callers, and error libraries do not pass
+        // `#` on, but they do print this source.
+        if self.is_too_young {
+            if self.hint.is_none() {
+                f.write_str(". Wait; the delay is the longest TTL, so prefer a short TTL with `keep_alive`")?;
+            }
+            f.write_str(". In tests only, `without_restart_delay` turns the delay off")?;
+        }
+        Ok(())
     }
 }
 
@@ -651,6 +664,7 @@ mod tests {
             is_own: false,
             is_slot: false,
             is_overload: false,
+            is_too_young: false,
             is_lost_in_failover: false,
             quorum_delay_ms: None,
             hint: None,

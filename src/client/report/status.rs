@@ -32,7 +32,7 @@ pub struct NodeStatus {
     pub health: Health,
     /// Whether the node's grants count towards a quorum.
     pub vote: NodeVote,
-    /// The server's error, if it refuses all writes, as when its memory or disk is full.
+    /// Why the node refuses all locks, as when its memory or disk is full, or an ACL forbids `SET`.
     pub refusal: Option<Arc<str>>,
     /// Which of the client's node lists contains the node.
     pub list: NodeList,
@@ -164,7 +164,7 @@ pub enum NodeVote {
     /// The node does not vote because it is a replicated group, and too few replicas have confirmed its primary.
     /// [`GroupStatus::unconfirmed`] says why.
     Unconfirmed,
-    /// The node would vote, but refuses all writes, as when its memory or disk is full. [`NodeStatus::refusal`] says
+    /// The node would vote, but refuses all locks, as when its memory or disk is full. [`NodeStatus::refusal`] says
     /// why. Extensions that it confirms still count. A node whose disk is full (`MISCONF`) also refuses `PING`, so a new
     /// connection finds it down instead.
     Refusing,

@@ -103,7 +103,7 @@ pub(super) fn hello_support(error: &RedisError, gave_password: bool) -> HelloSup
         || is_unknown_command(error);
     // Proxies reject `HELLO` with a generic `ERR`. A server at its client limit also replies `ERR`, to any command, so
     // exclude that case.
-    let perhaps = error.code() == Some("ERR") && !error.to_string().contains("max number of clients");
+    let perhaps = error.code() == Some("ERR") && NodeFault::of_error(error) != NodeFault::TooManyClients;
     match () {
         () if no => HelloSupport::No,
         () if perhaps => HelloSupport::Unknown,

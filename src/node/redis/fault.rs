@@ -7,14 +7,42 @@ use crate::protocol::lock::message::{Denial, NodeFault};
 /// How proxies that have no error code for it reject a login.
 const LOGIN_PHRASES: [&str; 4] = ["AUTH ", "Authentication", "authentication", "invalid username"];
 
+/// In a reply to `AUTH`, these words show that the error concerns the login, and not a proxy's or server's state.
+const LOGIN_WORDS: [&str; 8] = ["auth", "credential", "denied", "login", "pass", "secret", "token", "user"];
+
+/// How a server says that it lacks the command that was sent. For a command inside a script, it uses a capital letter.
+pub(super) const UNKNOWN_COMMAND: &str = "unknown command";
+
+/// Whether an error's text says that the server lacks a command, even one that a script calls.
+pub(super) fn says_unknown_command(text: &str) -> bool {
+    text.to_ascii_lowercase().contains(UNKNOWN_COMMAND)
+}
+
 impl NodeFault {
     /// The fault that an error of the `redis` crate shows by itself.
     pub fn of_error(error: &RedisError) -> Self {
+        // The crate gives this kind to every error in reply to `AUTH`.
+        let answers_login = error.kind() == ErrorKind::AuthenticationFailed;
+        let detail = error.detail().unwrap_or_default();
         match error.code() {
-            _ if error.kind() == ErrorKind::AuthenticationFailed => Self::LoginRefused,
-            Some(code) => Self::of_reply(code, error.detail().unwrap_or_default()),
+            Some(code) if answers_login => Self::of_login_reply(code, detail),
+            Some(code) => Self::of_reply(code, detail),
+            None if answers_login => Self::LoginRefused,
             None if error.is_connection_refusal() => Self::NobodyListens,
             None => Self::Other,
+        }
+    }
+
+    fn of_login_reply(code: &str, detail: &str) -> Self {
+        let reply = format!("{code} {detail}").to_ascii_lowercase();
+        // A proxy may quote its server's address, which can contain any word.
+        let mut words =
+            reply.split(' ').filter(|word| !word.trim_end_matches(['.', ':']).contains(['.', ':', '/']));
+        let concerns_login = words.any(|word| LOGIN_WORDS.iter().any(|part| word.contains(part)));
+        match Self::of_reply(code, detail) {
+            Self::UnknownCommand | Self::Denied(_) => Self::LoginRefused,
+            Self::Other if concerns_login => Self::LoginRefused,
+            fault => fault,
         }
     }
 
@@ -26,11 +54,17 @@ impl NodeFault {
         // The replies that quote arguments, users or hosts come first, so that no name is searched for a cause.
         let reply = format!("{code} {detail}");
         let lowercase = reply.to_ascii_lowercase();
-        if lowercase.contains("unknown command") {
+        if says_unknown_command(&reply) {
             return Self::UnknownCommand;
         }
         if let Some(denial) = denial(&lowercase) {
             return Self::Denied(denial);
+        }
+        if code == "DENIED" && lowercase.contains("protected mode") {
+            return Self::ProtectedMode;
+        }
+        if lowercase.contains("max number of clients") {
+            return Self::TooManyClients;
         }
         if matches!(code, "MOVED" | "REDIRECT" | "DENIED") {
             return Self::Other;
@@ -55,7 +89,8 @@ impl NodeFault {
             "ASK" | "TRYAGAIN" => Some(Self::SlotMigrating),
             "CLUSTERDOWN" => Some(Self::ClusterDown),
             "NOREPLICAS" => Some(Self::WritesNeedReplicas),
-            "READONLY" => Some(Self::ReadOnly),
+            "READONLY" | "MASTERDOWN" => Some(Self::ReadOnly),
+            "BUSY" => Some(Self::Busy),
             "LOADING" => Some(Self::Loading),
             _ => None,
         }
@@ -108,9 +143,26 @@ mod tests {
             ("NOPERM No permissions to access a channel", NodeFault::Denied(Denial::Channel)),
             ("NOPERM not on this plan", NodeFault::Denied(Denial::Other)),
             ("ERR The user executing the script can't run this command", NodeFault::Denied(Denial::InScript)),
-            ("ERR max number of clients reached", NodeFault::Other),
+            ("ERR max number of clients reached", NodeFault::TooManyClients),
+            ("DENIED Running in protected mode", NodeFault::ProtectedMode),
+            ("MASTERDOWN Link with MASTER is down", NodeFault::ReadOnly),
+            ("BUSY running a script", NodeFault::Busy),
         ] {
             assert_eq!(fault(reply), expected, "{reply}");
+        }
+    }
+
+    #[test]
+    fn only_an_error_about_the_login_is_a_refused_login() {
+        for (detail, expected) in [
+            ("Invalid password.", NodeFault::LoginRefused),
+            ("token expired", NodeFault::LoginRefused),
+            ("unknown command", NodeFault::LoginRefused),
+            ("max number of clients reached", NodeFault::TooManyClients),
+            ("upstream failure", NodeFault::Other),
+            ("no route to users:6379", NodeFault::Other),
+        ] {
+            assert_eq!(NodeFault::of_login_reply("ERR", detail), expected, "{detail}");
         }
     }
 

@@ -9,6 +9,8 @@ use futures::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 
+use super::fault::says_unknown_command;
+
 /// A server's reply, which may be an error.
 pub(super) type Response = RedisResult<Value>;
 
@@ -78,5 +80,5 @@ pub(super) fn is_withheld(error: &RedisError) -> bool {
 }
 
 pub(super) fn is_unknown_command(error: &RedisError) -> bool {
-    error.to_string().to_ascii_lowercase().contains("unknown command")
+    says_unknown_command(&error.to_string())
 }

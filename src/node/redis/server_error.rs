@@ -5,6 +5,7 @@ use std::sync::Arc;
 use redis::{RedisError, RedisResult, Value};
 
 use super::address::Address;
+use super::fault::UNKNOWN_COMMAND;
 use super::sanitize::shown;
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 
@@ -65,7 +66,7 @@ impl ServerError {
     /// The sanitized message for display.
     pub(super) fn message(&self) -> ServerMessage {
         let text = self.shown.clone().unwrap_or_else(|| shown(&self.text(false)));
-        ServerMessage::new(NodeFault::of_reply(&self.code, &self.detail), text)
+        ServerMessage::new(self.fault(), text)
     }
 
     /// The error's text, with advice for cluster redirects. `is_cluster` says whether the node has
@@ -89,7 +90,18 @@ impl ServerError {
 
     /// Whether `command` itself is unknown or forbidden, as opposed to just its key.
     pub(super) fn lacks(&self, command: &str) -> bool {
-        self.forbids(command) || (self.code == "ERR" && self.detail.starts_with("unknown command"))
+        self.forbids(command) || self.is_unknown_command()
+    }
+
+    /// Whether the server lacks the command that was sent, so that nothing was executed.
+    pub(super) fn is_unknown_command(&self) -> bool {
+        // The quoted arguments may contain anything, including what marks a script's error.
+        let own_words = self.detail.split(", with args").next().unwrap_or_default();
+        self.code == "ERR" && own_words.contains(UNKNOWN_COMMAND) && !names_a_script(own_words)
+    }
+
+    pub(super) fn fault(&self) -> NodeFault {
+        NodeFault::of_reply(&self.code, &self.detail)
     }
 
     /// Whether an ACL forbids `command` for every key.
@@ -99,15 +111,7 @@ impl ServerError {
 
     /// Whether the error was raised inside a script, which may already have written something.
     pub(super) fn is_from_script(&self) -> bool {
-        let marks = [
-            "script: ",
-            "@user_script",
-            "user_script:",
-            "running script",
-            "executing the script",
-            "in script",
-        ];
-        marks.iter().any(|mark| self.detail.contains(mark))
+        names_a_script(&self.detail)
     }
 
     /// Whether a native command found a key of the wrong type. `DELEX` words this error
@@ -121,6 +125,12 @@ impl ServerError {
     pub(super) fn is_about_keys(&self) -> bool {
         ["CROSSSLOT", "NOPERM"].contains(&self.code.as_str())
     }
+}
+
+fn names_a_script(detail: &str) -> bool {
+    let marks =
+        ["script: ", "@user_script", "user_script:", "running script", "executing the script", "in script"];
+    marks.iter().any(|mark| detail.contains(mark))
 }
 
 #[cfg(test)]

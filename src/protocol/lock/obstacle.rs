@@ -26,6 +26,13 @@ pub enum Kind {
     /// The node is in its restart delay, or is a group whose new primary may not vote yet.
     TooYoung,
     Demoted,
+    LoginRefused,
+    ProtectedMode,
+    TooManyClients,
+    Loading,
+    Busy,
+    /// The server lacks a command, or an ACL forbids a command or the key.
+    Forbidden,
     Unreachable,
 }
 
@@ -54,6 +61,7 @@ impl Kind {
             Reply::Uncounted(Uncounted::Unconfirmed) => Some(Self::Unconfirmed),
             Reply::Uncounted(Uncounted::TooYoung { .. }) => Some(Self::TooYoung),
             Reply::Uncounted(Uncounted::Replica) => Some(Self::Demoted),
+            Reply::Forbidden(message) => Self::of_message(message).or(Some(Self::Forbidden)),
             Reply::Refused(message) | Reply::Unknown(Unknown::Error(message)) => Self::of_message(message),
             Reply::NotSent(NotSent::Down(message)) | Reply::Unknown(Unknown::ConnectionLost(message)) => {
                 Self::of_message(message).or(Some(Self::Unreachable))
@@ -72,14 +80,14 @@ impl Kind {
             NodeFault::ClusterDown => Some(Self::ClusterDown),
             NodeFault::WritesNeedReplicas => Some(Self::WritesNeedReplicas),
             NodeFault::ReadOnly => Some(Self::Demoted),
+            NodeFault::LoginRefused => Some(Self::LoginRefused),
+            NodeFault::ProtectedMode => Some(Self::ProtectedMode),
+            NodeFault::TooManyClients => Some(Self::TooManyClients),
+            NodeFault::Loading => Some(Self::Loading),
+            NodeFault::Busy => Some(Self::Busy),
             _ => None,
         }
     }
-}
-
-/// Whether a server that replies with this error code refuses to write any key, and so can grant no lock.
-pub fn stops_all_writes(code: &str) -> bool {
-    matches!(code, "OOM" | "MISCONF" | "NOREPLICAS" | "READONLY" | "BUSY" | "LOADING")
 }
 
 #[cfg(test)]

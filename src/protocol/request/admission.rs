@@ -5,10 +5,11 @@
 
 use super::{Host, Part, Phase, Request, Spec};
 use crate::protocol::load::admission::{Admission, Demand, Pass, Ticket, Use};
+use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::lease::{Event, Failure};
-use crate::protocol::lock::message::{NotSent, Reply};
+use crate::protocol::lock::message::{NotSent, Reply, Uncounted};
 use crate::protocol::lock::round::Round;
-use crate::protocol::lock::{Instant, NodeId};
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 use crate::protocol::waiting::strategy::{End, Failed};
 
 /// With its records, which need no pass, a job costs the nodes about as much as this many attempts.
@@ -101,10 +102,7 @@ impl Request {
         if is_outage && !host.admission(|admission| admission.has_seen_congestion(now)) {
             return true;
         }
-        let mut round = Round::new(quorum, now);
-        for node in quorum.all() {
-            round.record(node, Reply::NotSent(NotSent::Backlog), now);
-        }
+        let round = unsent_round(quorum, now, host);
         let last = Box::new(Failed { failure: Failure::Unavailable, round, at: now });
         self.fail(0, End { last, waited: None, holder: None }, host);
         false
@@ -154,6 +152,29 @@ impl Request {
             }
         }
     }
+}
+
+/// The round to report for a request whose time ran out in the backlog.
+///
+/// A `WAIT` for a missing replica blocks its connection, and so causes a backlog at any load. If no quorum is left without such
+/// groups, they are the cause to report.
+fn unsent_round(quorum: Quorum, now: Instant, host: &impl Host) -> Round {
+    let is_unconfirmed = |node: NodeId| host.eligibility(node) == Some(Eligibility::Unconfirmed);
+    let available: NodeSet =
+        quorum.all().filter(|node| host.is_usable(*node) && !is_unconfirmed(*node)).collect();
+    let lacks_confirmation = quorum.all().any(is_unconfirmed) && !quorum.is_reached_by(available);
+    let mut round = Round::new(quorum, now);
+    for node in quorum.all() {
+        let reply = if !lacks_confirmation || available.contains(node) {
+            Reply::NotSent(NotSent::Backlog)
+        } else if is_unconfirmed(node) {
+            Reply::Uncounted(Uncounted::Unconfirmed)
+        } else {
+            Reply::NotSent(NotSent::Suspect)
+        };
+        round.record(node, reply, now);
+    }
+    round
 }
 
 impl Part {

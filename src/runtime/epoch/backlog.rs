@@ -14,7 +14,7 @@ use crate::clock::Clock;
 use crate::protocol::load::admission::Ticket;
 use crate::protocol::lock::Instant;
 use crate::protocol::request::{AdmissionState, Spec};
-use crate::registry::Backlog;
+use crate::registry::{Backlog, NodeTable};
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -60,17 +60,18 @@ impl Drop for Timekeeper {
 /// Runs the backlog's timer and warns of overload, until requests must stop waiting. It sleeps while none waits for a pass.
 pub(crate) fn run(
     backlog: Arc<Backlog>,
+    node_table: Arc<NodeTable>,
     clock: Clock,
     stop_waiting: CancellationToken,
 ) -> impl Future<Output = ()> {
     let timekeeper = Timekeeper(backlog);
     async move {
-        stop_waiting.run_until_cancelled(keep_time(&timekeeper.0, &clock)).await;
+        stop_waiting.run_until_cancelled(keep_time(&timekeeper.0, &node_table, &clock)).await;
         drop(timekeeper);
     }
 }
 
-async fn keep_time(backlog: &Backlog, clock: &Clock) {
+async fn keep_time(backlog: &Backlog, node_table: &NodeTable, clock: &Clock) {
     let mut next_warning = Instant::default();
     loop {
         let Some(due) = backlog.timeout() else {
@@ -93,11 +94,16 @@ async fn keep_time(backlog: &Backlog, clock: &Clock) {
             && now >= next_warning
         {
             next_warning = now.after(WARNING_INTERVAL);
+            // `WAIT` blocks a group's connection, and so causes a backlog before it shows that a replica is missing.
+            let cause = if node_table.quorum().all().any(|node| node_table.needs_confirmation(node)) {
+                "a group's replica is slow or missing, or else the client is overloaded"
+            } else {
+                "the client is overloaded: it is asked for more than this process or its nodes can serve"
+            };
             tracing::warn!(
                 waiting,
                 limit,
-                "the client is overloaded: it is asked for more than this process or its nodes can serve, so requests \
-                 wait inside it, and the newest go first. Logged at most once a minute"
+                "{cause}, so requests wait inside it, and the newest go first. Logged at most once a minute"
             );
         }
     }

@@ -34,6 +34,12 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, epoch: &Epoch) -> Stri
             "is in a cluster that is down: with cluster-require-full-coverage yes, any failed shard causes that"
         }
         (Kind::WritesNeedReplicas, ..) => "has fewer replicas than its min-replicas-to-write",
+        (Kind::LoginRefused, ..) => "has rejected the login: check the user and the password",
+        (Kind::ProtectedMode, ..) => "is in protected mode: give it a password",
+        (Kind::TooManyClients, ..) => "has too many connections: close some, or raise maxclients",
+        (Kind::Loading, ..) => "is still loading its data",
+        (Kind::Busy, ..) => "is busy with a script: if that is stuck, run SCRIPT KILL",
+        (Kind::Forbidden, ..) => "forbids the key, or a command that this request needs",
         // Sentinels or cluster seeds have named this server as the primary.
         (Kind::Demoted, ..) if group.primary.is_some() => "has become a replica, as after a failover",
         (Kind::Demoted, ..) => {

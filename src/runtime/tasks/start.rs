@@ -157,9 +157,9 @@ pub(crate) fn start(
     let alive = stop_waiting.clone().drop_guard();
     tasks.add(waiter_timers::run(wakeups.clone(), clock.clone(), shutdown.clone(), alive));
     let backlog = Arc::new(Backlog::new(config.max_in_flight));
-    tasks.add(backlog::run(backlog.clone(), clock.clone(), stop_waiting.clone()));
+    tasks.add(backlog::run(backlog.clone(), node_table.clone(), clock.clone(), stop_waiting.clone()));
     let query_backlog = Arc::new(Backlog::new(config.max_in_flight));
-    tasks.add(backlog::run(query_backlog.clone(), clock.clone(), stop_waiting.clone()));
+    tasks.add(backlog::run(query_backlog.clone(), node_table.clone(), clock.clone(), stop_waiting.clone()));
     let (renewal, orders) = Renewal::channel(clock.clone());
     tasks.add(renewal::task::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
     let watching =

@@ -64,13 +64,21 @@ impl Capabilities {
             }
             Operation::Inspect { .. } => return None,
             Operation::Release { .. } | Operation::HandOver { .. } if self.delete.is_some() => return None,
-            _ if self.set_ifeq => return None,
-            _ => {
-                "a lock needs scripts, or SET IFEQ (Redis 8.4, Valkey 8.1) in their place, to be extended and released"
-            }
+            _ => return self.refuses_all_locks(),
         };
-        Some(format!("scripts cannot be used here, and {what}: allow {missing}").into())
+        Some(lacks_scripts(what, missing))
     }
+
+    /// Returns the reason if this connection sets no lock of any kind.
+    pub(crate) fn refuses_all_locks(&self) -> Option<ServerMessage> {
+        let missing = self.no_scripts.filter(|_| !self.set_ifeq)?;
+        let what = "a lock needs scripts, or SET IFEQ (Redis 8.4, Valkey 8.1) in their place, to be extended and released";
+        Some(lacks_scripts(what, missing))
+    }
+}
+
+fn lacks_scripts(what: &str, missing: &str) -> ServerMessage {
+    format!("scripts cannot be used here, and {what}: allow {missing}").into()
 }
 
 /// The permissions needed to run scripts, as named in messages.

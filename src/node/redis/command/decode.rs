@@ -223,16 +223,15 @@ pub(crate) fn decode_error(form: Form, error: &ServerError) -> Reply {
         | Form::Get
         | Form::Record
         | Form::Delete(_) => {
-            let known = ["unknown command", "syntax error", "wrong number of arguments", "invalid expire"];
+            let known = ["syntax error", "wrong number of arguments", "invalid expire"];
             let faulty = error.code == "ERR" && known.iter().any(|text| error.detail.contains(text));
-            refused(error, faulty, false)
+            refused(error, faulty || error.is_unknown_command(), false)
         }
         Form::Digest | Form::Text | Form::ReleaseAlone | Form::RecordWhenFull => {
             // A script may have written before it failed; servers mark such errors with the
             // script's name. Scripts report a wrongly typed lock key as a value, so a `WRONGTYPE`
             // error concerns a counter or a queue.
-            let unknown_command = error.code == "ERR" && error.detail.starts_with("unknown command");
-            refused(error, unknown_command, error.is_from_script())
+            refused(error, error.is_unknown_command(), error.is_from_script())
         }
     }
 }

@@ -101,7 +101,7 @@ pub(crate) fn form(operation: &Operation, capabilities: Capabilities) -> Form {
 ///
 /// Only errors that prove that *nothing was executed* lead to a fallback.
 pub(crate) fn other_form(form: Form, error: &ServerError, capabilities: &mut Capabilities) -> Option<Form> {
-    let unknown = error.code == "ERR" && error.detail.contains("unknown command");
+    let unknown = error.is_unknown_command();
     match form {
         Form::SetGet if error.detail.contains("syntax error") => {
             capabilities.set_get = false;

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, Read};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
@@ -36,6 +36,8 @@ pub(super) struct Bounded<S> {
     read: usize,
     /// When the present time slice began; `None` after a pending read.
     busy_since: Option<Instant>,
+    /// Gets the first bytes that pass the limiter, if they are an error reply. `None` after those bytes.
+    first_error: Option<Arc<OnceLock<Vec<u8>>>>,
 }
 
 impl<S> Bounded<S> {
@@ -50,7 +52,13 @@ impl<S> Bounded<S> {
             out: Vec::with_capacity(READ_BUFFER_SIZE),
             read: 0,
             busy_since: None,
+            first_error: None,
         }
+    }
+
+    /// Returns a cell that gets the server's first reply, if that is an error.
+    pub(super) fn watch_first_error(&mut self) -> Arc<OnceLock<Vec<u8>>> {
+        self.first_error.insert(Arc::default()).clone()
     }
 }
 
@@ -88,7 +96,7 @@ fn first_lines_len(bytes: &[u8]) -> usize {
 
 impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, limiter, received, out, read, busy_since, .. } = self.get_mut();
+        let Self { stream, limiter, received, out, read, busy_since, first_error, .. } = self.get_mut();
         // It stays `None` if this read is pending.
         let mut slice_start = busy_since.take();
         // A chunk in the discarded part of a truncated string produces no output. Keep reading until there is some,
@@ -111,6 +119,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
                 return Poll::Ready(Ok(()));
             }
             limiter.received(chunk.filled(), out)?;
+            if let Some(cell) = first_error.take()
+                && out.starts_with(b"-")
+            {
+                let _ = cell.set(out.clone());
+            }
         }
         let unread = out.get(*read..).unwrap_or_default();
         let count = first_lines_len(unread).min(buf.remaining());

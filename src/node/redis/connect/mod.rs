@@ -73,24 +73,20 @@ impl Dialer {
         match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
                 let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).boxed().await?;
-                hello(&info, config, Box::pin(Bounded::new(stream, |it| it.into(), unread)), peer)
-                    .boxed()
-                    .await
+                hello(&info, config, Bounded::new(stream, |it| it.into(), unread), peer).boxed().await
             }
             #[cfg(unix)]
             ConnectionAddr::Unix(path) => {
                 let stream = tokio::net::UnixStream::connect(path).await?;
                 self.is_accepted = true;
-                hello(&info, config, Box::pin(Bounded::new(stream, |it| it.into(), unread)), None)
-                    .boxed()
-                    .await
+                hello(&info, config, Bounded::new(stream, |it| it.into(), unread), None).boxed().await
             }
             #[cfg(feature = "tls-isolated-no-provider")]
             ConnectionAddr::TcpTls { host, port, insecure, tls_params: None } => {
                 let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).boxed().await?;
                 let stream = self.tls.connect(host, stream, &options.tls, *insecure).await?;
                 unread.note_progress();
-                hello(&info, config, Box::pin(Bounded::new(stream, |it| it.get_ref().0.into(), unread)), peer)
+                hello(&info, config, Bounded::new(stream, |it| it.get_ref().0.into(), unread), peer)
                     .boxed()
                     .await
             }
@@ -159,14 +155,24 @@ pub(crate) async fn diagnostic_connection(
     Ok(connection)
 }
 
-/// `stream` has the type that the `redis` crate uses itself, so that its connection code is compiled only once.
-async fn hello(
+/// Logs in, and selects the database.
+async fn hello<S: AsyncStream + Send + Sync + Unpin + 'static>(
     info: &ConnectionInfo,
     config: AsyncConnectionConfig,
-    stream: Pin<Box<dyn AsyncStream + Send + Sync>>,
+    mut stream: Bounded<S>,
     peer: Option<Peer>,
 ) -> RedisResult<Connected> {
-    let (connection, driver) =
-        MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
-    Ok(Connected { connection, io: Io::new(Some(Box::pin(driver))), peer })
+    let first_error = stream.watch_first_error();
+    // The type that the `redis` crate uses itself, so that its connection code is compiled only once.
+    let stream: Pin<Box<dyn AsyncStream + Send + Sync>> = Box::pin(stream);
+    match MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await {
+        Ok((connection, driver)) => Ok(Connected { connection, io: Io::new(Some(Box::pin(driver))), peer }),
+        // A server that turns a client away sends one error, and hangs up. If the crate expects several replies, it reports
+        // only the closed connection.
+        Err(error) if error.is_connection_dropped() => {
+            let reply = first_error.get().and_then(|bytes| redis::parse_redis_value(bytes).ok());
+            Err(reply.and_then(|reply| reply.extract_error().err()).unwrap_or(error))
+        }
+        Err(error) => Err(error),
+    }
 }

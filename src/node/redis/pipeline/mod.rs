@@ -34,7 +34,6 @@ use super::settings::Settings;
 use crate::node::Call;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Auxiliary, Operation, Reply, ServerMessage, Unknown};
-use crate::protocol::lock::obstacle::stops_all_writes;
 use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::nodes::set_batching::SetBatching;
 
@@ -357,8 +356,10 @@ impl<'a> Pipeline<'a> {
         }
         self.wants_probe |=
             matches!(error.code.as_str(), "READONLY" | "MASTERDOWN" | "MOVED" | "CLUSTERDOWN");
+        let may_stop_all_locks =
+            error.fault().stops_all_writes() || (form.only_creates() && error.lacks("SET"));
         self.wants_probe |=
-            stops_all_writes(&error.code) && !self.settings.node_table.refuses_writes(self.settings.node);
+            may_stop_all_locks && !self.settings.node_table.refuses_writes(self.settings.node);
         Next::Finish(command::with_earlier_form(operation, form, command::decode_error(form, error)))
     }
 

@@ -37,7 +37,10 @@ pub(crate) async fn increment(
     let commands = [Some(command!("HINCRBY", &name, &*run, 1)), prune.then(|| command!("HKEYS", &name))];
     let [count, runs] = query_some(connection, commands).await?;
     let received = settings.clock.now();
-    let writes = Writes::of(count.as_ref());
+    let writes = match &count {
+        Some(Err(error)) => Writes::of_error(error),
+        _ => Writes::Unknown,
+    };
     let mut forbidden = Vec::new();
     let count = count.and_then(|count| parse(count, "HINCRBY of the probe counter", &mut forbidden));
     if let (Some(1), Some(Ok(Value::Array(runs)))) = (count, runs)

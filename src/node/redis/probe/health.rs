@@ -17,6 +17,7 @@ use crate::node::redis::command::Capabilities;
 use crate::node::redis::permissions::script_use;
 use crate::node::redis::settings::Settings;
 use crate::node::topology::Topology;
+use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::group::Confirmation;
 use crate::protocol::nodes::rank::NodeName;
@@ -45,6 +46,10 @@ pub(crate) struct Health {
     demotion: Demotion,
     /// Whether the last increment of the probe counter succeeded. The next one then makes a trial write unnecessary.
     is_counting: bool,
+    /// The server's error, while it refuses writes.
+    write_refusal: Option<ServerMessage>,
+    /// Why the client sets no locks here, if it could not release them.
+    script_refusal: Option<ServerMessage>,
     /// Whether the node has been a replica for long enough to reconnect, in case its host name now
     /// points to the new primary.
     pub(crate) is_demoted: bool,
@@ -73,6 +78,8 @@ impl Health {
             unlogged_jump: false,
             demotion: Demotion::default(),
             is_counting: false,
+            write_refusal: None,
+            script_refusal: None,
             is_demoted: false,
             log: Log::new(node, address),
         }
@@ -93,6 +100,7 @@ impl Health {
 
     /// Chooses the commands for the next probe.
     pub(crate) fn plan(&self, settings: &Settings, whole: bool, tracked: bool) -> Plan {
+        let needs_trial = !self.is_replica() && (!self.is_counting || self.write_refusal.is_some());
         Plan {
             prefix: settings.marker_prefix().cloned(),
             whole,
@@ -104,7 +112,7 @@ impl Health {
             // Keep checking for the canary script wherever it may be loaded, because `SCRIPT FLUSH` may have removed
             // it.
             checks_canary: whole || (self.has_delay && self.may_leave_canary()),
-            tries_write: (whole || !(self.is_counting || self.is_replica())).then(|| settings.prefix.clone()),
+            tries_write: (whole || needs_trial).then(|| settings.prefix.clone()),
         }
     }
 
@@ -168,13 +176,28 @@ impl Health {
     /// Publishes whether the server refuses writes. Call it after the probe that shows the server's role.
     pub(crate) fn handle_writes(&mut self, writes: &Writes, address: &Address) {
         // A replica's role says it all.
-        let refusal =
-            writes.refusal(self.node_table.refusal(self.node), address).filter(|_| !self.is_replica());
-        self.log.writes(refusal.as_ref(), self.clock.now());
-        self.node_table.set_refusal(self.node, refusal);
+        self.write_refusal =
+            writes.refusal(self.write_refusal.take(), address).filter(|_| !self.is_replica());
+        self.log.writes(self.write_refusal.as_ref(), self.clock.now());
+        self.publish_refusal();
+    }
+
+    /// Publishes whether a lack of scripts rules out all locks. An open connection can lose that permission.
+    pub(crate) fn handle_script_refusal(&mut self, capabilities: Capabilities) {
+        let refusal = capabilities.refuses_all_locks();
+        if self.script_refusal != refusal {
+            self.script_refusal = refusal;
+            self.publish_refusal();
+        }
+    }
+
+    fn publish_refusal(&self) {
+        let refusal = self.write_refusal.as_ref().or(self.script_refusal.as_ref());
+        self.node_table.set_refusal(self.node, refusal.cloned());
     }
 
     pub(crate) fn handle_capabilities(&mut self, capabilities: Capabilities) {
+        self.handle_script_refusal(capabilities);
         self.server_info.has_no_touch = capabilities.no_touch;
         let scripts = script_use(capabilities);
         self.server_info.scripts = Some(scripts);

@@ -125,7 +125,7 @@ pub(crate) async fn read(
         trial,
     ] = query_some(connection, commands).await?;
     let mut probe = Probe::received(plan, sent, clock);
-    probe.writes = Writes::of(trial.as_ref());
+    probe.writes = Writes::of_trial(trial.as_ref());
     probe.has_canary = canary.as_ref().and_then(canary::is_loaded);
     probe.probe_count = probe_count.and_then(|probe_count| {
         counter::parse(probe_count, "HGET of the probe counter", &mut probe.forbidden)

@@ -83,6 +83,8 @@ pub(crate) struct Prober<'a> {
     last: (TokioInstant, Instant),
     /// Whether no request has been sent since the last probe.
     is_idle: bool,
+    /// Whether the next probe must include a trial write.
+    wants_trial: bool,
     /// The client counts its requests to probe all nodes. This is the count that this prober last acted on.
     generation: u64,
     /// The client's clock and the wall clock, in microseconds, when they were last compared.
@@ -112,6 +114,7 @@ impl<'a> Prober<'a> {
             due: Due { probe, marker: now, permissions: next, old_connections: (now, OLD_CONNECTION_PAUSE) },
             last: (now, clock.now()),
             is_idle: true,
+            wants_trial: false,
             generation: settings.node_table.probe_generation(),
             clocks: (clock.now(), clock.wall_micros()),
         }
@@ -129,6 +132,12 @@ impl<'a> Prober<'a> {
     /// Schedules a probe as soon as [`MIN_PROBE_INTERVAL`] allows.
     pub(crate) fn probe_soon(&mut self) {
         self.probe_by(self.last.0 + MIN_PROBE_INTERVAL);
+    }
+
+    /// Like [`probe_soon`](Self::probe_soon), after a reply that suggests a change in whether the node accepts locks.
+    pub(crate) fn try_write_soon(&mut self) {
+        self.wants_trial = true;
+        self.probe_soon();
     }
 
     /// Call this before sending requests. If the last probe is too old for the node's votes to count, it starts a new
@@ -165,6 +174,7 @@ impl<'a> Prober<'a> {
     /// Begins the most urgent job that is due.
     pub(crate) fn tick(&mut self, now: TokioInstant, capabilities: Capabilities) {
         let settings = self.settings;
+        self.health.handle_script_refusal(capabilities);
         // A wall-clock jump may mean that the client's clock was paused, for example in a suspended VM. Probe the
         // node's clock to find out.
         let clocks = (settings.clock.now(), settings.clock.wall_micros());
@@ -303,7 +313,10 @@ impl<'a> Prober<'a> {
             self.due.probe = now + settings.connection.probe_interval;
             self.last = (now, settings.clock.now());
             self.is_idle = true;
-            let plan = self.health.plan(settings, false, self.tracked);
+            let mut plan = self.health.plan(settings, false, self.tracked);
+            if std::mem::take(&mut self.wants_trial) && !self.health.is_replica() {
+                plan.tries_write = Some(settings.prefix.clone());
+            }
             self.begin(|connection| async move {
                 Ok(Done::Probed(Box::new(reading::read(&connection, &settings.clock, &plan).boxed().await?)))
             });

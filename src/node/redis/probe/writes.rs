@@ -8,30 +8,40 @@ use redis::{Cmd, RedisError};
 use crate::node::redis::address::Address;
 use crate::node::redis::query::{Response, command};
 use crate::node::redis::{names, server_error};
-use crate::protocol::lock::message::ServerMessage;
-use crate::protocol::lock::obstacle::stops_all_writes;
+use crate::protocol::lock::message::{Denial, NodeFault, ServerMessage};
 
 /// What the reply to a write shows of the server.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Writes {
-    /// Nothing was written, or the error concerns only the key or the command.
+    /// No trial was made, and no other command has shown a refusal.
     #[default]
     Unknown,
+    /// The trial has found nothing that stops all locks.
     Accepted,
     Refused(RedisError),
 }
 
 impl Writes {
-    pub(super) fn of(response: Option<&Response>) -> Self {
+    /// Reads the reply to a [`trial`]. A forbidden key is no refusal, because an ACL may allow only the locks' names.
+    pub(super) fn of_trial(response: Option<&Response>) -> Self {
+        let stops_locks = |fault: NodeFault| {
+            fault.stops_all_writes()
+                || matches!(fault, NodeFault::UnknownCommand | NodeFault::Denied(Denial::Command))
+        };
         match response {
             None => Self::Unknown,
-            Some(Ok(_)) => Self::Accepted,
-            Some(Err(error)) => Self::of_error(error),
+            Some(Err(error)) if stops_locks(NodeFault::of_error(error)) => Self::Refused(error.clone()),
+            Some(_) => Self::Accepted,
         }
     }
 
+    /// Reads the error of any other command. Its success would not show that `SET` can create a key.
     pub(super) fn of_error(error: &RedisError) -> Self {
-        if error.code().is_some_and(stops_all_writes) { Self::Refused(error.clone()) } else { Self::Unknown }
+        if NodeFault::of_error(error).stops_all_writes() {
+            Self::Refused(error.clone())
+        } else {
+            Self::Unknown
+        }
     }
 
     /// The server's reason for refusing writes, given the `earlier` one.

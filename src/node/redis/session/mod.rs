@@ -276,7 +276,7 @@ impl<'a> Session<'a> {
             })?;
         }
         if std::mem::take(&mut self.pipeline.wants_probe) {
-            self.prober.probe_soon();
+            self.prober.try_write_soon();
         }
         self.link.unread.reader.register(cx.waker());
         self.link.unread.was_read();

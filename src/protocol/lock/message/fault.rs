@@ -17,6 +17,10 @@ pub enum NodeFault {
     /// The address cannot work as written, for another reason.
     Misconfigured,
     LoginRefused,
+    /// The server has no password, and so accepts only local clients.
+    ProtectedMode,
+    /// The server has reached `maxclients`.
+    TooManyClients,
     /// The server has reached `maxmemory`.
     Full,
     /// The server cannot write its snapshot or its append-only file.
@@ -25,8 +29,11 @@ pub enum NodeFault {
     ClusterDown,
     /// `min-replicas-to-write` is not met.
     WritesNeedReplicas,
+    /// The server is a replica.
     ReadOnly,
     Loading,
+    /// A script or a module's command has been running for too long.
+    Busy,
     Unresolved,
     LookupTimeout,
     NobodyListens,
@@ -62,6 +69,21 @@ impl NodeFault {
     /// Whether the address can never work as written, so that a starting client need not wait for it.
     pub fn is_misconfigured(self) -> bool {
         matches!(self, Self::Sentinel | Self::Misconfigured)
+    }
+
+    /// Whether the server's state keeps it from creating a lock's key, whoever asks.
+    pub fn stops_all_writes(self) -> bool {
+        matches!(
+            self,
+            Self::Full
+                | Self::DiskFailure
+                | Self::SlotMigrating
+                | Self::ClusterDown
+                | Self::WritesNeedReplicas
+                | Self::ReadOnly
+                | Self::Loading
+                | Self::Busy
+        )
     }
 }
 
