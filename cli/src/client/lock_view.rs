@@ -191,6 +191,12 @@ impl LockView {
 
     /// Describes the lock's state in one line.
     pub fn summary(&self) -> String {
+        let situation = self.situation();
+        if self.state() == State::Unknown { format!("not known: {situation}") } else { situation }
+    }
+
+    /// Who holds the lock and who waits, or else what keeps the nodes from telling.
+    pub fn situation(&self) -> String {
         let waiting = match self.waiting() {
             0 => "none waiting".to_owned(),
             many if self.is_writer_waiting() => format!("{many} waiting; a writer holds back new readers"),
@@ -209,17 +215,17 @@ impl LockView {
             (_, Some((holder, Expiry::Never))) => format!("held by {holder}, never expires, {waiting}"),
             (State::Free, _) => format!("free, {waiting}"),
             _ if answered < needed => {
-                format!("not known: {answered} of {nodes} nodes answered, need {needed}")
+                format!("{answered} of {nodes} nodes answered, need {needed}")
             }
             _ if !unconfirmed.is_empty() => format!(
-                "not known: the primary of {} is not confirmed by its replicas, so it may have been replaced",
+                "the primary of {} is not confirmed by its replicas, so it may have been replaced",
                 unconfirmed.join(", ")
             ),
             _ if young > 0 => {
-                format!("not known: {young} of {answered} replying nodes are in their restart delay")
+                format!("{young} of {answered} replying nodes are in their restart delay")
             }
             _ => {
-                format!("not known: {answered} of {nodes} nodes answered, and no majority agrees on a holder")
+                format!("{answered} of {nodes} nodes answered, and no majority agrees on a holder")
             }
         }
     }

@@ -62,6 +62,16 @@ impl NodeProbe {
         votes(&self.status) && self.refused.is_none()
     }
 
+    /// Why the node grants no locks, unless it is only in its restart delay.
+    pub fn outage(&self) -> Option<String> {
+        match (&self.refused, &self.status.health, self.status.vote) {
+            (Some(why), ..) | (None, Health::Down(why), _) => Some(why.clone()),
+            (None, Health::Up, NodeVote::Counts | NodeVote::TooYoung { .. }) => None,
+            (None, Health::Up, vote) => Some(format!("it {vote}")),
+            (None, ..) => Some("it is silent".to_owned()),
+        }
+    }
+
     /// The JSON form. `number` counts from 1.
     pub fn value(&self, number: usize) -> json::Node {
         let Self { status: node, refused } = self;
@@ -235,7 +245,7 @@ pub async fn until_connected_nodes_vote(redlock: &Redlock) {
     }
 }
 
-/// Warns about each node that rejects the first connection, because of the credentials or because it cannot write to its
+/// Warns about each node that rejects the first connection, because of the credentials, protected mode or a failed
 /// disk. Unlike an outage, this does not fix itself, and it would go unnoticed while the other nodes form a quorum.
 pub fn warn_about_rejected_connections(redlock: &Redlock) {
     for index in 0..redlock.nodes().len() {
@@ -246,7 +256,10 @@ pub fn warn_about_rejected_connections(redlock: &Redlock) {
                 match health {
                     Health::Connecting => tokio::time::sleep(POLL_INTERVAL).await,
                     Health::Down(why)
-                        if matches!(fault, Some(NodeFault::LoginRefused | NodeFault::DiskFailure)) =>
+                        if matches!(
+                            fault,
+                            Some(NodeFault::LoginRefused | NodeFault::ProtectedMode | NodeFault::DiskFailure)
+                        ) =>
                     {
                         tracing::warn!({ SAFETY } = true, "n{} {address} cannot vote: {why}", index + 1);
                         break;

@@ -143,7 +143,7 @@ impl WhatIf {
         [&self.all].into_iter().chain(&self.without_each).chain(&self.worst_pair).map(row).collect()
     }
 
-    /// A sentence that says how many rounds the table is based on, and which requests it leaves out.
+    /// Says what the table measures, how many rounds it is based on, and which requests it leaves out.
     pub fn coverage(&self) -> String {
         let Self { requests, not_granted, stalled, .. } = *self;
         let rounds = self.rounds();
@@ -154,7 +154,10 @@ impl WhatIf {
             (stalled > 0).then(|| format!("the wait of {stalled} that stalled before that round")),
         ];
         let left_out: Vec<_> = left_out.into_iter().flatten().collect();
-        let basis = format!("The table replays the successful round of {rounds} of {requests} requests.");
+        let basis = format!(
+            "The table replays the successful round of {rounds} of {requests} requests. Its times end when the deciding \
+             vote arrives, so even \"all nodes\" is quicker than a whole acquire, which includes the client's own work."
+        );
         if left_out.is_empty() {
             basis
         } else {

@@ -1,7 +1,7 @@
 //! The table of all checks: name, severity, required information, implementation and explanation.
 
 use super::model::{Check, Finding, Level, Needs, Survey};
-use super::{client_checks, failover_checks, group_checks, node_checks, quorum_checks};
+use super::{availability, client_checks, failover_checks, group_checks, node_checks, quorum_checks};
 
 macro_rules! check {
     ($name:literal, $level:ident, $needs:expr, $find:path, $why:literal) => {
@@ -451,17 +451,7 @@ fn unexplained_refusals(survey: &Survey) -> Vec<Finding> {
     if survey.topology_error.is_some() {
         return Vec::new();
     }
-    const EXPLAIN_NO_REFUSAL: [&str; 6] = [
-        "refuses-locks",
-        "no-majority",
-        "seeds-disagree",
-        "too-many-replicas",
-        "chained-replica",
-        "no-restart-delay",
-    ];
-    let others = CHECKS
-        .iter()
-        .filter(|fault| fault.level == Level::Danger && !EXPLAIN_NO_REFUSAL.contains(&fault.name));
+    let others = CHECKS.iter().filter(|check| availability::CAUSES.contains(&check.name));
     let named: Vec<_> =
         others.flat_map(|fault| (fault.find)(survey)).filter_map(|finding| finding.node).collect();
     quorum_checks::refuses_locks(survey, &named)

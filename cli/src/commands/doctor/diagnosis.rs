@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::availability;
 use super::checks::{CHECKS, LIMITED_ACCESS, UNCHECKED};
 use super::model::{Check, Diagnosis, Finding, Fix, Level, Needs, Survey};
 use super::node_checks::setting;
@@ -25,8 +26,14 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
     let is_selected = |check: &Check| {
         only.is_empty() || is_named(only, check) || (checks_a_step && check.name == "other-prefix")
     };
-    for check in CHECKS.iter().filter(|check| is_selected(check)) {
-        findings.extend((check.find)(survey).into_iter().map(|finding| (check, finding)));
+    let checks_availability = only.iter().any(|name| name == availability::NAME);
+    for check in CHECKS
+        .iter()
+        .filter(|check| is_selected(check) || (checks_availability && availability::includes(check)))
+    {
+        let mut found = (check.find)(survey);
+        found.retain(|finding| is_selected(check) || availability::is_affected(survey, check, finding));
+        findings.extend(found.into_iter().map(|finding| (check, finding)));
         if is_named(ignore, check) {
             continue;
         }
@@ -37,6 +44,10 @@ pub fn diagnose(survey: &Survey, only: &[String], ignore: &[String]) -> Diagnosi
             continue;
         }
         not_checked.push(check.name);
+        // A trial lock shows whether a node is available, even if it hides its settings.
+        if !is_selected(check) {
+            continue;
+        }
         let is_required = is_requested
             || match check.needs {
                 Needs::ClientList => survey.lists.1.is_some(),

@@ -3,8 +3,8 @@
 use redquorum::{GroupStatus, Health};
 
 use super::model::{Finding, Fix, Survey};
-use super::node_checks::each_replica;
-use super::probe::ProbeError;
+use super::node_checks::{advice_on_refusal, each_replica};
+use super::probe::{ProbeError, rejects_connections};
 use crate::output::format::strip_errno;
 
 /// Checks each connected node whose address names a group. `check` also gets the node's index.
@@ -25,7 +25,12 @@ pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
         Some(ProbeError::NoPrimary(why)) => Some(Finding {
             node: Some(index),
             what: format!("has no usable primary: {why}"),
-            fix: Fix::advice("correct the address or the permissions, or start the servers that it names"),
+            fix: Fix::advice(match survey.probes.get(index).and_then(|node| node.status.fault) {
+                Some(fault) if rejects_connections(fault) || fault.stops_all_writes() => {
+                    advice_on_refusal(fault)
+                }
+                _ => "correct the address or the permissions, or start the servers that it names",
+            }),
         }),
         _ => None,
     });
@@ -107,8 +112,10 @@ fn unexamined_replicas(survey: &Survey, is_discovered: bool, advice: &str) -> Ve
     let replicas =
         nodes.flat_map(|(index, members)| members.replicas.iter().map(move |replica| (index, replica)));
     let found = replicas.filter_map(|(index, (endpoint, server))| {
-        let (ProbeError::Unreachable(why) | ProbeError::Denied(why) | ProbeError::NoPrimary(why)) =
-            server.error.as_ref()?;
+        let (ProbeError::Unreachable(why)
+        | ProbeError::Rejected(why, _)
+        | ProbeError::Denied(why)
+        | ProbeError::NoPrimary(why)) = server.error.as_ref()?;
         Some(Finding {
             node: Some(index),
             what: format!(

@@ -1,5 +1,6 @@
 //! `redquorum doctor`: what is wrong with the nodes, why it matters, and how to fix it.
 
+mod availability;
 mod checks;
 mod client_checks;
 mod diagnosis;
@@ -48,12 +49,13 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1s")]
     pub clocks: Duration,
 
-    /// Runs only these checks, separated by commas; exits with 1 if one cannot be made
-    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = names(CHECKS.iter()), hide_possible_values = true)]
+    /// Runs only these checks, separated by commas; exits with 1 if one cannot be made. For monitoring,
+    /// `availability` selects all that keeps a node from granting locks
+    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = PossibleValuesParser::new(names(CHECKS.iter()).chain([availability::NAME])), hide_possible_values = true)]
     pub only: Vec<String>,
 
     /// Leaves out the findings of these checks, separated by commas
-    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = names(all_checks()), hide_possible_values = true)]
+    #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = PossibleValuesParser::new(names(all_checks())), hide_possible_values = true)]
     pub ignore: Vec<String>,
 
     /// Lists all checks
@@ -61,8 +63,8 @@ pub struct Args {
     pub list: bool,
 }
 
-fn names(checks: impl Iterator<Item = &'static Check>) -> PossibleValuesParser {
-    PossibleValuesParser::new(checks.map(|fault| fault.name))
+fn names(checks: impl Iterator<Item = &'static Check>) -> impl Iterator<Item = &'static str> {
+    checks.map(|fault| fault.name)
 }
 
 /// Exit code if the worst finding is a warning.

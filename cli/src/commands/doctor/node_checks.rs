@@ -5,7 +5,9 @@ use std::time::Duration;
 use redquorum::{Denial, Health, NodeFault, NodeVote, Scripts, ServerMessage};
 
 use super::model::{Finding, Fix, Survey};
-use super::probe::{Administrator, ProbeError, ServerInfo, is_denial, is_unknown, stops_writes};
+use super::probe::{
+    Administrator, ProbeError, ServerInfo, is_denial, is_unknown, rejects_connections, stops_writes,
+};
 use crate::config::endpoint::Endpoint;
 use crate::output::format::{count, shell_quote, time};
 
@@ -163,31 +165,47 @@ pub fn setting_number(server: &ServerInfo, name: &str) -> Option<u64> {
     setting(server, name)?.parse().ok()
 }
 
-pub fn unreachable(survey: &Survey) -> Vec<Finding> {
-    let mut found = each_error(survey, |_, error| match error {
-        ProbeError::Unreachable(why) => Some((
-            format!("cannot be reached: {why}"),
-            Fix::advice("start the server, or check the firewall and the route"),
-        )),
-        ProbeError::Denied(_) | ProbeError::NoPrimary(_) => None,
-    });
-    for finding in &mut found {
-        // Prefer the library's error, which is more specific for some failures such as TLS.
-        let Some(node) = finding.node.and_then(|index| survey.probes.get(index)) else { continue };
-        if let Health::Down(why) = &node.status.health {
-            finding.what = format!("cannot be reached: {why}");
-            if matches!(
-                node.status.fault,
-                Some(NodeFault::HangsUp | NodeFault::MayNeedTls | NodeFault::TlsTimeout)
-            ) {
-                finding.fix = Fix::advice(
-                    "begin the address with rediss:// for a port with TLS, with redis:// for one without; if that is \
-                     right, start the server, or check the firewall and the route",
-                );
-            }
+/// What to do about an error with which a running server turns clients away.
+pub fn advice_on_refusal(fault: NodeFault) -> &'static str {
+    match fault {
+        NodeFault::ProtectedMode => {
+            "give the server a password, and add it to the address: in protected mode, it accepts only local clients"
         }
+        NodeFault::TooManyClients => "close unused connections to the server, or raise its maxclients",
+        NodeFault::Loading => "wait until it has loaded its data",
+        NodeFault::Busy => "wait for the script, or end it with SCRIPT KILL",
+        _ => "fix the cause that the server names; its log may have details",
     }
-    found
+}
+
+pub fn unreachable(survey: &Survey) -> Vec<Finding> {
+    let found = survey.servers.iter().enumerate().filter_map(|(index, server)| {
+        let error = server.error.as_ref()?;
+        let (mut why, mut fault) = match error {
+            ProbeError::Unreachable(why) => (why, NodeFault::Other),
+            ProbeError::Rejected(why, fault) => (why, *fault),
+            ProbeError::Denied(_) | ProbeError::NoPrimary(_) => return None,
+        };
+        let has_replied = matches!(error, ProbeError::Rejected(..));
+        // Without a reply, prefer the library's error, which is more specific for some failures such as TLS.
+        if !has_replied && let Some(node) = survey.probes.get(index) && let Health::Down(trouble) = &node.status.health {
+            why = trouble;
+            fault = node.status.fault.unwrap_or(fault);
+        }
+        if has_replied || rejects_connections(fault) {
+            let fix = Fix::advice(advice_on_refusal(fault));
+            return Some(Finding { node: Some(index), what: format!("rejects connections: {why}"), fix });
+        }
+        let fix = Fix::advice(match fault {
+            NodeFault::HangsUp | NodeFault::MayNeedTls | NodeFault::TlsTimeout => {
+                "begin the address with rediss:// for a port with TLS, with redis:// for one without; if that is right, \
+                 start the server, or check the firewall and the route"
+            }
+            _ => "start the server, or check the firewall and the route",
+        });
+        Some(Finding { node: Some(index), what: format!("cannot be reached: {why}"), fix })
+    });
+    found.collect()
 }
 
 pub fn denied(survey: &Survey) -> Vec<Finding> {
@@ -196,7 +214,7 @@ pub fn denied(survey: &Survey) -> Vec<Finding> {
             format!("refuses \"{}\": {why}", endpoint.user()),
             Fix::advice("correct the user and the password in the address: redis://user:password@host"),
         )),
-        ProbeError::Unreachable(_) | ProbeError::NoPrimary(_) => None,
+        ProbeError::Unreachable(_) | ProbeError::Rejected(..) | ProbeError::NoPrimary(_) => None,
     })
 }
 
@@ -650,6 +668,20 @@ pub fn idle_timeout(survey: &Survey) -> Vec<Finding> {
 }
 
 pub fn too_young(survey: &Survey) -> Vec<Finding> {
+    restart_delays(survey, |left| format!("for another {}", time(left)))
+}
+
+/// Like [`too_young`], but with the longest delay for all nodes, so that their findings are equal.
+pub fn too_young_alike(survey: &Survey) -> Vec<Finding> {
+    let delays = survey.probes.iter().filter_map(|node| match node.status.vote {
+        NodeVote::TooYoung { remaining } => remaining,
+        _ => None,
+    });
+    let longest = delays.max().unwrap_or_default();
+    restart_delays(survey, |_| format!("for up to {}", time(longest)))
+}
+
+fn restart_delays(survey: &Survey, how_long: impl Fn(Duration) -> String) -> Vec<Finding> {
     let skip = if survey.has_confirmed_group() {
         ""
     } else {
@@ -668,9 +700,7 @@ pub fn too_young(survey: &Survey) -> Vec<Finding> {
                 ),
             }),
             NodeVote::TooYoung { remaining } => {
-                let left = remaining.map_or("until a client has written its marker".to_owned(), |left| {
-                    format!("for another {}", time(left))
-                });
+                let left = remaining.map_or("until a client has written its marker".to_owned(), &how_long);
                 if survey.group(index).is_some() {
                     let what =
                         format!("does not vote {left}: the group is newly used, failed over or lost data");

@@ -78,6 +78,8 @@ pub struct ServerInfo {
     pub marker: Option<Vec<u8>>,
     /// Commands that a client needs but the server rejects, each with the error.
     pub refused: Vec<(&'static str, ServerMessage)>,
+    /// Whether writes get no reply although reads do, as after `CLIENT PAUSE … WRITE`.
+    pub pauses_writes: bool,
     pub round_trip: Option<Duration>,
     pub speaks_resp3: bool,
     /// The error from `CLIENT TRACKING`, which clients use to detect a flush. `None` if it works.
@@ -144,16 +146,24 @@ pub enum Administrator {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProbeError {
     Unreachable(String),
+    /// The server or a proxy has answered a new connection with an error that does not concern the login.
+    Rejected(String, NodeFault),
     Denied(String),
     /// The address names a replicated group or a Sentinel, and no usable primary was found.
     NoPrimary(String),
 }
 
 impl ProbeError {
-    fn of(error: &ServerMessage) -> Self {
-        match error.fault() {
-            NodeFault::LoginRefused => Self::Denied(error.to_string()),
-            _ => Self::Unreachable(error.to_string()),
+    fn of(error: &RedisError, endpoint: &Endpoint) -> Self {
+        let why = endpoint.redacted(error);
+        match (why.fault(), error.code()) {
+            (NodeFault::LoginRefused, _) => Self::Denied(why.to_string()),
+            // The `redis` crate's own text would blame the password for any reply to `AUTH`.
+            (fault, Some(code)) => Self::Rejected(
+                endpoint.sanitize(&format!("{code} {}", error.detail().unwrap_or_default())),
+                fault,
+            ),
+            (_, None) => Self::Unreachable(why.to_string()),
         }
     }
 }
@@ -173,23 +183,9 @@ pub struct Clock {
 
 /// Probes one server. Takes a little longer than `clocks`, the interval over which its clock rate is
 /// measured.
-pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> ServerInfo {
+async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Result<ServerInfo, ProbeError> {
     let mut server = ServerInfo::default();
-    let mut connection = match connect(endpoint, &endpoint.info, config).await {
-        Ok(connection) => connection,
-        Err(error) => {
-            server.error = Some(ProbeError::of(&endpoint.redacted(&error)));
-            return server;
-        }
-    };
-    if let Err(error) = query::<String>(&mut connection, &["PING"]).await {
-        let why = endpoint.redacted(&error);
-        // Without an error code, the reply was missing or not that of a Redis server.
-        if why.fault() == NodeFault::LoginRefused || error.code().is_none() {
-            server.error = Some(ProbeError::of(&why));
-            return server;
-        }
-    }
+    let mut connection = usable_connection(endpoint, config).await?;
     let began = Instant::now();
     let first = clock(&mut connection, began).await;
     let info: Result<String, _> = query(&mut connection, &["INFO"]).await;
@@ -213,15 +209,23 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     server.is_shard = is_redirected || server.has_other_shards;
     server.round_trip = round_trip(&mut connection, &marker).await;
     server.refused = refused(&connection, endpoint, &config.settings(), &config.prefix).await;
+    // On a blocked or closed connection, every further command would look unsupported.
+    if let Err(error) = ping(&mut connection).await {
+        server.pauses_writes = error.is_timeout();
+        connection = usable_connection(endpoint, config).await?;
+    }
     let wait = query::<Value>(&mut connection, &["WAIT", "0", "1"]).await;
     server.wait_error = wait.err().map(|error| endpoint.redacted(&error));
     server.hides_replica_connections =
         query::<Value>(&mut connection, &["CLIENT", "LIST", "TYPE", "replica"]).await.is_err();
     let settings = endpoint.info.redis_settings().clone().set_protocol(redis::ProtocolVersion::RESP3);
     let resp3 = connect(endpoint, &endpoint.info.clone().set_redis_settings(settings), config).await;
-    server.speaks_resp3 = resp3.is_ok();
+    // This probe may itself have taken the last connection that the server allows.
+    let is_rejected = resp3.as_ref().is_err_and(|error| rejects_connections(NodeFault::of_error(error)));
+    server.speaks_resp3 = resp3.is_ok() || is_rejected;
     server.tracking_error = match resp3 {
         Ok(mut resp3) => tracking(&mut resp3).await.err().map(|error| endpoint.redacted(&error)),
+        Err(_) if is_rejected => None,
         Err(_) => Some("it speaks RESP2 only".into()),
     };
     server.administrator = administrator(&mut connection, endpoint, config).await;
@@ -244,7 +248,27 @@ pub async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Se
     tokio::time::sleep(clocks.saturating_sub(began.elapsed())).await;
     let second = clock(&mut connection, began).await;
     server.clock = first.zip(second).map(|(first, second)| compare(first, second));
-    server
+    Ok(server)
+}
+
+/// Fails unless the connection is usable. A server that is loading, or forbids `PING`, can still be examined.
+async fn ping(connection: &mut MultiplexedConnection) -> Result<(), RedisError> {
+    let Err(error) = query::<String>(connection, &["PING"]).await else { return Ok(()) };
+    let fault = NodeFault::of_error(&error);
+    // Without an error code, the reply was missing or not that of a Redis server.
+    let is_unusable =
+        fault == NodeFault::LoginRefused || rejects_connections(fault) || error.code().is_none();
+    if is_unusable { Err(error) } else { Ok(()) }
+}
+
+async fn usable_connection(
+    endpoint: &Endpoint,
+    config: &Config,
+) -> Result<MultiplexedConnection, ProbeError> {
+    let failed = |error| ProbeError::of(&error, endpoint);
+    let mut connection = connect(endpoint, &endpoint.info, config).await.map_err(failed)?;
+    ping(&mut connection).await.map_err(failed)?;
+    Ok(connection)
 }
 
 /// Enables client tracking, which clients use to detect a flush immediately.
@@ -489,6 +513,11 @@ async fn refused(
     refused
 }
 
+/// Whether the server closes each new connection after this error.
+pub fn rejects_connections(fault: NodeFault) -> bool {
+    matches!(fault, NodeFault::ProtectedMode | NodeFault::TooManyClients)
+}
+
 /// Whether the user lacks a permission for the command that was sent.
 pub fn is_denial(error: &ServerMessage) -> bool {
     matches!(error.fault(), NodeFault::Denied(denial) if denial != Denial::InScript)
@@ -501,17 +530,17 @@ pub fn is_unknown(error: &ServerMessage) -> bool {
 
 /// Whether the server's state keeps it from writing, whoever asks.
 pub fn stops_writes(error: &ServerMessage) -> bool {
-    matches!(error.fault(), NodeFault::DiskFailure | NodeFault::WritesNeedReplicas | NodeFault::Full)
+    error.fault().stops_all_writes()
 }
 
 /// Like [`probe`], with an overall timeout for a server that is slow but never exceeds the reply timeout.
 pub async fn probe_with_timeout(endpoint: &Endpoint, config: &Config, clocks: Duration) -> ServerInfo {
-    timeout(clocks + 30 * REPLY_TIMEOUT, probe(endpoint, config, clocks)).await.unwrap_or_else(|_| {
-        ServerInfo {
-            error: Some(ProbeError::Unreachable("it replies too slowly to be examined".to_owned())),
-            ..ServerInfo::default()
-        }
-    })
+    let error = match timeout(clocks + 30 * REPLY_TIMEOUT, probe(endpoint, config, clocks)).await {
+        Ok(Ok(server)) => return server,
+        Ok(Err(error)) => error,
+        Err(_) => ProbeError::Unreachable("it replies too slowly to be examined".to_owned()),
+    };
+    ServerInfo { error: Some(error), ..ServerInfo::default() }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use redquorum::{Health, NodeFault, NodeVote};
 
 use super::model::{Finding, Fix, Survey};
-use super::node_checks::is_replica;
+use super::node_checks::{advice_on_refusal, is_replica};
 use super::probe::{Clock, ServerInfo};
 use crate::client::nodes::{NodeProbe, lists};
 use crate::output::format::{sanitize, time};
@@ -227,17 +227,21 @@ pub fn slow(survey: &Survey) -> Vec<Finding> {
 pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
     let refusing = survey.probes.iter().enumerate().filter(|(index, _)| !named.contains(index));
     let findings = refusing.filter_map(|(index, node)| {
-        let why = match (&node.refused, &node.status.health) {
-            (Some(why), _) | (None, Health::Down(why)) => why.clone(),
-            (None, Health::Suspect | Health::Connecting) => "it is silent".to_owned(),
-            _ => return None,
-        };
+        let why = node.outage()?;
+        if survey.servers.get(index).is_some_and(|server| server.pauses_writes) {
+            return Some(Finding {
+                node: Some(index),
+                what: "takes no locks: it replies to reads, but has paused writes".to_owned(),
+                fix: Fix::advice(
+                    "unless a failover or shutdown is under way, run CLIENT UNPAUSE or FAILOVER ABORT",
+                ),
+            });
+        }
         let fix = match node.status.fault {
-            Some(NodeFault::Loading) => "wait until it has loaded its data",
             Some(NodeFault::Timeout | NodeFault::TlsTimeout | NodeFault::LookupTimeout) => {
                 "set a longer connect timeout, or use a nearer node"
             }
-            _ => "fix the cause that the server names; its log may have details",
+            fault => advice_on_refusal(fault.unwrap_or(NodeFault::Other)),
         };
         Some(Finding { node: Some(index), what: format!("takes no locks: {why}"), fix: Fix::advice(fix) })
     });

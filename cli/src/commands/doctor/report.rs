@@ -3,6 +3,7 @@
 use super::checks::all_checks;
 use super::client_checks::{Clients, enumerate};
 use super::model::{Check, Diagnosis, Finding, Level, Survey};
+use super::{availability, node_checks};
 use crate::config::endpoint::pasteable;
 use crate::exit::Failure;
 use crate::output::format::{count, escape_controls, wrap};
@@ -10,18 +11,53 @@ use crate::output::style::{Tone, width};
 use crate::output::table::{Table, plain};
 use crate::output::{Output, json};
 
+/// A finding that one or more nodes share. Its fix has the commands for all of them.
+struct Merged {
+    fault: &'static Check,
+    finding: Finding,
+    nodes: Vec<usize>,
+}
+
+fn merge(survey: &Survey, findings: &[(&'static Check, Finding)]) -> Vec<Merged> {
+    // Servers that were started together leave their restart delays moments apart.
+    let young = node_checks::too_young_alike(survey);
+    let mut merged: Vec<Merged> = Vec::new();
+    for (fault, finding) in findings {
+        let finding = match young.iter().find(|alike| alike.node == finding.node) {
+            Some(alike) if fault.name == "too-young" && young.len() > 1 => alike,
+            _ => finding,
+        };
+        let equal = merged.iter_mut().find(|it| {
+            it.fault.name == fault.name
+                && it.finding.what == finding.what
+                && it.finding.fix.advice == finding.fix.advice
+        });
+        match equal {
+            Some(equal) => {
+                equal.nodes.extend(finding.node);
+                equal.finding.fix.commands.extend_from_slice(&finding.fix.commands);
+            }
+            None => {
+                merged.push(Merged { fault, finding: finding.clone(), nodes: Vec::from_iter(finding.node) })
+            }
+        }
+    }
+    merged
+}
+
 pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(), Failure> {
     let &Diagnosis { ref findings, completed, ref not_checked, ignored } = diagnosis;
     let width = usize::from(width()).clamp(40, 100);
     let mut explained = "";
     let mut last_advice = "";
-    for (fault, finding) in findings {
+    let findings = merge(survey, findings);
+    for Merged { fault, finding, nodes } in &findings {
         let (tone, mark) = match fault.level {
             Level::Danger => (Tone::Bad, "danger "),
             Level::Warning => (Tone::Warning, "warning"),
             Level::Note => (Tone::Faint, "note   "),
         };
-        let head = escape_controls(&format!("{} {}", name(survey, finding), finding.what));
+        let head = escape_controls(&format!("{} {}", name(survey, nodes), finding.what));
         for (index, line) in wrap(&head, width - 9).into_iter().enumerate() {
             match index {
                 0 => output.line(format!(
@@ -35,10 +71,16 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
         // Explain a fault once, even if several nodes have it.
         let why = if explained == fault.name { "" } else { fault.why };
         explained = fault.name;
-        for (index, line) in wrap(why, width - 14).into_iter().enumerate() {
-            let label = if index == 0 { output.paint(Tone::Faint, "why: ") } else { "     ".to_owned() };
-            output.line(format!("        {label} {line}"))?;
+        if nodes.len() > 1 {
+            let addresses: Vec<_> = nodes.iter().map(|index| &*survey.endpoints[*index].name).collect();
+            show_field(
+                output,
+                Tone::Faint,
+                "at:  ",
+                &wrap(&escape_controls(&addresses.join(", ")), width - 14),
+            )?;
         }
+        show_field(output, Tone::Faint, "why: ", &wrap(why, width - 14))?;
         // Likewise, do not repeat identical advice.
         let advice =
             if why.is_empty() && last_advice == finding.fix.advice { "" } else { &finding.fix.advice };
@@ -49,12 +91,8 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
         let commands: Vec<_> = commands.collect();
         // Label advice separately from commands, so that it is not pasted with them.
         let note = if commands.is_empty() { "fix: " } else { "note:" };
-        for (title, lines) in [("fix: ", commands), (note, wrap(&escape_controls(advice), width - 15))] {
-            for (index, line) in lines.into_iter().enumerate() {
-                let label = if index == 0 { output.paint(Tone::Good, title) } else { "     ".to_owned() };
-                output.line(format!("        {label} {line}"))?;
-            }
-        }
+        show_field(output, Tone::Good, "fix: ", &commands)?;
+        show_field(output, Tone::Good, note, &wrap(&escape_controls(advice), width - 15))?;
         output.line("")?;
     }
     if survey.is_changing_nodes {
@@ -62,7 +100,7 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
     }
     survey.ages.show(output)?;
     let nodes = count(survey.endpoints.len(), "node");
-    let of = |level: Level| findings.iter().filter(|(fault, _)| fault.level == level).count();
+    let of = |level: Level| findings.iter().filter(|it| it.fault.level == level).count();
     let dangers = of(Level::Danger);
     let warnings = of(Level::Warning);
     let verdict = match (dangers, warnings) {
@@ -81,6 +119,14 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
     output.line(verdict + &ignored + &skipped)?;
     if survey.delay_is_off {
         output.line(output.paint(Tone::Faint, "The restart delay was not checked (--no-restart-delay)."))?;
+    }
+    Ok(())
+}
+
+fn show_field(output: &Output, tone: Tone, title: &str, lines: &[String]) -> Result<(), Failure> {
+    for (index, line) in lines.iter().enumerate() {
+        let label = if index == 0 { output.paint(tone, title) } else { "     ".to_owned() };
+        output.line(format!("        {label} {line}"))?;
     }
     Ok(())
 }
@@ -135,13 +181,20 @@ pub fn list(output: &Output) -> Result<(), Failure> {
     for fault in all_checks() {
         table.row([fault.name, fault.level.name(), fault.why].map(plain));
     }
-    output.show(&table)
+    output.show(&table)?;
+    let included: Vec<_> =
+        all_checks().filter(|check| availability::includes(check)).map(|check| check.name).collect();
+    let text = format!("--only {} selects {}.", availability::NAME, included.join(", "));
+    wrap(&text, width().into()).iter().try_for_each(|line| output.line(line))
 }
 
-fn name(survey: &Survey, finding: &Finding) -> String {
-    match finding.node.and_then(|index| Some((index, survey.endpoints.get(index)?))) {
-        Some((index, endpoint)) => format!("n{} {}", index + 1, endpoint.name),
-        None => "nodes:".to_owned(),
+fn name(survey: &Survey, nodes: &[usize]) -> String {
+    let names: Vec<_> = nodes.iter().map(|index| format!("n{}", index + 1)).collect();
+    let names = names.join(", ");
+    match nodes {
+        [] => "nodes:".to_owned(),
+        [index] => format!("{names} {}", survey.endpoints[*index].name),
+        _ => format!("{names}:"),
     }
 }
 

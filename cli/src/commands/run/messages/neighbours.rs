@@ -42,7 +42,7 @@ impl Job<'_> {
                     "job \"{key}\" has the lock, and is waiting for its start to be recorded: a node or replica is missing"
                 )
             }
-            _ => format!("waiting for lock \"{key}\": {}{delay}", found.summary()),
+            _ => format!("waiting for lock \"{key}\": {}{delay}", found.situation()),
         };
         self.event(Event::Waiting { state, holder, waiting: found.waiting() }, &text);
     }
