@@ -97,14 +97,7 @@ check_lua() {
 }
 
 check_deploy() {
-    # conda-forge has no promtool. Debian's package is only unpacked, because installing it would start a server.
-    PATH=$PATH:$cache/promtool/usr/bin
-    command -v promtool >/dev/null || (
-        mkdir -p "$cache/promtool" && cd "$cache/promtool"
-        [ "$(id -u)" != 0 ] || apt-get update -qq
-        apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus
-        dpkg --extract ./*.deb .
-    )
+    need_promtool
     promtool test rules deploy/prometheus/alerts.test.yml
     local venv=$cache/kubernetes-validate
     if [ ! -x "$venv/bin/kubernetes-validate" ]; then

@@ -79,6 +79,17 @@ need_nextest() {
         --root "$prefix" "cargo-nextest@$version"
 }
 
+# conda-forge has no promtool. Debian's package is only unpacked, because installing it would start a server.
+need_promtool() {
+    export PATH=$PATH:$cache/promtool/usr/bin
+    command -v promtool >/dev/null || (
+        mkdir -p "$cache/promtool" && cd "$cache/promtool" || exit
+        [ "$(id -u)" != 0 ] || apt-get update -qq
+        apt-get download -qq promtool 2>/dev/null || apt-get download -qq prometheus || exit
+        dpkg --extract ./*.deb .
+    )
+}
+
 # Installs the servers and programs that tests start, and exports their paths.
 need_test_programs() {
     local entry prefix missing=()
@@ -102,6 +113,7 @@ need_test_programs() {
     fi
     # Valkey's package has a redis-cli too.
     command -v redis-cli >/dev/null || [ -z "$REDQUORUM_VALKEY" ] || PATH=$PATH:$(dirname "$REDQUORUM_VALKEY")
+    need_promtool || true
     scripts/faketime.sh
     scripts/languages.sh
 }

@@ -1,11 +1,15 @@
 # promtool test rules alerts.test.yml
+# The CLI's outage tests also run these rules, on the metrics of real clients.
 rule_files: [alerts.yml]
 tests:
   - interval: 1m
     input_series:
       - {series: 'redquorum_node_up{node="a"}', values: 1x9 0x9}
+      - {series: 'redquorum_node_votes{node="a"}', values: 1x9 0x9}
       - {series: 'redquorum_node_up{node="b"}', values: 1x9 0x4 1x4}
+      - {series: 'redquorum_node_votes{node="b"}', values: 1x9 0x4 1x4}
       - {series: 'redquorum_node_up{node="c"}', values: 1x19}
+      - {series: 'redquorum_node_votes{node="c"}', values: 1x19}
       - {series: 'redquorum_acquires_total{outcome="no_quorum"}', values: _x10 1x9}
       - {series: 'redquorum_locks_lost_total{reason="expired"}', values: 1x9 2x9}
       - {series: 'redquorum_node_too_young_total{node="a"}', values: _x10 1x9}
@@ -19,7 +23,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="RedquorumNodeDown"}', value: 2}
           - {labels: '{alertname="RedquorumMajorityDown"}', value: 1}
-          - {labels: '{alertname="RedquorumNoQuorum"}', value: 1}
+          - {labels: '{alertname="RedquorumAcquireFailed"}', value: 1}
           - {labels: '{alertname="RedquorumLockLost"}', value: 1}
           - {labels: '{alertname="RedquorumNodeLostData"}', value: 1}
           - {labels: '{alertname="RedquorumCleanupsPending"}', value: 1}
@@ -27,11 +31,13 @@ tests:
         eval_time: 19m
         exp_samples:
           - {labels: '{alertname="RedquorumNodeDown"}', value: 1}
-  - name: lasting overload alerts, a burst does not
+  - name: lasting overload alerts, a burst or an outage does not
     interval: 1m
     input_series:
       - {series: 'redquorum_backlog{instance="burst"}', values: 0x2 900 0x9}
       - {series: 'redquorum_backlog{instance="cancels"}', values: 0x2 900x9}
+      - {series: 'redquorum_backlog{instance="outage"}', values: 0x2 900x9}
+      - {series: 'redquorum_node_votes{instance="outage"}', values: 1x2 0x9}
       - {series: 'redquorum_acquires_total{instance="fails", outcome="overloaded"}', values: 0+50x12}
     promql_expr_test:
       - expr: count by (instance) (ALERTS{alertname="RedquorumOverloaded", alertstate="firing"})
@@ -43,8 +49,10 @@ tests:
     interval: 1m
     input_series:
       - {series: 'redquorum_node_up{node="old"}', values: 0x19}
+      - {series: 'redquorum_node_votes{node="old"}', values: 0x19}
       - {series: 'redquorum_node_listed{node="old"}', values: 1x9 0x9}
       - {series: 'redquorum_node_up{node="new"}', values: 1x19}
+      - {series: 'redquorum_node_votes{node="new"}', values: 1x19}
       - {series: 'redquorum_node_listed{node="new"}', values: 1x19}
     promql_expr_test:
       - expr: count(ALERTS{alertstate="firing"})

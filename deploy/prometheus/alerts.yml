@@ -1,7 +1,10 @@
 # Counters start at zero, but their first event may precede the first scrape, and increase() misses that. Their `unless`
 # terms catch it. Nodes that a reconfiguration removed are left out.
+#
+# Scrape every 15 s or more often. With longer intervals, the critical alerts come later, and a failover can look like an outage.
 groups:
   - name: redquorum
+    interval: 5s
     rules:
       - alert: RedquorumNodeDown
         expr: min by (job, node) (redquorum_node_up unless redquorum_node_listed == 0) == 0
@@ -9,34 +12,58 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A client cannot reach {{ $labels.node }}, so fault tolerance is reduced.
-      # Also fires if callers cancel before an acquire can fail.
+      # Also fires if callers cancel before an acquire can fail. `for` outlasts a failover with default settings: 30 s until
+      # Sentinel acts, some seconds for the switch, and a pause of 33 s. Add whatever your restart delay has above 30 s.
       - alert: RedquorumMajorityDown
-        expr: avg by (job, instance) (redquorum_node_up unless redquorum_node_listed == 0) <= 0.5
-        for: 1m
+        expr: avg by (job, instance) (redquorum_node_votes unless redquorum_node_listed == 0) <= 0.5
+        for: 90s
         labels: {severity: critical}
         annotations:
-          summary: Client {{ $labels.instance }} cannot reach a majority of its nodes.
-      # Raise `for` above your restart delay, during which a node does not vote either.
+          summary: Client {{ $labels.instance }} gets no locks, because too few of its nodes vote. Run redquorum doctor.
+      # Keep `for` above your restart delay. A client reconnects to some such nodes again and again, so `node_up` has gaps.
+      # The second term finds refusals that only requests reveal, as by an ACL's key patterns.
       - alert: RedquorumNodeNotVoting
-        expr: min by (job, node) (redquorum_node_votes and redquorum_node_up == 1 unless redquorum_node_listed == 0) == 0
-        for: 5m
+        expr: |
+          count by (job, node) (
+            redquorum_node_votes == 0 and max_over_time(redquorum_node_up[2m]) == 1 unless redquorum_node_listed == 0
+          )
+          or count by (job, node) (
+            rate(redquorum_node_answers_total{outcome="refused"}[1m]) > 0
+            unless on (job, instance, node) rate(redquorum_node_answers_total{outcome=~"granted|held"}[1m]) > 0
+          )
+        for: 3m
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.node }} is reachable but does not vote, as when it is full. Run redquorum doctor.
+      # For nodes that seem to vote, but are too slow or forbid the keys. Raise `for` with that of RedquorumMajorityDown.
       - alert: RedquorumNoQuorum
+        expr: |
+          sum by (job, outcome) (
+            rate(redquorum_acquires_total{outcome=~"no_quorum|too_young|too_late"}[1m]) > 0
+            unless ignoring (outcome) rate(redquorum_acquires_total{outcome=~"held|contended"}[1m]) > 0
+          )
+        for: 150s
+        labels: {severity: critical}
+        annotations:
+          summary: All acquires of a client fail with {{ $labels.outcome }}. Run redquorum doctor.
+      # Only a warning, because requests that do not wait also fail on new servers and during a failover.
+      - alert: RedquorumAcquireFailed
         expr: |
           sum by (job, outcome) (
             increase(redquorum_acquires_total{outcome=~"no_quorum|too_young|too_late"}[5m]) > 0
             or (redquorum_acquires_total{outcome=~"no_quorum|too_young|too_late"} unless last_over_time(redquorum_acquires_total{outcome=~"no_quorum|too_young|too_late"}[1h] offset 5m))
           ) > 0
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
-          summary: Acquires fail with {{ $labels.outcome }}. Run redquorum doctor.
-      # A backlog alone counts too, because callers may cancel before an acquire can fail.
+          summary: Acquires have failed with {{ $labels.outcome }}. Run redquorum doctor.
+      # A backlog alone counts too, because callers may cancel before an acquire can fail. In an outage, it is only a symptom.
       - alert: RedquorumOverloaded
         expr: |
-          sum by (job, instance) (rate(redquorum_acquires_total{outcome="overloaded"}[2m])) > 0
-          or sum by (job, instance) (redquorum_backlog) > 0
+          (
+            sum by (job, instance) (rate(redquorum_acquires_total{outcome="overloaded"}[2m])) > 0
+            or sum by (job, instance) (redquorum_backlog) > 0
+          )
+          unless avg by (job, instance) (max_over_time(redquorum_node_votes[1m]) unless redquorum_node_listed == 0) <= 0.5
         for: 3m
         labels: {severity: warning}
         annotations:

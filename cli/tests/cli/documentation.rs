@@ -330,7 +330,7 @@ fn job_history_matches_the_manual() {
 #[test]
 fn the_documented_alert_notices_one_node_that_is_down_or_full() {
     let home = Home::new();
-    let call = block(OPERATIONS, "sh\n", "--only unreachable");
+    let call = block(OPERATIONS, "sh\n", "--only availability");
     assert_eq!(code(&home.shell(call)), 0);
 
     home.cluster[0].command(&["CONFIG", "SET", "maxmemory", "1"]);
