@@ -68,7 +68,7 @@ fn a_run_on_new_nodes_says_when_the_restart_delay_ends() {
         let mut running = spawn(cli(&cluster, &["run", "--ttl", "50s", kind, "job", "--", "true"]));
         running.wait_for_stderr("waiting for");
         let message = err(&stop(running));
-        assert!(pattern.is_match(&message), "{message}");
+        assert!(pattern.is_match(&message) && !message.contains("not known"), "{message}");
     }
 }
 
@@ -84,16 +84,6 @@ fn quartz_days_in_a_schedule_are_refused_with_an_alternative() {
         assert!(is_advised(schedule), "{schedule}");
     }
     assert!(!is_advised("0 0 32 JUL WED") && !is_advised("0 0 * * WED-9"));
-}
-
-#[test]
-fn an_address_that_leads_to_a_replica_is_not_reported_as_a_failover() {
-    let (primary, replica) = (ServerSet::start(1), ServerSet::start(1));
-    replica.command(&["REPLICAOF", "127.0.0.1", &primary[0].port().to_string()]);
-
-    let message = err(&call(&replica, "run --nonblock job -- true", 69));
-
-    assert!(message.contains("n1 is a replica") && message.contains("the primary alone"), "{message}");
 }
 
 #[test]
@@ -116,4 +106,23 @@ fn mistakes_in_the_nodes_of_a_file_are_named() {
         assert!(code(&output) == 78 && err(&output).contains(cause), "{nodes}: {output:?}");
         assert!(!err(&output).contains("Zebra"), "{output:?}");
     }
+}
+
+/// A ConfigMap's files have mode 0644.
+#[test]
+fn the_documented_stop_hook_needs_no_permission_to_execute() {
+    let read = |path| std::fs::read_to_string(harness::top().join(path)).expect("a file");
+    let (scratch, group) = (Scratch::new(), harness::Group::stable(2, 1));
+    std::fs::write(scratch.path("stop-hook.sh"), read("deploy/sentinel/stop-hook.sh")).expect("a copy");
+    let manual =
+        read("deploy/README.md").replace("/scripts/", "./").replace("mymaster", harness::Group::NAME);
+    let list = manual.lines().find_map(|line| line.trim().strip_prefix("command: [")?.strip_suffix(']'));
+
+    let mut hook = std::process::Command::new("env");
+    hook.args(list.expect("a command").split(", ")).current_dir(scratch.dir());
+    hook.env("SERVER_CLI", format!("redis-cli -p {}", group[1].port()));
+    hook.env("SENTINEL_CLI", format!("redis-cli -p {}", group.sentinels()[0].port()));
+
+    let output = run_to_end(hook);
+    assert_eq!(code(&output), 0, "{output:?}");
 }

@@ -270,15 +270,6 @@ fn unreachable_nodes_and_rejected_logins_are_reported() {
     assert_found(&cluster.urls(), &[], 2, &["unreachable", "no-majority"]);
 }
 
-#[test]
-fn an_unresponsive_node_is_reported_in_bounded_time() {
-    let cluster = good_set();
-    cluster[2].freeze();
-    assert_found(&cluster.urls(), &[], 2, &["unreachable"]);
-
-    cluster[2].thaw();
-}
-
 /// Nodes that are not what a lock needs: the same one twice, a copy, a replica, in cluster mode, too few, an even number.
 #[test]
 fn invalid_node_lists_are_reported() {
@@ -339,47 +330,6 @@ fn total_outages_are_reported_as_a_danger() {
         let what = finding(&value, "no-majority")["what"].as_str().expect("text");
         assert!(what.starts_with("1 of 3 nodes are fit to vote"), "{what}");
     }
-}
-
-/// Nodes that load their data refuse locks. That is a danger if they are too many. Afterwards only their restart delay remains.
-#[test]
-fn nodes_that_are_loading_data_are_reported() {
-    // Loading takes 25 ms for each key, and the server replies between keys.
-    let slow = ["--key-load-delay", "25000", "--loading-process-events-interval-bytes", "1024"];
-    let builder = || good().args(slow).args(["--rdbcompression", "no"]);
-    let Ok(first) = builder().try_start() else {
-        return harness::skip_version("needs loading-process-events-interval-bytes");
-    };
-    let servers = [first, builder().start(), good().start()];
-    let urls: Vec<_> = servers.iter().map(Server::url).collect();
-    assert_found(&urls, &[], 0, &[]);
-    // The harness has no connection to a server until it has loaded its data.
-    let ask = |url: &str, command: &str| {
-        let mut connection = redis::Client::open(url)?.get_connection()?;
-        redis::Cmd::new().arg(Vec::from_iter(command.split(' '))).query::<redis::Value>(&mut connection)
-    };
-    for server in &servers[..2] {
-        server.command(&["EVAL", "for i = 1, 2000 do redis.call('SETRANGE', i, 2048, 'x') end", "0"]);
-        server.command(&["BGREWRITEAOF"]);
-        let is_zero = |field| server.info("persistence", field).as_deref() == Some("0");
-        eventually("it has a snapshot", || {
-            is_zero("aof_rewrite_scheduled") && is_zero("aof_rewrite_in_progress")
-        });
-    }
-    let (code, found, value) = thread::scope(|scope| {
-        for (server, url) in servers[..2].iter().zip(&urls) {
-            scope.spawn(|| server.restart());
-            eventually("it loads", || {
-                ask(url, "GET any").is_err_and(|error| error.code() == Some("LOADING"))
-            });
-        }
-        let diagnosis = diagnose(&urls, &[]);
-        urls[..2].iter().for_each(|url| drop(ask(url, "CONFIG SET key-load-delay 0").expect("set")));
-        diagnosis
-    });
-    let both = ["no-majority", "refuses-locks"].iter().all(|fault| found.contains(*fault));
-    assert!(code == 2 && both, "{value:#}");
-    assert_found(&urls, &[], 2, &["no-majority", "too-young"]);
 }
 
 /// `doctor` gives the same cause for a down node as `nodes`, including hints about TLS.
@@ -444,6 +394,32 @@ fn missing_persistence_and_recent_data_loss_are_reported() {
     assert_found(&cluster.urls(), &[], 2, &["no-append-only-file", "too-young", "no-majority"]);
 }
 
+#[test]
+fn equal_findings_are_merged_in_the_text_but_not_in_json() {
+    let cluster = ServerSet::just_started(5);
+    let text = out(&run_to_end(cli(&cluster, &["doctor", "--ttl", "100s"])));
+    let (_, _, value) = diagnose(&cluster.urls(), &["--ttl", "100s"]);
+
+    assert_eq!(text.matches("warning n1, n2, n3, n4, n5").count(), 2, "{text}");
+    assert!(cluster.iter().all(|server| text.contains(&format!("-p {}", server.port()))), "{text}");
+    assert_eq!(value["findings"].as_array().map(Vec::len), Some(11), "{value:#}");
+}
+
+#[test]
+fn availability_depends_only_on_whether_nodes_grant() {
+    let only = ["--only", "availability"];
+    let group = harness::Group::stable(2, 0);
+    group[0].command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    assert_found(&[group[0].url()], &[&only[..], &["--no-restart-delay"]].concat(), 0, &[]);
+
+    // Neither hidden settings nor another danger hide an outage, or count as one.
+    let server = Server::builder().args(["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]).start();
+    server.command(&["ACL", "SETUSER", "default", "-config"]);
+    assert_found(&[server.url()], &only, 0, &[]);
+    server.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    assert_found(&[server.url()], &only, 2, &["refuses-locks", "no-majority"]);
+}
+
 /// The finding with this name.
 #[track_caller]
 fn finding<'a>(value: &'a Value, fault: &str) -> &'a Value {
@@ -481,27 +457,6 @@ fn a_duplicate_server_does_not_count_towards_the_quorum() {
         2,
         &["same-server", "no-majority", "even"],
     );
-}
-
-/// A node whose disk cannot be written to refuses every lock.
-#[test]
-fn a_node_with_an_unwritable_disk_is_reported() {
-    let cluster = good_set();
-    let redis::Value::Array(message) = cluster[1].command(&["CONFIG", "GET", "dir"]) else {
-        panic!("no setting")
-    };
-    let dir: String = redis::from_redis_value(message.into_iter().nth(1).expect("a value")).expect("a path");
-    std::fs::remove_dir_all(dir).expect("remove it");
-    cluster[1].command(&["CONFIG", "SET", "save", "3600 1"]);
-    let _ = cluster[1].try_command(&["BGSAVE"]);
-    eventually("the snapshot fails", || {
-        cluster[1].info("persistence", "rdb_last_bgsave_status").as_deref() == Some("err")
-    });
-    assert_found(&cluster.urls(), &[], 2, &["write-stopped"]);
-    // A server whose directory is gone reports an empty path.
-    let (_, _, value) = diagnose(&cluster.urls(), &["--only", "write-stopped"]);
-    let advice = value["findings"][0]["mend"].as_str().expect("advice");
-    assert!(advice.contains("in its directory on"), "{advice}");
 }
 
 #[test]
@@ -601,8 +556,14 @@ fn clock_offset_and_drift_are_reported() {
     let with = |url: String| vec![cluster[0].url(), cluster[1].url(), url];
     assert_found(&with(ahead(2, 30.0, 0.0)), &[], 1, &["clock-offset"]);
     assert_found(&with(ahead(2, -30.0, 0.0)), &[], 1, &["clock-offset"]);
+    // This clock also gains an offset, which depends on how long the check takes.
     let fast = with(ahead(2, 0.0, 0.2));
-    assert_found(&fast, &["--clocks", "1s"], 2, &["clock-rate"]);
+    assert_found(
+        &fast,
+        &["--clocks", "2s", "--only", "clock-rate", "--ignore", "unchecked"],
+        2,
+        &["clock-rate"],
+    );
     let all: Vec<_> = (0..3).map(|index| ahead(index, -60.0, 0.0)).collect();
     assert_found(&all, &[], 1, &["client-clock"]);
     let two = [cluster[0].url(), ahead(1, -60.0, 0.0), ahead(2, -60.0, 0.0)];

@@ -105,7 +105,8 @@ struct Planted {
 
 impl Planted {
     fn new(plant: &Plant, with_file: bool) -> Self {
-        let server = |_| if with_file { good().config_file() } else { good() };
+        let builder = || good().args(["--repl-diskless-sync-delay", "0"]);
+        let server = |_| if with_file { builder().config_file() } else { builder() };
         let cluster = ServerSet::start_with(3, server);
         let mut urls = cluster.urls();
         if let Some(user) = plant.user {
@@ -147,6 +148,11 @@ fn fix(plant: &Plant, shell: &str, with_file: bool) {
     let (found, value) = planted.findings();
     assert!(found.is_empty(), "{} in {shell}: {value:#}", plant.fault);
     if with_file {
+        // A server refuses to shut down while it writes its first append-only file.
+        let is_zero = |field| planted.cluster[1].info("persistence", field).as_deref() == Some("0");
+        eventually("the file is written", || {
+            is_zero("aof_rewrite_scheduled") && is_zero("aof_rewrite_in_progress")
+        });
         planted.cluster[1].restart();
         let (found, value) = planted.findings();
         assert!(found.is_empty(), "{} after a restart: {value:#}", plant.fault);
@@ -162,13 +168,27 @@ fn plants() -> impl Iterator<Item = (usize, &'static Plant)> {
     PLANTS.iter().enumerate().filter(move |(_, plant)| able || plant.user.is_none())
 }
 
-/// Every fault with a command, in one shell or another, on servers with a configuration file and without.
-#[test]
-fn suggested_commands_fix_their_findings() {
+/// Fixes every third fault, each third in another shell, on servers with a configuration file and without.
+fn fix_a_third(third: usize) {
     let shells = shells();
-    for (number, plant) in plants() {
+    for (number, plant) in plants().filter(|(number, _)| number % 3 == third) {
         fix(plant, shells[number % shells.len()], number % 2 == 0);
     }
+}
+
+#[test]
+fn suggested_commands_fix_their_findings_in_sh() {
+    fix_a_third(0);
+}
+
+#[test]
+fn suggested_commands_fix_their_findings_in_bash() {
+    fix_a_third(1);
+}
+
+#[test]
+fn suggested_commands_fix_their_findings_in_zsh() {
+    fix_a_third(2);
 }
 
 /// The same in each shell, on each kind of server.

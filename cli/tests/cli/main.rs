@@ -23,6 +23,7 @@ mod launch;
 mod login;
 mod loss;
 mod network;
+mod outages;
 mod parts;
 mod primitives;
 mod process;

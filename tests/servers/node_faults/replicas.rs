@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use clients::fixed_timeout::builder;
-use clients::{REPLY, SOON, all_count, connected, held_on_all, ms};
+use clients::{SOON, all_count, builder, connected, held_on_all, ms};
 use harness::{Proxy, Server, ServerSet, eventually};
 use redquorum::{NodeVote, Redlock, RedlockBuilder, ResumeError};
 
@@ -12,7 +11,7 @@ use redquorum::{NodeVote, Redlock, RedlockBuilder, ResumeError};
 const TTL: Duration = Duration::from_secs(2);
 
 fn delayed(urls: impl IntoIterator<Item = String>) -> RedlockBuilder {
-    Redlock::builder().nodes(urls).ttl(TTL).reply_timeout(REPLY)
+    Redlock::builder().nodes(urls).ttl(TTL)
 }
 
 /// Waits until all votes are as wanted. Meanwhile the nodes of `keep` must have their votes, and locks must be granted.
@@ -144,7 +143,7 @@ async fn a_duplicate_server_confirms_an_extension_only_once() {
 /// replica, so no connection ends by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_client_leaves_a_demoted_primary() {
-    use clients::fixed_timeout::undelayed::builder;
+    use clients::undelayed::builder;
     let (cluster, next) = (ServerSet::start(3), Server::start());
     let name = Proxy::start(&cluster[0]);
     let nodes = [name.url(), cluster[1].url(), cluster[2].url()];

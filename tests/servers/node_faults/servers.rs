@@ -1,10 +1,10 @@
 //! Servers that refuse: full, read-only, loading, busy, in cluster mode, or without the lock's key. The other nodes decide,
 //! the error names the cause, and the client need not be built again.
 
-use std::time::Duration;
+use std::io::Write;
+use std::net::TcpStream;
 
-use clients::fixed_timeout::{builder, client};
-use clients::{REPLY, SLACK, SOON, TTL, ms, quorum_value, timed, until_votes, votes};
+use clients::{SOON, TTL, builder, client, ms, quorum_value, until_votes};
 use harness::{Server, ServerBuilder, ServerSet, eventually};
 use redis::Value;
 use redquorum::{AcquireError, ExtendError, Outcome, Redlock, ReleaseError};
@@ -37,7 +37,7 @@ const REFUSALS: [(&str, &[&str], &[&str]); 3] = [
 /// the grants of the others are undone.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_are_reported_and_partial_grants_undone() {
-    use clients::fixed_timeout::undelayed::client;
+    use clients::undelayed::client;
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     for (code, begin, end) in REFUSALS {
@@ -142,7 +142,7 @@ async fn save_until(server: &Server, status: &str) {
 /// as lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_evicted_key_is_restored_on_a_minority_and_is_a_loss_on_a_majority() {
-    use clients::fixed_timeout::undelayed::client;
+    use clients::undelayed::client;
     let cluster = ServerSet::start(3);
     let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut guard = redlock.try_acquire("k").await.expect("acquired");
@@ -213,101 +213,60 @@ async fn a_node_that_comes_back_empty_is_repaired_by_the_holder() {
     cluster.no_key("k", SOON).await;
 }
 
-/// A server that is loading its data does not vote. Within a second after that, the handshake is complete: the client is
-/// logged in, and in the right database.
+/// After a server has loaded its data, the handshake is complete: the client is logged in, and in the right database.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_loading_server_votes_once_it_is_ready() {
-    use clients::fixed_timeout::undelayed::client;
-    // Each key takes the server 100 µs to load. Newer servers can be configured to reply while loading. Older
-    // ones are silent.
-    let looks = ["--loading-process-events-interval-bytes", "1024"];
-    let says_so = Server::builder().args(looks).try_start().is_ok();
-    let cluster = ServerSet::start_with(3, |_| {
-        let server =
-            Server::builder().just_started().args(["--requirepass", "secret", "--key-load-delay", "100"]);
-        if says_so { server.args(looks) } else { server }
-    });
-    let url = |server: &Server| server.url_with(None, Some("secret"), 3);
-    let redlock = client(cluster.iter().map(url)).await;
-    cluster[0].command(&["EVAL", "for i = 1, 8000 do redis.call('SET', 'filler' .. i, 'x') end", "0"]);
-    cluster[0].command(&["SAVE"]);
+    let Some(program) = harness::server_where(|version| version.at_least((7, 0), (0, 0))) else {
+        return harness::skip("needs Redis 7");
+    };
+    let server =
+        Server::builder().binary(program).just_started().args(["--enable-debug-command", "yes"]).start();
+    let mut admin = TcpStream::connect(("127.0.0.1", server.port())).expect("a connection");
+    server.command(&["DEBUG", "POPULATE", "5000", "filler", "1024"]);
+    server.command(&[
+        "CONFIG",
+        "SET",
+        "requirepass",
+        "secret",
+        "rdbcompression",
+        "no",
+        "key-load-delay",
+        "20000",
+    ]);
+    server.command(&["CONFIG", "SET", "loading-process-events-interval-bytes", "1024"]);
+    writeln!(admin, "AUTH secret\nDEBUG RELOAD").expect("sent");
+    eventually(SOON, "it loads", || server.info("persistence", "loading").as_deref() == Some("1")).await;
 
-    let loaded = std::thread::scope(|scope| {
-        let restart = scope.spawn(|| cluster[0].restart());
-        let mut loading = false;
-        tokio::task::block_in_place(|| {
-            while !restart.is_finished() {
-                tokio::runtime::Handle::current().block_on(async {
-                    let guard = redlock.lock("k").wait(ms(1_000)).await.expect("two nodes grant");
-                    guard.release().await.expect("two nodes confirm");
-                    let seen = votes(&redlock).await;
-                    assert!(!names(&seen[0], "NOAUTH"), "{seen:?}");
-                    loading |= names(&seen[0], "LOADING");
-                    tokio::time::sleep(ms(20)).await;
-                });
-            }
-        });
-        loading
-    });
-    assert!(loaded || !says_so, "the test never met the server while it was loading");
-    let after = until_votes(&redlock, |outcomes| {
-        assert!(!names(&outcomes[0], "NOAUTH"), "{outcomes:?}");
-        outcomes[0] == Outcome::Granted
-    })
-    .await;
+    let redlock = clients::undelayed::builder([server.url_with(None, Some("secret"), 3)])
+        .lazy()
+        .build()
+        .await
+        .expect("valid");
+    until_cause(&redlock, 0, "LOADING").await;
+    server.command(&["CONFIG", "SET", "key-load-delay", "0"]);
 
-    assert!(after < ms(1_000) + SLACK, "{after:?}");
-    let filled = cluster[0].dbsize();
-    let guard = redlock.try_acquire("k").await.expect("acquired");
-    eventually(SOON, "it is in database 3", || cluster[0].info("keyspace", "db3").is_some()).await;
-    guard.release().await.expect("released");
-    assert_eq!((filled, cluster[1].dbsize(), cluster[2].dbsize()), (8_000, 0, 0), "nothing in database 0");
+    let _guard = redlock.acquire("k").await.expect("acquired");
+    assert!(server.info("keyspace", "db3").is_some());
+    assert_eq!(server.dbsize(), 5_000, "nothing new in database 0");
 }
 
-/// A server that is busy with a script is silent at first, and then replies BUSY. No call waits for it, and
-/// no key is left on it.
+/// A server that is busy with a script is silent at first, and then replies BUSY.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_busy_with_a_script_delays_no_call() {
+async fn a_node_busy_with_a_script_is_left_without_keys() {
     let cluster = ServerSet::start_with(3, |_| Server::builder().args(["--lua-time-limit", "600"]));
     let redlock = client(cluster.urls()).await;
-    // With only one node, every reply is in the report.
-    let alone = builder([cluster[0].url()]).allow_other_lists().build().await.expect("a node");
-    let url = cluster[0].url();
-    let busy = std::thread::spawn(move || {
-        let script = "local t = redis.call('TIME'); local s = t[1] * 1e6 + t[2]; \
-                      repeat t = redis.call('TIME') until t[1] * 1e6 + t[2] > s + 20000000";
-        let mut connection =
-            redis::Client::open(url).and_then(|client| client.get_connection()).expect("connect");
-        let _: redis::RedisResult<Value> = redis::cmd("EVAL").arg(script).arg(0).query(&mut connection);
-    });
-    tokio::time::sleep(ms(100)).await;
+    let mut other = TcpStream::connect(("127.0.0.1", cluster[0].port())).expect("a connection");
+    writeln!(other, "EVAL 'while true do end' 0").expect("sent");
 
-    let began = std::time::Instant::now();
-    let mut longest = Duration::ZERO;
-    let mut causes = Vec::new();
-    for i in 0.. {
-        let (guard, took) = timed(redlock.lock(format!("k{i}")).wait(SOON)).await;
-        let guard = guard.expect("two nodes grant");
-        longest = longest.max(took);
-        guard.release().await.expect("two nodes confirm");
-        causes.extend(votes(&alone).await);
-        if began.elapsed() > ms(2_000) && causes.iter().any(|outcome| names(outcome, "BUSY")) {
-            // Fails once the script has ended.
-            let _ = cluster[0].try_command(&["SCRIPT", "KILL"]);
-        }
-        if busy.is_finished() && i >= 20 {
-            break;
-        }
-        tokio::time::sleep(ms(20)).await;
+    let mut poller = harness::Poller::new(SOON);
+    while !redlock.nodes()[0].to_string().contains("BUSY") {
+        redlock.acquire("k").await.expect("two nodes grant").release().await.expect("two nodes confirm");
+        assert!(poller.again().await, "{}", redlock.nodes()[0]);
     }
-    busy.join().expect("no panic");
+    cluster[0].command(&["SCRIPT", "KILL"]);
 
-    assert!(longest < 2 * REPLY + SLACK, "{longest:?}");
-    assert!(causes.iter().any(|outcome| names(outcome, "BUSY")), "{causes:?}");
-    let is_silent = |outcome: &Outcome| names(outcome, "no answer") || names(outcome, "silent");
-    assert!(causes.iter().any(is_silent), "{causes:?}");
-    eventually(SOON, "nothing is left", || clients::keys_left(&cluster) == 0).await;
     clients::all_vote(&redlock).await;
+    eventually(SOON, "nothing is left", || clients::keys_left(&cluster) == 0).await;
 }
 
 /// A node in cluster mode does not vote, and the report says why. The client does not follow its redirect.

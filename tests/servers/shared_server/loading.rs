@@ -13,7 +13,7 @@ async fn a_client_that_connects_during_a_reload_does_not_crash_the_server() {
     for rule in ["+@all", "-eval", "-@scripting"] {
         let server = Server::builder().binary(&program).args(["--enable-debug-command", "yes"]).start();
         server.command(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", rule]);
-        server.command(&["DEBUG", "POPULATE", "2000"]);
+        server.command(&["DEBUG", "POPULATE", "60000"]);
         server.command(&["CONFIG", "SET", "key-load-delay", "1000"]);
         server.command(&["CONFIG", "SET", "loading-process-events-interval-bytes", "1024"]);
         let mut admin = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
@@ -25,6 +25,7 @@ async fn a_client_that_connects_during_a_reload_does_not_crash_the_server() {
         let health = || redlock.nodes().remove(0).health;
         eventually(SOON, "the first attempt ends", || health() != Health::Connecting).await;
         let during = health();
+        server.command(&["CONFIG", "SET", "key-load-delay", "0"]);
 
         assert!(reload.join().unwrap().is_ok(), "{rule}: {}", server.log());
         assert!(during.to_string().contains("LOADING"), "{rule}: {during}");

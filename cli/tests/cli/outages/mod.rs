@@ -1,0 +1,8 @@
+//! Invariant: if a node runs but grants no locks, then errors, `has_quorum`, metrics, alerts, `nodes --check` and `doctor` all
+//! say so. Routine events raise no critical alert.
+
+mod alerts;
+mod routine;
+mod service;
+mod table;
+mod witnesses;

@@ -1,0 +1,96 @@
+//! Routine events with default settings raise no critical alert, although requests that do not wait fail meanwhile.
+
+use std::time::Duration;
+
+use harness::{Group, ServerSet};
+use redquorum::Redlock;
+
+use super::alerts::{RuleTest, SCRAPE_SECONDS, Scrape};
+use super::service::Service;
+use crate::doctor::diagnose;
+
+/// A service with one request and one scrape a second. Time is counted in scrapes, so a pause of the machine adds none.
+struct Recording {
+    service: Service,
+    scrapes: Vec<Scrape>,
+}
+
+impl Recording {
+    fn start(urls: Vec<String>) -> Self {
+        Self { service: Service::start(Redlock::builder().nodes(urls)), scrapes: Vec::new() }
+    }
+
+    fn until_votes(&mut self, votes: usize) {
+        for _ in 0..180 {
+            self.service.spawn_request();
+            std::thread::sleep(Duration::from_secs(1));
+            let is_reached = self.service.votes() == votes;
+            self.scrapes.push(self.service.scrape());
+            if is_reached {
+                return;
+            }
+        }
+        panic!("never {votes} votes: {:?}", self.service.redlock.nodes());
+    }
+
+    /// Records uneventful seconds without waiting for them.
+    fn fast_forward(&mut self, seconds: usize) {
+        for _ in 0..seconds {
+            let _ = self.service.request();
+            self.scrapes.push(self.service.scrape());
+        }
+    }
+
+    fn assert_nothing_critical(mut self) {
+        // Alerts on rates can fire after the event.
+        self.fast_forward(120);
+        let mut rules = RuleTest::default();
+        for offset in (0..SCRAPE_SECONDS).step_by(5) {
+            let scrapes: Vec<_> = self.scrapes[offset..].iter().step_by(SCRAPE_SECONDS).cloned().collect();
+            rules.add_target(&format!("offset-{offset}"), &scrapes);
+        }
+        rules.never_fires("severity='critical'", self.scrapes.len());
+        rules.run();
+    }
+}
+
+#[test]
+fn a_start_on_new_servers_is_not_critical() {
+    let servers = ServerSet::just_started(3);
+    let mut recording = Recording::start(servers.urls());
+    recording.until_votes(3);
+    recording.assert_nothing_critical();
+
+    let (code, _, report) = diagnose(&servers.urls(), &["--only", "availability", "--ttl", "1h"]);
+    assert_eq!(code, 1, "a restart delay is only a warning: {report}");
+}
+
+#[test]
+fn a_rolling_restart_is_not_critical() {
+    let servers = ServerSet::start(3);
+    let mut recording = Recording::start(servers.urls());
+    recording.until_votes(3);
+    for server in servers.iter() {
+        server.stop();
+        recording.until_votes(2);
+        server.restart();
+        recording.until_votes(3);
+    }
+    recording.assert_nothing_critical();
+}
+
+/// Several Sentinels could split their votes, and would then try again only after minutes.
+#[test]
+fn a_sentinel_failover_is_not_critical() {
+    let group = Group::with_defaults(3, 1);
+    group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "down-after-milliseconds", "30000"]);
+    let mut recording = Recording::start(vec![group.url()]);
+    recording.until_votes(1);
+    // Keeps the pause of the group's first use apart from that of the failover.
+    recording.fast_forward(60);
+
+    group[0].kill9();
+    recording.until_votes(0);
+    recording.until_votes(1);
+    recording.assert_nothing_critical();
+}
