@@ -12,8 +12,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A client cannot reach {{ $labels.node }}, so fault tolerance is reduced.
-      # Also fires if callers cancel before an acquire can fail. `for` outlasts a failover with default settings: 30 s until
-      # Sentinel acts, some seconds for the switch, and a pause of 33 s. Add whatever your restart delay has above 30 s.
+      # Also fires if callers cancel before an acquire can fail. `for` outlasts a failover: 30 s until Sentinel acts by default,
+      # some seconds for the switch, and a restart delay of up to 30 s. If your TTL is longer, add the difference.
       - alert: RedquorumMajorityDown
         expr: avg by (job, instance) (redquorum_node_votes unless redquorum_node_listed == 0) <= 0.5
         for: 90s

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use harness::{Group, ServerSet};
-use redquorum::Redlock;
+use redquorum::{Redlock, RedlockBuilder};
 
 use super::alerts::{RuleTest, SCRAPE_SECONDS, Scrape};
 use super::service::Service;
@@ -16,8 +16,8 @@ struct Recording {
 }
 
 impl Recording {
-    fn start(urls: Vec<String>) -> Self {
-        Self { service: Service::start(Redlock::builder().nodes(urls)), scrapes: Vec::new() }
+    fn start(builder: RedlockBuilder) -> Self {
+        Self { service: Service::start(builder), scrapes: Vec::new() }
     }
 
     fn until_votes(&mut self, votes: usize) {
@@ -57,7 +57,7 @@ impl Recording {
 #[test]
 fn a_start_on_new_servers_is_not_critical() {
     let servers = ServerSet::just_started(3);
-    let mut recording = Recording::start(servers.urls());
+    let mut recording = Recording::start(Redlock::builder().nodes(servers.urls()));
     recording.until_votes(3);
     recording.assert_nothing_critical();
 
@@ -68,7 +68,7 @@ fn a_start_on_new_servers_is_not_critical() {
 #[test]
 fn a_rolling_restart_is_not_critical() {
     let servers = ServerSet::start(3);
-    let mut recording = Recording::start(servers.urls());
+    let mut recording = Recording::start(Redlock::builder().nodes(servers.urls()));
     recording.until_votes(3);
     for server in servers.iter() {
         server.stop();
@@ -84,7 +84,9 @@ fn a_rolling_restart_is_not_critical() {
 fn a_sentinel_failover_is_not_critical() {
     let group = Group::with_defaults(3, 1);
     group.sentinels()[0].command(&["SENTINEL", "SET", Group::NAME, "down-after-milliseconds", "30000"]);
-    let mut recording = Recording::start(vec![group.url()]);
+    // The manual recommends this TTL for groups. It makes the pause 20 s longer than the default does.
+    let mut recording =
+        Recording::start(Redlock::builder().nodes([group.url()]).ttl(Duration::from_secs(30)));
     recording.until_votes(1);
     // Keeps the pause of the group's first use apart from that of the failover.
     recording.fast_forward(60);

@@ -11,9 +11,6 @@ use super::service::Service;
 use crate::doctor::diagnose;
 use crate::support::*;
 
-/// The CLI's default, so that it has the same restart delay as the services.
-const TTL: Duration = Duration::from_secs(10);
-
 /// For how long an outage is recorded, on the clock of the alerts.
 const RECORDED_SECONDS: usize = 300;
 
@@ -84,8 +81,7 @@ impl Witnesses {
 
 impl Deployment {
     fn start(urls: Vec<String>) -> Self {
-        let builder =
-            Redlock::builder().nodes(urls.clone()).prefix(Sharded::PREFIX).ttl(TTL).allow_other_lists();
+        let builder = Redlock::builder().nodes(urls.clone()).prefix(Sharded::PREFIX).allow_other_lists();
         let deployment = Self { urls, service: Service::start(builder) };
         deployment.until_all_vote();
         deployment
