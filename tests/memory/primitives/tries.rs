@@ -187,14 +187,14 @@ async fn the_winner_of_the_first_key_outlasts_a_losers_hold_on_the_second() {
 
 #[tokio::test(start_paused = true)]
 async fn a_try_for_several_keys_asks_only_once_more_for_a_later_key_that_is_held() {
-    // For the second key: the first key, an attempt, a pause, another attempt, and the release of the first key.
-    for (held, round_trips) in [("a", 1), ("b", 5)] {
-        let (_cluster, [redlock, holder]) = start().await;
-        let _held = holder.try_acquire(held).await.unwrap();
+    // For the second key: the first key, two attempts, and the release of the first key. A pause would show on near nodes.
+    for (held, round_trips) in [("a", 1), ("b", 4)] {
+        let (_cluster, clients) = nodes(2, ms(1), Duration::ZERO).await;
+        let _held = clients[1].try_acquire(held).await.unwrap();
 
-        let (refused, took) = timed(redlock.lock_all(["a", "b"]).without_waiting()).await;
+        let (refused, took) = timed(clients[0].lock_all(["a", "b"]).without_waiting()).await;
 
-        assert!(refused.unwrap_err().is_contention() && took <= round_trips * RTT, "{held}: {took:?}");
+        assert!(refused.unwrap_err().is_contention() && took == round_trips * ms(1), "{held}: {took:?}");
     }
 }
 

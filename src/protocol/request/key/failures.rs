@@ -53,13 +53,12 @@ impl KeyRequest {
                 self.activity = Activity::AwaitingUndos { failed: Box::new(failed), rivals, until };
             }
             // The key's owner may have asked for all keys at once, as waiting requests and releases before 0.1.6 do. It has then
-            // lost the first key to this request, and its undo is under way.
+            // lost the first key to this request, and its undo is under way. The first retry has no pause, which would
+            // keep the first key from others.
             Verdict::GiveUp
                 if self.index > 0 && !self.has_split_the_vote() && spec.is_multi_key_try(host) =>
             {
-                self.split_retries += 1;
-                self.activity =
-                    Activity::PausingAfterSplit { until: now.after(split_vote::time_for_undo(round_trip)) };
+                self.pause_after_split(spec, host)
             }
             Verdict::GiveUp | Verdict::CheckRivals(_) => self.repeat_or_wait(failed, spec, host),
             Verdict::AwaitVotes => {
