@@ -124,6 +124,11 @@ impl Renewal {
     }
 
     fn renewal_due(&self, lease: &Lease) -> Instant {
+        self.paced_due(lease).max(lease.awaits_replies_until().unwrap_or_default())
+    }
+
+    /// The scheduled time, or an earlier one while the lease is displaced.
+    fn paced_due(&self, lease: &Lease) -> Instant {
         let Some(displaced_at) = lease.displaced_at() else { return self.schedule.due };
         // A new round would discard the pending replies, which may allow a heal or show a loss.
         let has_failed = lease.round().verdict() != Verdict::Reached && lease.round().pending().is_empty();

@@ -22,6 +22,23 @@ async fn acquire_renewed(redlock: &Redlock) -> LockGuard {
     redlock.lock(KEY).keep_alive().await.unwrap()
 }
 
+/// The near node's denial fails each renewal long before the distant node's reply, without which the holder may not heal.
+#[tokio::test(start_paused = true)]
+async fn a_lock_on_a_bare_quorum_survives_although_its_last_key_is_on_a_distant_node() {
+    for round_trip in [100, 300, 600, 900].map(Duration::from_millis) {
+        let cluster = MemoryCluster::new(3);
+        let guard = acquire_renewed(&cluster.builder().build().await.unwrap()).await;
+        sleep(TICK).await;
+        assert!(cluster.node(0).forget(KEY));
+        cluster.node(1).crash();
+        cluster.node(2).delay(round_trip);
+
+        sleep(SETTLED).await;
+
+        assert!(guard.is_valid(), "at {round_trip:?}: {}", guard.report());
+    }
+}
+
 /// A manual extension returns its own result, not that of a renewal that is in flight. So whenever it
 /// succeeds, the guard has the requested validity.
 #[tokio::test(start_paused = true)]

@@ -52,12 +52,25 @@ impl Lease {
     /// A quorum must have replied, and one node must still have the key. Otherwise the replies that are missing may yet
     /// show that an operator has deleted the lock.
     pub(super) fn heal(&mut self) {
-        let with_key = self.round.with_key();
-        let denied = self.round.denied();
-        let is_decided = self.round.verdict() != Verdict::Pending;
-        if is_decided && !with_key.is_empty() && self.params.quorum.is_reached_by(with_key | denied) {
-            self.healing.due = denied - self.healing.done;
+        if self.round.verdict() != Verdict::Pending && self.may_heal_with(self.round.with_key()) {
+            self.healing.due = self.round.denied() - self.healing.done;
         }
+    }
+
+    fn may_heal_with(&self, with_key: NodeSet) -> bool {
+        !with_key.is_empty() && self.params.quorum.is_reached_by(with_key | self.round.denied())
+    }
+
+    /// Until when the next extension must wait, because it would discard replies that a heal needs.
+    ///
+    /// A near node's denial and a node that is down fail a round before the distant nodes have replied. If every retry came
+    /// before their replies, the lease would never heal.
+    pub fn awaits_replies_until(&self) -> Option<Instant> {
+        let with_key = self.round.with_key();
+        let needs_replies = !self.round.denied().is_empty()
+            && !self.may_heal_with(with_key)
+            && self.may_heal_with(with_key | self.round.pending());
+        needs_replies.then(|| self.round.started().after(self.params.timeouts.longest()))
     }
 
     /// The next heal to send.
