@@ -37,10 +37,13 @@ test-matrix: ## Run the tests against each supported server version
 test-holders: ## Repeat the mutual exclusion regression tests on each server version (RUNS=50)
 	@scripts/test-holders.sh $(RUNS)
 
+# Drawn by make, so that the echoed command shows it. The zeros keep the ranges of two runs apart.
+random_seed = $(strip $(shell od -An -N4 -tu4 /dev/urandom))00000
+
 .PHONY: fresh-seeds
-fresh-seeds: ## Run the simulation and the ordinary days on new seeds, for a few minutes; FROM=7 sets the first
-	REDQUORUM_FROM=$(or $(FROM),$$(date +%s)) REDQUORUM_SEEDS=50000 REDQUORUM_DAYS=10000 cargo test --locked --no-fail-fast \
-		--profile simulation --package redquorum-protocol-tests --package redquorum-load-tests -- every_invariant every_day
+fresh-seeds: ## Run the simulation and the ordinary days on random seeds, for a few minutes; FROM=7 sets the first
+	REDQUORUM_FROM=$(or $(FROM),$(random_seed)) REDQUORUM_SEEDS=50000 REDQUORUM_DAYS=10000 cargo test --locked --no-fail-fast \
+		--profile simulation --package redquorum-protocol-tests --package redquorum-load-tests -- every_seed every_day
 
 .PHONY: soak
 soak: ## Run the long tests (hours, on an idle machine); PERCENT=2 PROFILE=dev for a short run

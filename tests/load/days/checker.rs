@@ -1,13 +1,15 @@
 //! Compares a history with an ideal, fair lock. It shares no code with the library.
 
 mod answers;
+pub mod excuses;
 mod keys;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::allowances::*;
-use super::history::{Call, Form, History, Outcome, Poll, StoredKey, TTL, Time};
+use self::excuses::*;
+use super::conditions::overlap;
+use super::history::{Call, Form, History, Outcome, Poll, Resumed, StoredKey, Time};
 use super::score::{Check, Conditions};
 
 /// The result of one check of one call.
@@ -16,6 +18,8 @@ pub struct Verdict {
     pub check: Check,
     pub conditions: Conditions,
     pub failure: Option<String>,
+    /// Why there is no failure, although an ideal lock would have done better.
+    pub excuse: Option<Excuse>,
 }
 
 struct Verdicts<'a> {
@@ -63,12 +67,16 @@ fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Finding {
 }
 
 impl Verdicts<'_> {
-    fn add(&mut self, check: Check, span: &Range<Time>, finding: Finding) {
-        self.all.push(Verdict {
-            check,
-            conditions: self.history.conditions_in(span),
-            failure: finding.err(),
-        });
+    fn add(
+        &mut self,
+        check: Check,
+        span: &Range<Time>,
+        finding: Finding,
+        excuse: impl Fn() -> Option<Excuse>,
+    ) {
+        let excuse = if finding.is_err() { excuse() } else { None };
+        let failure = if excuse.is_none() { finding.err() } else { None };
+        self.all.push(Verdict { check, conditions: self.history.conditions_in(span), failure, excuse });
     }
 }
 
@@ -89,7 +97,8 @@ impl<'a> Case<'a> {
     fn judge(&self, verdicts: &mut Verdicts) {
         let call = self.call;
         let mut add = |check, finding: Finding| {
-            verdicts.add(check, &call.life(), finding.map_err(|detail| format!("{call}: {detail}")));
+            let finding = finding.map_err(|detail| format!("{call}: {detail}"));
+            verdicts.add(check, &call.life(), finding, || self.excuse(check));
         };
         let false_refusal = match call.form {
             Form::Job | Form::MinimumHold => Check::SkippedJob,
@@ -99,7 +108,8 @@ impl<'a> Case<'a> {
         add(false_refusal, self.refusal_is_true());
         add(Check::OutageCalledHeld, self.outage_is_reported());
         add(Check::FalseOutage, self.outage_is_true());
-        add(Check::FalseOverload, self.is_not_overloaded());
+        // No day comes near the nodes' capacity.
+        add(Check::FalseOverload, require(call.outcome != Outcome::Overloaded, String::new));
         add(Check::UnexpectedError, self.has_no_other_error());
         add(Check::EarlyEnd, self.is_not_early());
         add(Check::LateAnswer, self.is_not_late());
@@ -114,11 +124,16 @@ impl<'a> Case<'a> {
         }
         if let Some(hold) = call.hold() {
             add(Check::TwoHolders, self.exclusion());
-            add(Check::LostLock, self.survival());
+            add(Check::LostLock, require(hold.lost.is_none(), String::new));
             add(Check::FallingToken, self.token_rises());
             if hold.resumed.is_some() {
-                add(Check::FalseResume, self.resume_is_true());
-                add(Check::UndecidedResume, self.resume_knows());
+                add(Check::LostParts, require(hold.resumed != Some(Resumed::Lost), String::new));
+                add(Check::FalseResume, require(hold.resumed_again != Some(Resumed::Held), String::new));
+                // A majority that has confirmed a release can also tell that the lock is gone.
+                add(
+                    Check::UndecidedResume,
+                    require(hold.resumed_again != Some(Resumed::Unknown), String::new),
+                );
             }
         }
     }
@@ -128,24 +143,6 @@ impl<'a> Case<'a> {
         let is_working = |rival: &&&Call| rival.work().is_some_and(|work| work.contains(&self.call.ended));
         let working: Vec<_> = self.rivals.iter().filter(is_working).collect();
         require(working.len() < self.call.target.capacity(), || format!("granted beside {}", working[0]))
-    }
-
-    fn survival(&self) -> Finding {
-        let Some((lost, reason)) = self.call.hold().and_then(|hold| hold.lost.as_ref()) else {
-            return Ok(());
-        };
-        let Self { history, call, .. } = self;
-        // It may be on a bare quorum until its first renewal.
-        let exposed = call.started..call.ended + FIRST_RENEWAL + 3 * history.round_trip_in(&call.span());
-        let has_cause = history.loses_data_in(&exposed)
-            || history.has_outage(call.client, &(call.started..*lost))
-            || self
-                .blockades
-                .iter()
-                .flatten()
-                .any(|blocked| overlap(blocked, &(lost.saturating_sub(TTL / 2)..*lost)))
-            || history.is_closed(call.client, *lost);
-        require(has_cause, || format!("lost at {lost:?}: {reason}"))
     }
 
     fn token_rises(&self) -> Finding {
@@ -169,13 +166,8 @@ impl<'a> Case<'a> {
         }
         let mut busy = self.fully_occupied();
         busy.extend(history.outages(call.client));
-        // A turn that goes to a waiter which is just leaving is wasted.
-        let gave_up = rivals.iter().filter(|rival| rival.waits() && rival.hold().is_none());
-        let gave_up = gave_up.filter(|it| !it.target.is_taken_in_steps() || it.target == call.target);
-        busy.extend(gave_up.map(|rival| rival.ended..rival.ended));
-        // Each request that was ahead may hold a part of what it needs for as long as it waits.
-        let mut turns_left =
-            if call.target.names().len() > 1 { usize::MAX } else { self.ahead().count() + 3 };
+        busy.extend(self.wasted_turns());
+        let mut turns_left = self.partial_holds();
         let mut pauses_left = PAUSES_AFTER_CLAIMS;
         let mut now = call.started;
         loop {
@@ -206,18 +198,15 @@ impl<'a> Case<'a> {
         let Self { call, rivals, .. } = self;
         let entered = self.entered();
         let is_later = |rival: &&&Call| {
-            // Readers may join those whose turn has come, and a request for several keys waits for one at a time.
-            let is_comparable = call.target.names().len() == 1 || rival.target == call.target;
             let is_served_first = rival.hold().is_some() && rival.ended < call.ended;
-            is_comparable && !rival.target.is_read() && is_served_first && rival.started > entered
+            is_served_first && rival.started > entered && !self.has_no_order_with(rival)
         };
         let mut overtakes = BTreeMap::<usize, usize>::new();
         for rival in rivals.iter().filter(is_later) {
             *overtakes.entry(rival.client).or_default() += 1;
         }
         let excess: usize = overtakes.values().map(|count| count.saturating_sub(OVERTAKES_PER_CLIENT)).sum();
-        // A waiter that gives up may pass its turn to a later one.
-        let passed_on = self.ahead().filter(|rival| rival.hold().is_none()).count();
+        let passed_on = self.turns_passed_on();
         require(excess < passed_on + call.target.capacity(), || {
             format!("overtaken by these clients so often: {overtakes:?}, with {passed_on} turns passed on")
         })
@@ -245,20 +234,11 @@ impl<'a> Case<'a> {
             let holders = rivals.iter().filter_map(|other| other.occupation());
             holders.filter(|held| held.contains(&rival.ended)).count() >= call.target.capacity()
         };
-        // A client that has released the lock since has that reply no later than its try's quorum. With several permits, the
-        // waiter may have had its turn, and be claiming a slot that another waiting request has taken.
-        let must_know = |rival: &Call| {
-            let own = rivals.iter().filter(|other| other.client == rival.client);
-            let mut releases = own.filter_map(|other| other.occupation()).map(|held| held.end);
-            history.equidistant.contains(&rival.client)
-                && call.target.capacity() == 1
-                && history.conditions_in(&call.span()) == Conditions::Calm
-                && releases.any(|at| entry.at < at && at <= rival.started)
-        };
         let mut overtakes = BTreeMap::<usize, usize>::new();
         for rival in rivals.iter().filter(|rival| !rival.waits() && rival.hold().is_some()) {
             if entry.at < rival.started && rival.ended < call.ended && leaves_none(rival) {
-                require(!must_know(rival), || format!("queued at {:?}, and overtaken by {rival}", entry.at))?;
+                let is_allowed = self.may_not_know_of_waiter(rival, entry.at);
+                require(is_allowed, || format!("queued at {:?}, and overtaken by {rival}", entry.at))?;
                 *overtakes.entry(rival.client).or_default() += 1;
             }
         }
@@ -276,11 +256,6 @@ impl<'a> Case<'a> {
     fn ahead(&self) -> impl Iterator<Item = &&Call> {
         let entering = self.call.started..self.entered();
         self.rivals.iter().filter(move |rival| rival.waits() && overlap(&rival.span(), &entering))
-    }
-
-    fn allowed_idle_time(&self, from: Time) -> Time {
-        let usual = IDLE_ROUND_TRIPS * self.history.round_trip_in(&(from..from + PAUSE_AFTER_FAULT));
-        usual + if self.history.is_disturbed(&(from..from + usual)) { PAUSE_AFTER_FAULT } else { Time::ZERO }
     }
 
     /// The times in which holders, or keys that they left, kept the call out.

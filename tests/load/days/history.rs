@@ -245,6 +245,10 @@ impl Call {
         self.patience != Patience::SingleAttempt
     }
 
+    pub fn is_refused_try(&self) -> bool {
+        !self.waits() && self.outcome == Outcome::Held
+    }
+
     /// When its holder may have relied on the lock.
     pub fn work(&self) -> Option<Range<Time>> {
         self.hold().map(|hold| self.ended..hold.dropped.min(hold.shown))

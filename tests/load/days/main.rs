@@ -1,17 +1,18 @@
 //! The shipped client against an ideal lock, on ordinary days. A seed draws the day, and the same seed always gives the same
 //! history.
 //!
-//! - `REDQUORUM_DAYS`: the number of seeds. `REDQUORUM_FROM`: the first of them.
+//! - `REDQUORUM_DAYS`: the number of seeds. `REDQUORUM_FROM`: the first of them, for a run on [`Seeds::Fresh`].
 //! - `REDQUORUM_DAY`: replays this one seed, and prints all its calls and shortfalls. `RUST_LOG` adds the clients' logs.
 
-mod allowances;
 mod checker;
+mod conditions;
 mod history;
 mod plan;
 mod run;
 mod score;
 
 use std::io::Write;
+use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -21,10 +22,11 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
 use self::checker::{Verdict, check};
-use self::history::History;
-use self::plan::Plan;
+use self::conditions::overlap;
+use self::history::{Call, History, StoredKey};
+use self::plan::{Bug, Plan};
 use self::run::{DAY_BEGAN, run};
-use self::score::{Check, DAYS, Score};
+use self::score::{Check, Conditions, DAYS, Score, Seeds};
 
 /// Stamps each log line with the time of the day, which is zero while the clients connect.
 struct TimeOfDay;
@@ -57,9 +59,31 @@ fn replay(seed: u64) {
     );
     let history = run(plan);
     history.calls.iter().for_each(|call| println!("{call}"));
-    for Verdict { check, conditions, failure } in failures(&history) {
+    for Verdict { check, conditions, failure, .. } in failures(&history) {
         println!("{check:?} {conditions:?}: {}", failure.unwrap());
     }
+    let mut score = Score::default();
+    score.add(seed, &history, check(&history));
+    assert_eq!(score.excesses(Seeds::Fresh), "", "the day broke a promise");
+}
+
+/// Runs these days on all cores.
+fn score(seeds: Range<u64>, bug: Option<Bug>) -> Score {
+    let next = AtomicU64::new(seeds.start);
+    let score = Mutex::new(Score::default());
+    let work = || {
+        while let seed = next.fetch_add(1, Ordering::Relaxed)
+            && seed < seeds.end
+        {
+            let history = run(Plan { bug, ..Plan::draw(seed) });
+            let verdicts = check(&history);
+            score.lock().unwrap().add(seed, &history, verdicts);
+        }
+    };
+    thread::scope(|scope| {
+        (0..thread::available_parallelism().map_or(1, usize::from)).for_each(|_| drop(scope.spawn(work)));
+    });
+    score.into_inner().unwrap()
 }
 
 #[test]
@@ -69,29 +93,12 @@ fn the_client_behaves_like_a_fair_lock_on_every_day() {
     }
     let first = env_number("REDQUORUM_FROM").unwrap_or(0);
     let days = env_number("REDQUORUM_DAYS").unwrap_or(DAYS);
-    let next = AtomicU64::new(first);
-    let score = Mutex::new(Score::default());
-    let work = || {
-        while let seed = next.fetch_add(1, Ordering::Relaxed)
-            && seed < first + days
-        {
-            let history = run(Plan::draw(seed));
-            let verdicts = check(&history);
-            let mut score = score.lock().unwrap();
-            score.days += 1;
-            score.grants += history.calls.iter().filter(|call| call.hold().is_some()).count() as u64;
-            score.commands += history.commands;
-            verdicts.into_iter().for_each(|it| score.add(seed, it.check, it.conditions, it.failure));
-        }
-    };
-    thread::scope(|scope| {
-        (0..thread::available_parallelism().map_or(1, usize::from)).for_each(|_| drop(scope.spawn(work)));
-    });
 
-    let score = score.into_inner().unwrap();
+    let score = score(first..first + days, None);
+
     // Past the capture of output, so that a run that passes shows its score too.
-    writeln!(std::io::stdout(), "{score}").unwrap();
-    let report = score.excesses();
+    writeln!(std::io::stdout(), "{score}, from seed {first}\n{}", score.excesses(Seeds::Fixed)).unwrap();
+    let report = score.excesses(if first == 0 { Seeds::Fixed } else { Seeds::Fresh });
     let replay =
         "cargo test --profile simulation -p redquorum-load-tests --test days every_day -- --nocapture";
     assert!(report.is_empty(), "{report}To replay one: REDQUORUM_DAY=<seed> {replay}");
@@ -105,6 +112,46 @@ fn the_same_seed_gives_the_same_day() {
     }
 }
 
+#[test]
+fn each_planted_bug_fails_even_a_run_on_fresh_seeds() {
+    for (bug, checks) in [
+        (Bug::LateRelease, &[Check::KeyLeftBehind][..]),
+        (Bug::YieldsToNobody, &[Check::FalseRefusalOfTry, Check::FalseRefusalOfWait, Check::SkippedJob]),
+    ] {
+        let report = score(0..100, Some(bug)).excesses(Seeds::Fresh);
+        for check in checks {
+            assert!(report.contains(&format!("{check:?} Calm")), "{bug:?} escapes {check:?}:\n{report}");
+        }
+    }
+}
+
+#[test]
+fn fresh_seeds_tolerate_twice_the_days_of_a_shortfall_but_no_broken_promise() {
+    for (check, tolerated) in [(Check::TwoHolders, 0), (Check::KeyLeftBehind, 0), (Check::Overtake, 2)] {
+        let mut score = Score::default();
+        let failed =
+            |_| Verdict { check, conditions: Conditions::Calm, failure: Some("".into()), excuse: None };
+        for day in 0..=tolerated {
+            score.add(day, &History::default(), (0..100).map(failed).collect());
+            assert_eq!(score.excesses(Seeds::Fresh).is_empty(), day < tolerated, "{check:?}");
+            assert_ne!(score.excesses(Seeds::Fixed), "");
+        }
+    }
+}
+
+/// Replays a day that once failed. A change to the plans or the client can alter the day, so `situation` must still occur in it.
+fn assert_passes(plan: Plan, checks: &[Check], situation: fn(&History, &Call) -> bool) {
+    let seed = plan.seed;
+    let history = run(plan);
+    assert!(history.calls.iter().any(|call| situation(&history, call)), "day {seed} has lost its situation");
+    let failures = failures(&history);
+    assert!(failures.iter().all(|it| !checks.contains(&it.check)), "day {seed}: {failures:?}");
+}
+
+fn keys_of<'a>(history: &'a History, call: &'a Call) -> impl Iterator<Item = &'a StoredKey> {
+    history.keys.iter().filter(|key| call.target.names().iter().any(|name| name == key.name()))
+}
+
 /// In the first, a newcomer's releases did not show it the queue. In the second, two callers of one client passed the lock
 /// between themselves. Another plan draws other days from these seeds.
 #[test]
@@ -115,28 +162,49 @@ fn two_rare_days_starve_no_waiter() {
     }
 }
 
-/// In each, a release missed a node that was away, and its client had another call for that lock when the node returned.
+/// A release missed a node that was away, and a call of its client for that lock ended later.
 #[test]
 fn a_released_key_is_not_counted_against_a_later_call() {
     for seed in [2_200_003_208, 2_200_006_624, 2_400_005_159] {
-        let violations = failures(&run(Plan::draw(seed)));
-        assert!(violations.iter().all(|it| it.check != Check::KeyLeftBehind), "day {seed}: {violations:?}");
+        assert_passes(Plan::draw(seed), &[Check::KeyLeftBehind], |history, call| {
+            let mut own = keys_of(history, call).filter(|key| key.client == Some(call.client));
+            let ended = call.life().end;
+            own.any(|key| {
+                call.started <= key.during.start
+                    && key.released < ended
+                    && ended + 3 * history.round_trip < key.during.end
+            })
+        });
     }
 }
 
 /// A caller gave up between two claims, and a later caller of its client made the second.
 #[test]
 fn a_reservation_that_passes_to_a_later_caller_is_not_left_behind() {
-    let violations = failures(&run(Plan::draw(1_798_770_444)));
-    assert!(violations.iter().all(|it| it.check != Check::KeyLeftBehind), "{violations:?}");
+    assert_passes(Plan::draw(1_798_770_444), &[Check::KeyLeftBehind], |history, call| {
+        let mut own = keys_of(history, call).filter(|key| key.client == Some(call.client));
+        let outlasts_it = |key: &StoredKey| {
+            call.span().contains(&key.during.start)
+                && key.during.end.min(key.released) > call.ended + 3 * history.round_trip
+        };
+        call.waits() && call.hold().is_none() && own.any(outlasts_it)
+    });
 }
 
-/// The key on the queue node belongs to another try, or to a dead client. A try that yielded to it would leave the lock free
-/// for those that it has refused.
+/// A try wins although a node has the key of another try, or of a dead client. If it yielded to that key, it would leave the lock
+/// free for those that it has refused.
 #[test]
 fn tries_yield_only_to_real_waiters() {
+    let refusals = [Check::SkippedJob, Check::FalseRefusalOfTry, Check::FalseRefusalOfWait];
     for seed in [1_798_771_786, 1_798_771_573, 1_798_769_407] {
-        let violations = failures(&run(Plan::draw(seed)));
-        assert!(violations.iter().all(|it| it.check != Check::SkippedJob), "day {seed}: {violations:?}");
+        assert_passes(Plan::draw(seed), &refusals, |history, call| {
+            let mut rivals = history
+                .calls
+                .iter()
+                .filter(|it| it.target == call.target && overlap(&it.span(), &call.span()));
+            let mut foreign = keys_of(history, call).filter(|key| key.client != Some(call.client));
+            let has_won = !call.waits() && call.hold().is_some();
+            has_won && rivals.any(Call::is_refused_try) && foreign.any(|key| key.during.contains(&call.ended))
+        });
     }
 }

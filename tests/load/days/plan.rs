@@ -27,6 +27,16 @@ pub struct Plan {
     pub closes: Vec<Close>,
     pub callers: Vec<Caller>,
     pub inspectors: Vec<Inspector>,
+    pub bug: Option<Bug>,
+}
+
+/// A fault that is planted between the callers and the library, in every tenth call, to show that the checker finds it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Bug {
+    /// The release is sent a second late.
+    LateRelease,
+    /// The call gives up the lock that it has won, and says that it is held.
+    YieldsToNobody,
 }
 
 #[derive(Clone, Debug)]
@@ -63,6 +73,8 @@ pub struct Request {
 pub enum Ending {
     Drop,
     Release,
+    /// It works inside `run`, with `release_in_background`.
+    Background,
     /// It takes the lock apart, resumes and releases it, and then tries to resume the same parts again.
     Transfer,
 }
@@ -111,11 +123,19 @@ struct Draw(StdRng);
 impl Plan {
     pub fn draw(seed: u64) -> Self {
         let mut draw = Draw(StdRng::seed_from_u64(!seed));
+        let mut plan;
         if seed % 20 == 1 {
-            return draw.unequal_clients(seed);
+            plan = draw.unequal_clients(seed);
+        } else {
+            plan = if draw.chance(0.5) { Self::basic(seed) } else { draw.services(seed) };
+            draw.enrich(&mut plan);
         }
-        let mut plan = if draw.chance(0.5) { Self::basic(seed) } else { draw.services(seed) };
-        draw.enrich(&mut plan);
+        // A new kind of draw goes last, so that each seed keeps the rest of its day.
+        for request in plan.callers.iter_mut().flat_map(|caller| &mut caller.requests) {
+            if request.ending == Ending::Drop && draw.chance(0.5) {
+                request.ending = Ending::Background;
+            }
+        }
         plan
     }
 

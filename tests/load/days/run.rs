@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use self::journal::Journal;
 use super::history::*;
-use super::plan::{Plan, Request, SlowSpell};
+use super::plan::{Bug, Plan, Request, SlowSpell};
 
 /// No plan needs so long, so a call that is open then has hung.
 const LONGEST_DAY: Duration = Duration::from_secs(1_800);
@@ -34,6 +34,7 @@ thread_local! {
 #[derive(Clone)]
 struct Day {
     seed: u64,
+    bug: Option<Bug>,
     began: Instant,
     history: Arc<Mutex<History>>,
     journal: Arc<Mutex<Journal>>,
@@ -69,6 +70,7 @@ async fn play(plan: Plan) -> History {
     };
     let day = Day {
         seed: plan.seed,
+        bug: plan.bug,
         began: Instant::now(),
         history: Arc::new(Mutex::new(history)),
         journal: Arc::default(),

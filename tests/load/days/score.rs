@@ -3,12 +3,17 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
+use crate::checker::Verdict;
+use crate::checker::excuses::Excuse;
+use crate::history::History;
+
 /// Each is named after its failure.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Check {
     TwoHolders,
     /// A renewed lock was lost although `docs/safety.md` does not allow it.
     LostLock,
+    LostParts,
     FallingToken,
     StuckCall,
     EarlyEnd,
@@ -47,6 +52,15 @@ pub enum Conditions {
 /// The bounds hold for this many days, and in proportion for more.
 pub const DAYS: u64 = 4_000;
 
+/// What fails a run, besides a broken promise. A promise is a check whose bound is zero.
+#[derive(Clone, Copy)]
+pub enum Seeds {
+    /// Any count above its bound.
+    Fixed,
+    /// A shortfall on more than twice its bound of days. Chance alone exceeds the bounds, most of all those for calls.
+    Fresh,
+}
+
 #[derive(Default)]
 struct Count {
     /// The calls that could have met the shortfall, and those that did.
@@ -59,9 +73,10 @@ struct Count {
 #[derive(Default)]
 pub struct Score {
     counts: BTreeMap<(Check, Conditions), Count>,
+    excused: BTreeMap<(Check, Excuse), u64>,
     pub days: u64,
     pub grants: u64,
-    pub commands: u64,
+    commands: u64,
 }
 
 /// The numbers behind these two words in `bounds.txt`.
@@ -72,12 +87,19 @@ fn bounds(words: &str) -> Option<Vec<f64>> {
 }
 
 impl Score {
-    pub fn add(&mut self, seed: u64, check: Check, conditions: Conditions, failure: Option<String>) {
-        let count = self.counts.entry((check, conditions)).or_default();
-        count.exposed += 1;
-        if let Some(failure) = failure {
-            count.calls += 1;
-            count.days.entry(seed).or_insert(failure);
+    pub fn add(&mut self, seed: u64, history: &History, verdicts: Vec<Verdict>) {
+        self.days += 1;
+        self.grants += history.calls.iter().filter(|call| call.hold().is_some()).count() as u64;
+        self.commands += history.commands;
+        for Verdict { check, conditions, failure, excuse } in verdicts {
+            let count = self.counts.entry((check, conditions)).or_default();
+            count.exposed += 1;
+            if let Some(failure) = failure {
+                count.calls += 1;
+                count.days.entry(seed).or_insert(failure);
+            } else if let Some(excuse) = excuse {
+                *self.excused.entry((check, excuse)).or_default() += 1;
+            }
         }
     }
 
@@ -85,22 +107,29 @@ impl Score {
         self.commands as f64 / self.grants as f64
     }
 
-    /// What is above its bound, with examples.
-    pub fn excesses(&self) -> String {
+    /// What fails a run on such seeds, with examples.
+    pub fn excesses(&self, seeds: Seeds) -> String {
         let scale = (self.days as f64 / DAYS as f64).max(1.0);
         let mut report = String::new();
         for ((check, conditions), count) in &self.counts {
             let name = format!("{check:?} {conditions:?}");
             let scale = if *check < Check::KeyLeftBehind { 0.0 } else { scale };
             let bound = bounds(&name).or_else(|| bounds(&format!("Other {conditions:?}"))).expect("a bound");
-            if count.calls as f64 > scale * bound[0] || count.days.len() as f64 > scale * bound[1] {
+            let (calls, days) = (count.calls as f64, count.days.len() as f64);
+            let is_excess = match seeds {
+                Seeds::Fixed => calls > scale * bound[0] || days > scale * bound[1],
+                Seeds::Fresh => days > 2.0 * scale * bound[1],
+            };
+            if is_excess {
                 writeln!(report, "{name} is above its bound:").unwrap();
                 for (seed, failure) in count.days.iter().take(5) {
                     writeln!(report, "  day {seed}: {failure}").unwrap();
                 }
             }
         }
-        if self.days >= DAYS && self.commands_per_grant() > bounds("Commands PerGrant").expect("a bound")[0] {
+        let margin = if let Seeds::Fresh = seeds { 2.0 } else { 1.0 };
+        let most_commands = margin * bounds("Commands PerGrant").expect("a bound")[0];
+        if self.days >= DAYS && self.commands_per_grant() > most_commands {
             report.push_str("The commands per grant are above their bound.\n");
         }
         report
@@ -116,6 +145,9 @@ impl fmt::Display for Score {
             let name = format!("{check:?} {conditions:?}");
             let percent = 100.0 * *calls as f64 / *exposed as f64;
             writeln!(f, "{name:28} {calls:7} {exposed:9} {percent:8.3} {:6}", days.len())?;
+        }
+        for ((check, excuse), calls) in &self.excused {
+            writeln!(f, "{:28} {calls:7} excused: {excuse:?}", format!("{check:?}"))?;
         }
         write!(
             f,

@@ -3,21 +3,18 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use super::excuses::{self, RELEASE_ROUND_TRIPS};
 use super::{Lock, Verdicts, require};
-use crate::allowances::*;
-use crate::history::{Call, Failure, Fault, History, NEVER, Seen, StoredKey, TTL, Time};
+use crate::conditions::overlap;
+use crate::history::{Call, History, Seen, StoredKey, TTL, Time};
 use crate::score::Check;
 
-/// When the last call ended that can have had a use for this key. A claim in flight can pass to another caller of its client.
-/// So can a reservation whose wake-up was lost, for as long as that client has waiting callers.
+/// When the last call ended that can have had a use for this key.
 fn last_use(key: &StoredKey, calls: &[&Call], grace: Time) -> Time {
-    // A waiter keeps its reservation during the pause before its next claim. Beside a hung node, that claim stays in flight for a
-    // reply timeout.
-    let longest_claim = grace + PAUSE_AFTER_CLAIM + REPLY_TIMEOUT;
-    let is_undecided = key.is_reservation || key.during.end <= key.during.start + longest_claim;
     let mut last = key.during.start;
     for call in calls {
-        let may_inherit = is_undecided && call.waits() && call.started <= last;
+        let may_inherit =
+            excuses::may_pass_to_a_later_caller(key, grace) && call.waits() && call.started <= last;
         let may_use = match key.client {
             Some(client) => {
                 call.client == client && (call.started <= key.during.start + grace || may_inherit)
@@ -76,29 +73,8 @@ impl Lock<'_> {
                 // That is when the release arrived on another node.
                 sending.start = sending.start.saturating_sub(round_trip / 2);
             }
-            let hinders = |fault: &Fault| {
-                let mut away = fault.during.clone();
-                if fault.failure == Failure::LostReplies {
-                    // The node executes requests until the client gives the connection up.
-                    away.start = away.end.min(away.start + QUORUM_TIMEOUT);
-                }
-                fault.nodes.contains(&left.node) && overlap(&away, &sending)
-            };
-            // After an unconfirmed resume the keys belong to the parts, and a hung node starts their TTL only when it returns.
-            let extends_parts = |fault: &Fault| {
-                let has_met_it = |call: &&Call| {
-                    call.client == client && call.has_left_parts() && overlap(&call.life(), &fault.during)
-                };
-                fault.failure == Failure::Hang
-                    && fault.nodes.contains(&left.node)
-                    && left.released == NEVER
-                    && left.during.end <= fault.during.end + TTL
-                    && self.calls.iter().any(has_met_it)
-            };
-            let is_excused = history.is_killed(client, sending.end)
-                || history.closes.iter().any(|close| close.client == client && close.ended <= sending.end)
-                || history.faults_for(client).any(|fault| hinders(fault) || extends_parts(fault));
-            verdicts.add(Check::KeyLeftBehind, &sending, require(is_excused, || format!("{left:?}")));
+            let excuse = || self.excuse_leftover(history, left, client, &sending);
+            verdicts.add(Check::KeyLeftBehind, &sending, Err(format!("{left:?}")), excuse);
         }
     }
 }
@@ -108,24 +84,18 @@ pub(super) fn check_closes(history: &History, verdicts: &mut Verdicts) {
         let Some(is_clean) = close.is_clean else { continue };
         let span = close.at..close.ended;
         let own = || history.keys.iter().filter(|key| key.client == Some(close.client));
+        let excuse = || excuses::of_close(history, close);
         if is_clean {
-            // Parts that could not be resumed are no longer the client's.
-            let has_parts =
-                history.calls.iter().any(|call| call.client == close.client && call.has_left_parts());
             let left = own().find(|key| key.during.end > close.ended);
-            verdicts.add(
-                Check::FalseCleanClose,
-                &span,
-                require(left.is_none() || has_parts, || format!("{close:?} left {left:?}")),
-            );
+            let finding = require(left.is_none(), || format!("{close:?} left {left:?}"));
+            verdicts.add(Check::FalseCleanClose, &span, finding, excuse);
         } else {
             let unconfirmed = close.ended.saturating_sub(history.round_trip_in(&span));
-            let has_cause = own().any(|key| key.during.end >= unconfirmed)
+            let is_true = own().any(|key| key.during.end >= unconfirmed)
                 || history.calls.iter().any(|call| {
                     call.client == close.client && call.hold().is_some() && call.life().end >= unconfirmed
-                })
-                || history.faults_for(close.client).any(|fault| overlap(&fault.during, &span));
-            verdicts.add(Check::FalseUncleanClose, &span, require(has_cause, || format!("{close:?}")));
+                });
+            verdicts.add(Check::FalseUncleanClose, &span, require(is_true, || format!("{close:?}")), excuse);
         }
     }
 }
@@ -142,13 +112,9 @@ pub(super) fn check_inspections(history: &History, verdicts: &mut Verdicts) {
         let is_true = match inspection.seen {
             Seen::Held => history.is_majority(nodes),
             Seen::Free => !history.calls.iter().any(holds_throughout),
-            Seen::Unknown => {
-                nodes > 0
-                    || history.is_disturbed(span)
-                    || history.is_closed(inspection.client, span.end)
-                    || history.is_killed(inspection.client, span.end)
-            }
+            Seen::Unknown => nodes > 0,
         };
-        verdicts.add(Check::FalseInspection, span, require(is_true, || format!("{inspection:?}")));
+        let excuse = || excuses::of_inspection(history, inspection);
+        verdicts.add(Check::FalseInspection, span, require(is_true, || format!("{inspection:?}")), excuse);
     }
 }

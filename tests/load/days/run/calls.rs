@@ -1,11 +1,14 @@
 //! Makes the calls of a plan, and records what each caller sees.
 
-use redquorum::{AcquireError, Guard, LockGuard, LockRequest, LockState, OnceStart, Redlock, ResumeError};
+use redquorum::{
+    AcquireError, Error, Guard, LockGuard, LockRequest, LockState, Once, OnceGuard, OnceRequest, OnceStart,
+    Redlock, ResumeError,
+};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::Day;
 use crate::history::*;
-use crate::plan::{Caller, Ending, Inspector, Request};
+use crate::plan::{Bug, Caller, Ending, Inspector, Request};
 
 impl Day {
     pub(super) async fn inspect(self, redlock: Redlock, Inspector { client, key, starts }: Inspector) {
@@ -57,15 +60,7 @@ impl Day {
             (Target::Keys(keys), Form::Job) => {
                 let job =
                     with_patience(client.lock(&keys[0]), request).once_per(index.to_string(), 100 * TTL);
-                let begin = async {
-                    match job.allow_volatile_records().begin().await {
-                        Ok(OnceStart::Due(guard)) => Ok(guard),
-                        Ok(OnceStart::InProgress) => Err(Outcome::Held),
-                        Ok(OnceStart::AlreadyDone) => Err(Outcome::Failed("a new period is done".to_owned())),
-                        Err(error) => Err(outcome_of(error)),
-                    }
-                };
-                call.end(call.acquire_and_hold(begin).await).await;
+                call.job(job.allow_volatile_records()).await;
             }
             (Target::Permit { name, permits }, _) => {
                 call.lock(client.semaphore(name, *permits).acquire()).await
@@ -91,8 +86,83 @@ impl OpenCall<'_> {
         }
     }
 
+    fn has_bug(&self, bug: Bug) -> bool {
+        self.day.bug == Some(bug) && self.index.is_multiple_of(10)
+    }
+
     async fn lock<G: Guard>(&self, lock: LockRequest<G>) {
-        self.end(self.lock_and_hold(lock).await).await;
+        if self.request.ending != Ending::Background {
+            self.end(self.lock_and_hold(lock).await).await;
+            return;
+        }
+        let lock = with_patience(lock, self.request).release_in_background();
+        if let Some(done) = self.run(lock.run(async move |guard: &G| Ok(self.work(guard).await))).await {
+            assert_eq!(
+                self.day.now(),
+                done,
+                "day {}: call {} awaited its release",
+                self.day.seed,
+                self.index
+            );
+        }
+    }
+
+    async fn job(&self, job: OnceRequest) {
+        let already_done = Outcome::Failed("a new period is done".to_owned());
+        if self.request.ending == Ending::Background {
+            let job =
+                job.release_in_background().run(async move |guard: &OnceGuard| Ok(self.work(guard).await));
+            return match self.run(job).await {
+                Some(Once::InProgress) => self.answer(Outcome::Held),
+                Some(Once::AlreadyDone) => self.answer(already_done),
+                _ => {}
+            };
+        }
+        let begin = async {
+            match job.begin().await.map_err(outcome_of)? {
+                OnceStart::Due(guard) => Ok(guard),
+                OnceStart::InProgress => Err(Outcome::Held),
+                OnceStart::AlreadyDone => Err(already_done),
+            }
+        };
+        self.end(self.acquire_and_hold(begin).await).await;
+    }
+
+    /// Awaits a call that runs [`Self::work`], and records its error. A caller cancels only while it waits.
+    async fn run<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Option<T> {
+        let mut call = Box::pin(call);
+        let limit = if let Patience::Cancels(limit) = self.request.patience { limit } else { NEVER };
+        let ended = match timeout(limit, &mut call).await {
+            Ok(ended) => ended,
+            Err(_) if self.day.history().calls[self.index].hold().is_some() => call.await,
+            Err(_) => {
+                self.answer(Outcome::Cancelled);
+                return None;
+            }
+        };
+        let has_worked = self.day.history().calls[self.index].hold().is_some();
+        self.record(|hold, now| hold.dropped = now);
+        match ended {
+            Ok(output) => return Some(output),
+            Err(Error::Acquire(error)) => self.answer(outcome_of(error)),
+            Err(error) if has_worked => self.record(|hold, now| hold.lost = Some((now, error.to_string()))),
+            Err(error) => self.answer(Outcome::Failed(format!("{error:#}"))),
+        }
+        None
+    }
+
+    fn answer(&self, outcome: Outcome) {
+        let call = &mut self.day.history().calls[self.index];
+        (call.ended, call.outcome) = (self.day.now(), outcome);
+    }
+
+    /// Returns the time at which the work was done.
+    async fn work(&self, guard: &impl Guard) -> Time {
+        let token = guard.locks()[0].fencing_token().map(u64::from);
+        self.answer(Outcome::Granted(Hold { dropped: NEVER, token, ..Hold::default() }));
+        self.hold(guard).await;
+        self.record(|hold, now| hold.shown = hold.shown.min(now));
+        self.day.now()
     }
 
     async fn lock_and_hold<G: Guard>(&self, lock: LockRequest<G>) -> Option<G> {
@@ -104,21 +174,15 @@ impl OpenCall<'_> {
         &self,
         acquire: impl Future<Output = Result<G, Outcome>>,
     ) -> Option<G> {
-        let acquired = match self.request.patience {
+        let mut acquired = match self.request.patience {
             Patience::Cancels(limit) => timeout(limit, acquire).await.unwrap_or(Err(Outcome::Cancelled)),
             _ => acquire.await,
         };
-        let outcome = match &acquired {
-            Ok(guard) => {
-                let token = guard.locks()[0].fencing_token().map(u64::from);
-                Outcome::Granted(Hold { dropped: NEVER, token, ..Hold::default() })
-            }
-            Err(outcome) => outcome.clone(),
-        };
-        self.day.history().calls[self.index].ended = self.day.now();
-        self.day.history().calls[self.index].outcome = outcome;
-        let guard = acquired.ok()?;
-        self.hold(&guard).await;
+        if acquired.is_ok() && self.has_bug(Bug::YieldsToNobody) {
+            acquired = Err(Outcome::Held);
+        }
+        let guard = acquired.map_err(|outcome| self.answer(outcome)).ok()?;
+        self.work(&guard).await;
         Some(guard)
     }
 
@@ -142,6 +206,9 @@ impl OpenCall<'_> {
     /// Returns whether a release was confirmed.
     async fn end(&self, guard: Option<impl Guard>) -> bool {
         self.record(|hold, now| hold.dropped = now);
+        if self.has_bug(Bug::LateRelease) {
+            sleep(SECOND).await;
+        }
         let Some(guard) = guard.filter(|_| self.request.ending != Ending::Drop) else { return false };
         let Err(error) = guard.release().await else { return true };
         self.record(|hold, now| _ = hold.lost.get_or_insert((now, format!("{error:#}"))));
@@ -150,7 +217,6 @@ impl OpenCall<'_> {
 
     async fn transfer(&self, client: &Redlock, lock: LockRequest) {
         let Some(guard) = self.lock_and_hold(lock).await else { return };
-        self.record(|hold, now| hold.shown = hold.shown.min(now));
         let Ok(parts) = guard.into_parts().await else { return self.record(|hold, now| hold.dropped = now) };
         let resumed = client.resume(parts.clone()).await;
         self.record(|hold, _| hold.resumed = Some(answer_to(&resumed)));

@@ -82,6 +82,13 @@ pub enum Invariant {
     JobStartsOnlyIfDue,
 }
 
+impl Invariant {
+    /// Whether this concerns the order of waiters, which has rare exceptions (`docs/limits.md`).
+    pub fn is_of_order(self) -> bool {
+        matches!(self, Self::FirstComeFirstServed | Self::OvertakenRarely)
+    }
+}
+
 /// An invariant that did not hold.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {

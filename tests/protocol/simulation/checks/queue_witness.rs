@@ -364,7 +364,9 @@ impl World {
     pub fn grant_in_queue(&mut self, waiter: usize) {
         let Queued { key, node, takes_turns, arrival, .. } = self.waiters[waiter];
         self.counters.add(Seen::HandOverClaimed);
-        let voted = self.queue_record(key, node).voted.clone();
+        let mut voted = self.queue_record(key, node).voted.clone();
+        // A later waiter can get the reservation if this one has already removed its entry. It is not overtaken.
+        voted.retain(|other| arrival.is_none() || self.waiters[*other].arrival <= arrival);
         // After a release by its own client, the next waiter claims without a reservation. It cannot know that the node has
         // made one for another waiter since its last poll, for one that is first again after a failed claim, or
         // after skipping its client.

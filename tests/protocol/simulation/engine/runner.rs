@@ -13,7 +13,7 @@ use crate::simulation::checks::counters::Counters;
 use crate::simulation::checks::invariants::Violation;
 use crate::simulation::injection::bugs::Bug;
 
-/// Each core stops after so many failures. One is enough to show an injected bug.
+/// Each core stops after so many broken promises. One is enough to show an injected bug.
 const MOST_FAILURES: usize = 10;
 
 /// A seed whose history broke an invariant.
@@ -70,7 +70,8 @@ fn work(next: &AtomicU64, end: &AtomicU64, broken: Option<Bug>) -> Run {
         let mut world = World::new(seed, broken, Trace::default());
         if let Some(violation) = world.run() {
             run.failures.push(Failure { seed, violation, broken });
-            if broken.is_some() || run.failures.len() == MOST_FAILURES {
+            let broken_promises = run.failures.iter().filter(|it| !it.violation.invariant.is_of_order());
+            if broken.is_some() || broken_promises.count() == MOST_FAILURES {
                 end.fetch_min(seed, Ordering::Relaxed);
             }
             continue;
@@ -128,7 +129,7 @@ impl Failure {
         let Violation { invariant, at, detail } = &self.violation;
         format!(
             "{}\nseed {}: {invariant:?} is broken at {at} ns of true time: {detail}\nreplay: REDQUORUM_SEED={} {bug}\
-             cargo test --profile simulation -p redquorum-protocol-tests every_invariant -- --nocapture",
+             cargo test --profile simulation -p redquorum-protocol-tests every_seed -- --nocapture",
             world.trace.tail(LINES),
             self.seed,
             self.seed,

@@ -218,6 +218,8 @@ pub struct World {
     pub words: Words,
     pub broken: Option<Bug>,
     violation: Option<Violation>,
+    /// The first violation of order. It does not end the history, so that it cannot hide a broken promise.
+    disorder: Option<Violation>,
 }
 
 impl World {
@@ -305,6 +307,7 @@ impl World {
             words: Words { lost: "reset".into(), refused: "READONLY".into(), failed: "ERR in script".into() },
             broken,
             violation: None,
+            disorder: None,
             draw,
             plan,
             fencing,
@@ -370,7 +373,9 @@ impl World {
         let counts = self.broken.map_or(!excused && !is_lost_in_failover, |bug| bug.invariant() == invariant);
         if counts && self.violation.is_none() {
             note!(self, "VIOLATION of {invariant:?}: {detail}");
-            self.violation = Some(Violation { invariant, at: self.now, detail });
+            let goes_on = invariant.is_of_order() && self.broken.is_none();
+            let first = if goes_on { &mut self.disorder } else { &mut self.violation };
+            first.get_or_insert(Violation { invariant, at: self.now, detail });
         }
     }
 
@@ -410,7 +415,7 @@ impl World {
             }
         }
         self.end();
-        self.violation.take()
+        self.violation.take().or(self.disorder.take())
     }
 
     fn happen(&mut self, event: Event) {

@@ -1,55 +1,16 @@
-//! The delays that a real lock needs, and the conditions under which a call ran. Anything beyond these is counted.
+//! The conditions under which a call ran.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use super::history::{Call, Failure, Fault, Form, History, MINIMUM_HOLD, SECOND, TTL, Target, Time, ms};
+use super::history::{Call, Failure, Fault, Form, History, MINIMUM_HOLD, SECOND, TTL, Time, ms};
 use super::score::Conditions;
-
-/// The round trips for which a lock may stay free while a call waits for it.
-pub const IDLE_ROUND_TRIPS: u32 = 12;
-
-/// The round trips for a last attempt, its retries after a split vote and its undo.
-pub const LAST_ATTEMPT_ROUND_TRIPS: u32 = 24;
-
-/// A release that crosses a waiter's claim does not wake it, so it waits out its pause. That may happen to a call twice.
-pub const PAUSE_AFTER_CLAIM: Duration = ms(250);
-pub const PAUSES_AFTER_CLAIMS: u32 = 2;
-
-/// What a waiter knows may be this old.
-pub const POLL_INTERVAL: Duration = ms(1_050);
-
-/// The round trips after which a released lock is free, and a call that has ended is gone from all nodes.
-pub const RELEASE_ROUND_TRIPS: u32 = 3;
-
-/// The round trips in which a call reaches its queue. Calls that start within them have no order.
-pub const ENTRY_ROUND_TRIPS: u32 = 6;
-
-/// How often each client may overtake one waiter. A client learns of a queue from its own release, after at most three
-/// grants in a row.
-pub const OVERTAKES_PER_CLIENT: usize = 3;
-
-/// The longest pause of a queue after a fault.
-pub const PAUSE_AFTER_FAULT: Duration = ms(2_500);
-
-/// No key that was left behind explains a longer wait for a free lock.
-pub const STUCK_AFTER: Duration = ms(30_000);
-
-/// The time until a lock's first renewal, which restores its key on the nodes that lack it.
-pub const FIRST_RENEWAL: Duration = ms(3_400);
-
-/// How long a round waits for a quorum, and a connection for a reply.
-pub const QUORUM_TIMEOUT: Duration = ms(2_000);
 
 /// Timers are no finer than this, however near the nodes are.
 const SHORTEST_ROUND_TRIP: Duration = ms(4);
 
 /// A longer step in the round trip makes polls time out, so that their queue moves as after a fault.
 pub const REPLY_TIMEOUT: Duration = ms(200);
-
-/// The attempts that a client may always have in flight, and how many of them a job counts as.
-const MIN_ATTEMPTS: usize = 64;
-const ATTEMPTS_PER_JOB: usize = 6;
 
 pub fn overlap(one: &Range<Time>, other: &Range<Time>) -> bool {
     one.start <= other.end && other.start <= one.end
@@ -90,23 +51,6 @@ impl History {
         self.round_trip_in(span) > REPLY_TIMEOUT || self.conditions_in(span) > Conditions::Slow
     }
 
-    /// The exception to the supported conditions: the call's client was quiet before a slow spell, and needs more than
-    /// [`MIN_ATTEMPTS`] in flight during it.
-    pub fn is_in_sudden_burst(&self, call: &Call) -> bool {
-        let Some((spell, _)) = &self.slow_spell else { return false };
-        let own = || self.calls.iter().filter(|other| other.client == call.client);
-        // A client takes a second to learn its usual load.
-        let before_spell = spell.start.saturating_sub(2 * SECOND)..spell.start.saturating_sub(SECOND);
-        let usual: usize = own().filter(|it| before_spell.contains(&it.started)).map(Call::attempts).sum();
-        // A call that waits may be in a queue after its first round trip.
-        let round_trip = self.round_trip_in(&call.span());
-        let in_flight = |it: &Call| it.started..if it.waits() { it.started + round_trip } else { it.ended };
-        let needed_at =
-            |at: Time| -> usize { own().filter(|it| in_flight(it).contains(&at)).map(Call::attempts).sum() };
-        let mut starts = own().map(|it| it.started).filter(|at| (call.started..=call.ended).contains(at));
-        overlap(spell, &call.span()) && usual <= MIN_ATTEMPTS && starts.any(|at| needed_at(at) > MIN_ATTEMPTS)
-    }
-
     pub fn is_majority(&self, nodes: usize) -> bool {
         2 * nodes > self.nodes
     }
@@ -139,15 +83,6 @@ impl History {
 }
 
 impl Call {
-    fn attempts(&self) -> usize {
-        match self.target {
-            _ if self.form == Form::Job => ATTEMPTS_PER_JOB,
-            // The gate and the key.
-            Target::Write(_) => 2,
-            _ => self.target.names().len(),
-        }
-    }
-
     /// When a granted call kept others out.
     pub fn occupation(&self) -> Option<Range<Time>> {
         let minimum = if self.form == Form::MinimumHold { MINIMUM_HOLD } else { Duration::ZERO };

@@ -1,0 +1,286 @@
+//! All that the checker lets pass although an ideal lock would do better, each with the limit that it stands for.
+//!
+//! An [`Excuse`] waives one failed check, and the score counts it. An *allowance* is the time or the number of turns that a check
+//! grants to every call. A name in quotes is a section of `docs/limits.md`. Add nothing here that the documentation does not state.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use self::Excuse::*;
+use super::{Case, Lock};
+use crate::conditions::{REPLY_TIMEOUT, overlap};
+use crate::history::*;
+use crate::score::{Check, Conditions};
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Excuse {
+    /// Before the first renewal, even one restart can end a lock (`docs/safety.md`).
+    DataLossOnBareQuorum,
+    /// Without a majority, no lock is granted, and a held one survives only briefly (`docs/safety.md`).
+    MajorityAway,
+    /// A holder cannot replace a failed node while the others have foreign keys ("Locks").
+    HealingBlocked,
+    /// A try can collide with a `lock_all` or a `try_write` that then fails too ("Locks").
+    Collision,
+    /// A burst of over 64 requests on slow nodes can be delayed or refused ("Supported conditions").
+    SuddenBurst,
+    /// A restart delay that outlasts the wait is reported at once (`AcquireError::NodesTooYoung`).
+    HopelessWait,
+    /// A job fails if it cannot reach its records (`AcquireError::PeriodUnknown`).
+    RecordsUnreachable,
+    /// A client that is killed or closed renews and releases nothing more ("Threads and exit").
+    ClientGone,
+    /// A node that is away keeps its key, and makes `close` return `false` ("Threads and exit"). `inspect` cannot see it.
+    NodeAway,
+    /// After an unconfirmed resume, the keys belong to the parts (`ResumeError::Unconfirmed`).
+    UnresumedParts,
+}
+
+/// The round trips for which a lock may stay free while a call waits for it.
+pub const IDLE_ROUND_TRIPS: u32 = 12;
+
+/// The round trips for a last attempt, its retries after a split vote and its undo.
+const LAST_ATTEMPT_ROUND_TRIPS: u32 = 24;
+
+/// A release that crosses a waiter's claim does not wake it, so it waits out its pause. That may happen to a call twice.
+pub const PAUSE_AFTER_CLAIM: Duration = ms(250);
+pub const PAUSES_AFTER_CLAIMS: u32 = 2;
+
+/// What a waiter knows may be this old.
+pub const POLL_INTERVAL: Duration = ms(1_050);
+
+/// The round trips after which a released lock is free, and a call that has ended is gone from all nodes.
+pub const RELEASE_ROUND_TRIPS: u32 = 3;
+
+/// The round trips in which a call reaches its queue. Calls that start within them have no order.
+pub const ENTRY_ROUND_TRIPS: u32 = 6;
+
+/// How often each client may overtake one waiter. A client learns of a queue from its own release, after at most three
+/// grants in a row.
+pub const OVERTAKES_PER_CLIENT: usize = 3;
+
+/// The longest pause of a queue after a fault.
+const PAUSE_AFTER_FAULT: Duration = ms(2_500);
+
+/// No key that was left behind explains a longer wait for a free lock.
+pub const STUCK_AFTER: Duration = ms(30_000);
+
+/// The time until a lock's first renewal, which restores its key on the nodes that lack it.
+const FIRST_RENEWAL: Duration = ms(3_400);
+
+/// How long a round waits for a quorum, and a connection for a reply.
+pub const QUORUM_TIMEOUT: Duration = ms(2_000);
+
+/// The attempts that a client may always have in flight, and how many of them a job counts as.
+const MIN_ATTEMPTS: usize = 64;
+const ATTEMPTS_PER_JOB: usize = 6;
+
+impl Case<'_> {
+    pub(super) fn excuse(&self, check: Check) -> Option<Excuse> {
+        use Check::*;
+        let Self { history, call, .. } = self;
+        let has_outage = |span| history.has_outage(call.client, &span);
+        let lacks_quorum = matches!(call.outcome, Outcome::NoQuorum(_));
+        match check {
+            LostLock => self.excuse_loss(call.hold()?.lost.as_ref()?.0),
+            LostParts if history.loses_data_in(&call.life()) => Some(DataLossOnBareQuorum),
+            FalseRefusalOfTry | FalseRefusalOfWait | SkippedJob if self.has_collided() => Some(Collision),
+            SlowFreeLock if has_outage(call.span()) => Some(MajorityAway),
+            SlowFreeLock | FalseOverload if history.is_in_sudden_burst(call) => Some(SuddenBurst),
+            EarlyEnd if lacks_quorum && has_outage(self.end_of_wait()..NEVER) => Some(HopelessWait),
+            EarlyEnd if lacks_quorum && call.form == Form::Job => Some(RecordsUnreachable),
+            _ => None,
+        }
+    }
+
+    fn excuse_loss(&self, lost: Time) -> Option<Excuse> {
+        let Self { history, call, .. } = self;
+        let first_renewal = call.ended + FIRST_RENEWAL + 3 * history.round_trip_in(&call.span());
+        let last_renewals = lost.saturating_sub(TTL / 2)..lost;
+        if history.has_outage(call.client, &(call.started..lost)) {
+            Some(MajorityAway)
+        } else if history.loses_data_in(&(call.started..first_renewal)) {
+            Some(DataLossOnBareQuorum)
+        } else if self.blockades.iter().flatten().any(|blocked| overlap(blocked, &last_renewals)) {
+            Some(HealingBlocked)
+        } else {
+            history.is_closed(call.client, lost).then_some(ClientGone)
+        }
+    }
+
+    /// Whether a try that failed had a key that the call needed, while the call ran. One of the two must take its lock in steps.
+    /// If they need the same keys, the first picks a winner.
+    fn has_collided(&self) -> bool {
+        let Self { history, call, rivals, .. } = self;
+        let around = self.last_moments(POLL_INTERVAL);
+        rivals.iter().filter(|rival| rival.is_refused_try() && overlap(&rival.span(), &around)).any(|rival| {
+            let has_winner = rival.target == call.target && call.target.names().len() > 1;
+            let has_steps = rival.target.is_taken_in_steps() || call.target.is_taken_in_steps();
+            let was_in_the_way = |key: &StoredKey| {
+                key.client.is_none_or(|client| client == rival.client)
+                    && overlap(&key.during, &call.span())
+                    && call.target.names().iter().any(|name| name == key.name())
+            };
+            has_steps && !has_winner && history.keys.iter().any(was_in_the_way)
+        })
+    }
+}
+
+impl Lock<'_> {
+    /// `sending` is when `client` should have released the key.
+    pub(super) fn excuse_leftover(
+        &self,
+        history: &History,
+        left: &StoredKey,
+        client: usize,
+        sending: &Range<Time>,
+    ) -> Option<Excuse> {
+        let hinders = |fault: &Fault| {
+            let mut away = fault.during.clone();
+            if fault.failure == Failure::LostReplies {
+                // The node executes requests until the client gives the connection up.
+                away.start = away.end.min(away.start + QUORUM_TIMEOUT);
+            }
+            fault.nodes.contains(&left.node) && overlap(&away, sending)
+        };
+        // A hung node starts the TTL of a resume only when it returns.
+        let extends_parts = |fault: &Fault| {
+            let has_met_it = |call: &&Call| {
+                call.client == client && call.has_left_parts() && overlap(&call.life(), &fault.during)
+            };
+            fault.failure == Failure::Hang
+                && fault.nodes.contains(&left.node)
+                && left.released == NEVER
+                && left.during.end <= fault.during.end + TTL
+                && self.calls.iter().any(has_met_it)
+        };
+        let has_closed =
+            history.closes.iter().any(|close| close.client == client && close.ended <= sending.end);
+        if has_closed || history.is_killed(client, sending.end) {
+            Some(ClientGone)
+        } else if history.faults_for(client).any(hinders) {
+            Some(NodeAway)
+        } else {
+            history.faults_for(client).any(extends_parts).then_some(UnresumedParts)
+        }
+    }
+}
+
+pub(super) fn of_close(history: &History, close: &Close) -> Option<Excuse> {
+    if close.is_clean? {
+        let has_parts = history.calls.iter().any(|call| call.client == close.client && call.has_left_parts());
+        has_parts.then_some(UnresumedParts)
+    } else {
+        let span = close.at..close.ended;
+        history.faults_for(close.client).any(|fault| overlap(&fault.during, &span)).then_some(NodeAway)
+    }
+}
+
+pub(super) fn of_inspection(history: &History, inspection: &Inspection) -> Option<Excuse> {
+    let Inspection { client, during, seen: Seen::Unknown, .. } = inspection else { return None };
+    if history.is_closed(*client, during.end) || history.is_killed(*client, during.end) {
+        return Some(ClientGone);
+    }
+    history.is_disturbed(during).then_some(NodeAway)
+}
+
+/// A later caller can take the place of one that gives up ("Waiting"), with its reservation or its claim in flight.
+pub(super) fn may_pass_to_a_later_caller(key: &StoredKey, grace: Time) -> bool {
+    // A waiter keeps its reservation during the pause before its next claim. Beside a hung node, that claim stays in flight for a
+    // reply timeout.
+    key.is_reservation || key.during.end <= key.during.start + grace + PAUSE_AFTER_CLAIM + REPLY_TIMEOUT
+}
+
+/// The allowances.
+impl Case<'_> {
+    /// The time on which the call's answer may rest, if its evidence may be `age` old.
+    pub(super) fn last_moments(&self, age: Time) -> Range<Time> {
+        let Self { history, call, .. } = self;
+        let round_trip = history.round_trip_in(&call.span());
+        let since = call.ended.saturating_sub(age + IDLE_ROUND_TRIPS * round_trip).max(call.started);
+        // The winner of a split vote may have started after the call had ended.
+        since.saturating_sub(RELEASE_ROUND_TRIPS * round_trip)..call.ended + RELEASE_ROUND_TRIPS * round_trip
+    }
+
+    /// A request can take longer than its wait ("Locks").
+    pub(super) fn time_for_last_attempt(&self) -> Time {
+        let Self { history, call, .. } = self;
+        let timeouts = match history.conditions_in(&call.span()) {
+            Conditions::Outage => 2 * QUORUM_TIMEOUT + SECOND,
+            // Only a silent node may have the record of a job.
+            Conditions::Minority if call.form == Form::Job => 2 * QUORUM_TIMEOUT,
+            Conditions::Minority => SECOND,
+            _ => REPLY_TIMEOUT,
+        };
+        LAST_ATTEMPT_ROUND_TRIPS * history.round_trip_in(&call.span()) + timeouts
+    }
+
+    /// After a fault, the next waiter gets the lock late ("Waiting").
+    pub(super) fn allowed_idle_time(&self, from: Time) -> Time {
+        let usual = IDLE_ROUND_TRIPS * self.history.round_trip_in(&(from..from + PAUSE_AFTER_FAULT));
+        usual + if self.history.is_disturbed(&(from..from + usual)) { PAUSE_AFTER_FAULT } else { Time::ZERO }
+    }
+
+    /// A turn that goes to a waiter which is just leaving is wasted (`docs/design/waiting.md`).
+    pub(super) fn wasted_turns(&self) -> impl Iterator<Item = Range<Time>> {
+        let gave_up = self.rivals.iter().filter(|rival| rival.waits() && rival.hold().is_none());
+        let gave_up = gave_up.filter(|it| !it.target.is_taken_in_steps() || it.target == self.call.target);
+        gave_up.map(|rival| rival.ended..rival.ended)
+    }
+
+    /// Each request that was ahead may hold a part of what it needs for as long as it waits ("Primitives").
+    pub(super) fn partial_holds(&self) -> usize {
+        if self.call.target.names().len() > 1 { usize::MAX } else { self.ahead().count() + 3 }
+    }
+
+    /// A later waiter can take the place of one that gives up ("Waiting").
+    pub(super) fn turns_passed_on(&self) -> usize {
+        self.ahead().filter(|rival| rival.hold().is_none()).count()
+    }
+
+    /// Readers may join those whose turn has come, and `lock_all` waits for one key at a time (`docs/design/primitives.md`).
+    pub(super) fn has_no_order_with(&self, rival: &Call) -> bool {
+        rival.target.is_read() || self.call.target.names().len() > 1 && rival.target != self.call.target
+    }
+
+    /// A client can overtake until it has noticed the waiter, which is late if the queue's node is far ("Waiting"). Otherwise it
+    /// has the reply to its own release no later than its next try's quorum. With several permits, the waiter may have had its
+    /// turn, and be claiming a slot that another waiting request has taken.
+    pub(super) fn may_not_know_of_waiter(&self, rival: &Call, queued: Time) -> bool {
+        let own = self.rivals.iter().filter(|other| other.client == rival.client);
+        let mut releases = own.filter_map(|other| other.occupation()).map(|held| held.end);
+        !releases.any(|at| queued < at && at <= rival.started)
+            || !self.history.equidistant.contains(&rival.client)
+            || self.call.target.capacity() > 1
+            || self.history.conditions_in(&self.call.span()) != Conditions::Calm
+    }
+}
+
+impl History {
+    /// Whether the call's client was quiet before a slow spell, and needs more than [`MIN_ATTEMPTS`] in flight during it.
+    fn is_in_sudden_burst(&self, call: &Call) -> bool {
+        let Some((spell, _)) = &self.slow_spell else { return false };
+        let own = || self.calls.iter().filter(|other| other.client == call.client);
+        // A client takes a second to learn its usual load.
+        let before_spell = spell.start.saturating_sub(2 * SECOND)..spell.start.saturating_sub(SECOND);
+        let usual: usize = own().filter(|it| before_spell.contains(&it.started)).map(Call::attempts).sum();
+        // A call that waits may be in a queue after its first round trip.
+        let round_trip = self.round_trip_in(&call.span());
+        let in_flight = |it: &Call| it.started..if it.waits() { it.started + round_trip } else { it.ended };
+        let needed_at =
+            |at: Time| -> usize { own().filter(|it| in_flight(it).contains(&at)).map(Call::attempts).sum() };
+        let mut starts = own().map(|it| it.started).filter(|at| (call.started..=call.ended).contains(at));
+        overlap(spell, &call.span()) && usual <= MIN_ATTEMPTS && starts.any(|at| needed_at(at) > MIN_ATTEMPTS)
+    }
+}
+
+impl Call {
+    fn attempts(&self) -> usize {
+        match self.target {
+            _ if self.form == Form::Job => ATTEMPTS_PER_JOB,
+            // The gate and the key.
+            Target::Write(_) => 2,
+            _ => self.target.names().len(),
+        }
+    }
+}
