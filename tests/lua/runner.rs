@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redis::{Connection, ConnectionLike as _, PushInfo, PushKind, Value};
 use redquorum::protocol::lock::message::{Holder, Operation, Reply, Unknown};
@@ -15,6 +15,29 @@ use redquorum::testing::script_reply;
 
 use crate::history::{Answer, Data, History, KeepAlive, Kept, LISTENING, Sent, channel, client};
 use harness::Server;
+
+/// The code before everything in a history. The server stores each TTL a thousand times as long as the scripts see it, so that
+/// a history would have to take minutes before real time showed.
+const STRETCH_TTLS: &str = r"
+local real = redis
+local function stretched(call, ...)
+    local count, command = select('#', ...), { ... }
+    for i = 3, count do
+        if command[i - 1] == 'PX' or i == 3 and (command[1] == 'PEXPIRE' or command[1] == 'EXPIRE') then
+            local ttl = type(command[i]) == 'number' and string.format('%.17g', command[i]) or tostring(command[i])
+            if string.match(ttl, '^[1-9]%d*$') then command[i] = ttl .. '000' end
+        end
+    end
+    local reply = call(unpack(command, 1, count))
+    if command[1] == 'PTTL' and type(reply) == 'number' and reply > 0 then return math.ceil(reply / 1000) end
+    return reply
+end
+local redis = {
+    call = function(...) return stretched(real.call, ...) end,
+    pcall = function(...) return stretched(real.pcall, ...) end,
+    error_reply = real.error_reply,
+}
+";
 
 /// The code before each script. It removes its own arguments from the end of the script's.
 pub const BEFORE: &str = r#"
@@ -67,9 +90,6 @@ for i, key in ipairs(redis.call('KEYS', '*')) do
 end
 return kept";
 
-/// A history that took longer proves nothing, since lives on the server end in real time.
-const SLOW: Duration = Duration::from_millis(400);
-
 /// How far two equal lives may be apart.
 const CLOSE: u64 = 700;
 
@@ -82,6 +102,7 @@ pub struct Bench {
     heard: mpsc::Receiver<PushInfo>,
     pass: String,
     look: String,
+    foreign: String,
 }
 
 impl Bench {
@@ -97,35 +118,21 @@ impl Bench {
             ears.subscribe_resp3(channel(client(byte))).expect("a channel");
         }
         let mut load = |text: &str| {
-            redis::cmd("SCRIPT")
-                .arg("LOAD")
-                .arg(text)
-                .query(&mut connection)
-                .expect("a script of the harness")
+            let script = [STRETCH_TTLS, text].concat();
+            redis::cmd("SCRIPT").arg("LOAD").arg(script).query(&mut connection).expect("valid Lua")
         };
-        let (pass, look) = (load(PASS), load(LOOK));
-        Self { connection, ears, heard, pass, look }
+        let (pass, look, foreign) = (load(PASS), load(LOOK), load("return redis.call(unpack(ARGV))"));
+        Self { connection, ears, heard, pass, look, foreign }
     }
 
     /// Loads a script into the server. `None` if it is not valid Lua.
     pub fn load(&mut self, text: &str) -> Option<String> {
-        let script = [BEFORE, text].concat();
+        let script = [STRETCH_TTLS, BEFORE, text].concat();
         redis::cmd("SCRIPT").arg("LOAD").arg(script).query(&mut self.connection).ok()
     }
 
     /// Runs a history. Fails at the first difference from the expected result.
     pub fn play(&mut self, history: &History, digests: &Digests) -> Result<(), String> {
-        for _ in 0..20 {
-            let started = Instant::now();
-            let played = self.play_once(history, digests);
-            if started.elapsed() < SLOW {
-                return played;
-            }
-        }
-        panic!("the machine is too busy: a history took longer than {SLOW:?} in each of twenty attempts");
-    }
-
-    fn play_once(&mut self, history: &History, digests: &Digests) -> Result<(), String> {
         let mut packed = Vec::new();
         let mut count = 0;
         let mut send = |words: &[&[u8]]| {
@@ -140,8 +147,9 @@ impl Bench {
         for step in &history.steps {
             match &step.sent {
                 Sent::Foreign(commands) => commands.iter().for_each(|words| {
-                    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-                    send(&words);
+                    let mut command: Vec<&[u8]> = vec![b"EVALSHA", self.foreign.as_bytes(), b"0"];
+                    command.extend(words.iter().map(Vec::as_slice));
+                    send(&command);
                 }),
                 Sent::Pass(micros) => {
                     let millis = (micros / 1_000).to_string();
