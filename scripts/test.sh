@@ -21,6 +21,7 @@ drills=(--package redquorum-service --test drills)
 # The one test of plain `cargo test` that needs a second program.
 lua54=lua54::
 native_tls_target=$PWD/target/native-tls
+time_limit=${REDQUORUM_TIME_LIMIT:-15m}
 failed=()
 
 set_up_server() {
@@ -61,13 +62,24 @@ simulation() {
     GLIBC_TUNABLES=glibc.malloc.hugetlb=1 nice -n 7 cargo nextest run "${simulated[@]}" --cargo-profile simulation --profile simulation
 }
 
-cargo_test() {
-    local command=(cargo test --locked --no-fail-fast "$@")
-    # Cargo does not end a test that hangs. Not every system has GNU's timeout.
-    if timeout --version >/dev/null 2>&1; then
-        command=(timeout --foreground 15m "${command[@]}")
+# limited COMMAND...: ends the command and its process group at the time limit, since cargo does not end a test that hangs.
+limited() (
+    # Not every system has GNU's timeout.
+    timeout --version >/dev/null 2>&1 || exec "$@"
+    timeout "$time_limit" "$@" &
+    # The terminal's signals do not reach that group.
+    trap 'kill $! 2>/dev/null' EXIT
+    status=0
+    wait $! || status=$?
+    trap - EXIT
+    if [ $status = 124 ]; then
+        echo "Stopped after $time_limit: a test hangs, or the machine is very slow. REDQUORUM_TIME_LIMIT=1h allows more." >&2
     fi
-    cargo test --locked --no-run "$@" && "${command[@]}"
+    exit $status
+)
+
+cargo_test() {
+    cargo test --locked --no-run "$@" && limited cargo test --locked --no-fail-fast "$@"
 }
 
 # Without --locked, since this lock file has to follow the library's version and dependencies.
@@ -108,7 +120,7 @@ containers() {
 
 quick_steps() {
     step "cargo test" cargo_test -- --quiet --skip $lua54
-    step "portable test" scripts/portable.sh
+    step "portable test" limited scripts/portable.sh
 }
 
 slow_steps() {
