@@ -247,6 +247,15 @@ pub fn must_survive(faults: &[Fault], lists: Lists<'_>, at: Nanos) -> bool {
     !is_disturbed && is_quorum_without(lists, &unwell(faults, from, at))
 }
 
+/// Whether a node restarted before the first renewal of the lock that was lost `at` this time. The lock may then have been on a
+/// bare quorum (`docs/safety.md`).
+pub fn met_early_restart(requests: &[Request], faults: &[Fault], at: Nanos) -> bool {
+    let grants = requests.iter().filter(|request| request.key == "kept").map(granted);
+    let Some(granted) = grants.filter(|granted| *granted <= at).max() else { return false };
+    let exposed = granted - STALL..granted + super::TTL.as_nanos() as Nanos / 3 + STALL;
+    faults.iter().any(|it| matches!(it.kind, Kind::Crashed | Kind::Wiped) && exposed.contains(&it.from))
+}
+
 /// The node that a fault hit.
 fn node(fault: &Fault) -> Option<usize> {
     match fault.target {

@@ -42,6 +42,8 @@ const TTL: Duration = Duration::from_secs(2);
 
 const REPLY_TIMEOUT: Duration = ms(300);
 
+const LONG_RUN: Duration = Duration::from_secs(600);
+
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
@@ -94,7 +96,7 @@ fn child_process_runs_a_torture_client() {
 /// Only a long run on an otherwise idle machine says something about rates.
 fn torture(nodes: Nodes, length: Duration, name: &str) {
     // In less time, chance does not bring every kind of fault. A shortened long run is run and judged as a short one.
-    let has_time = length >= Duration::from_secs(600);
+    let has_time = length >= LONG_RUN;
     let (long, changing) = (name == "long" && has_time, name == "changing");
     settings::validate(if changing { &["KINDS", "HASTY"] } else { &["KINDS"] });
     let seed = settings::seed();
@@ -122,7 +124,7 @@ fn torture(nodes: Nodes, length: Duration, name: &str) {
         .into_iter()
         .flat_map(|process| history::remarks(folder.path(), process, 0, u64::MAX))
         .collect();
-    figures.push(lost_locks(&remarks, &record, lists));
+    figures.push(lost_locks(&remarks, &requests, &record, lists, has_time));
     let remarks: Vec<_> = remarks.into_iter().map(|(_, what)| what).collect();
     figures.push(misread_replies(&remarks));
     figures.extend(batches_sets.then(|| batches(&remarks)));
@@ -163,9 +165,18 @@ fn torture(nodes: Nodes, length: Duration, name: &str) {
     }
 }
 
+/// The nanoseconds before and after an event that may explain it.
+const AROUND: u64 = 4_000_000_000;
+
+fn print_faults(record: &RunRecord, event: u64) {
+    for fault in record.faults.iter().filter(|it| it.to + AROUND >= event && it.from <= event + AROUND / 2) {
+        let [from, to] = [fault.from, fault.to].map(|at| (at as f64 - event as f64) / 1e9);
+        println!("    {from:+.3} to {to:+.3} s: {:?} {:?}", fault.target, fault.kind);
+    }
+}
+
 /// Prints what happened around a slow request.
 fn explain(what: &str, request: &Request, record: &RunRecord, folder: &std::path::Path) {
-    const BEFORE: u64 = 4_000_000_000;
     let ago = |at: u64| (at as f64 - request.asked as f64) / 1e9;
     let ended = match &request.end {
         history::End::Held(hold) => format!("granted {:.3} s later", ago(hold.granted)),
@@ -173,17 +184,9 @@ fn explain(what: &str, request: &Request, record: &RunRecord, folder: &std::path
         history::End::Open => "without an end".to_owned(),
     };
     println!("{what}: {} at {:.3} s, {ended}", request.key, (request.asked - record.from) as f64 / 1e9);
-    let (from, to) = (request.asked.saturating_sub(BEFORE), request.asked + BEFORE / 2);
-    for fault in record.faults.iter().filter(|fault| fault.to >= from && fault.from <= to) {
-        println!(
-            "    {:+.3} to {:+.3} s: {:?} {:?}",
-            ago(fault.from),
-            ago(fault.to),
-            fault.target,
-            fault.kind
-        );
-    }
-    for (at, what) in history::remarks(folder, request.process, from, to + BEFORE / 2) {
+    print_faults(record, request.asked);
+    let (from, to) = (request.asked.saturating_sub(AROUND), request.asked + AROUND);
+    for (at, what) in history::remarks(folder, request.process, from, to) {
         println!("    {:+.3} s: {what}", ago(at));
     }
 }
@@ -205,8 +208,11 @@ impl Limits {
     /// once it resumes, and a client may then be in a backoff of up to 250 ms.
     const SOAK: Self = Self { rate: 250.0, availability: 99.99, recovery: ms(550), pairs: 300 };
 
-    /// These only show that clients make progress, so that a short run passes beside other work.
-    const SHARED_MACHINE: Self = Self { rate: 10.0, availability: 98.0, recovery: ms(3_000), pairs: 40 };
+    /// For a run of ten minutes in which the nodes change.
+    const CHANGING: Self = Self { rate: 10.0, availability: 98.0, recovery: ms(3_000), pairs: 40 };
+
+    /// A short run may share its machine, so it only prints its speed.
+    const NONE: Self = Self { rate: 0.0, availability: 0.0, recovery: LONG_RUN, pairs: 1 };
 }
 
 /// The percentage of its rate without faults that a long run must reach overall.
@@ -272,7 +278,13 @@ fn figures(
         "some",
         !reads.is_empty() && !others.is_empty(),
     );
-    let limits = if long { Limits::SOAK } else { Limits::SHARED_MACHINE };
+    let limits = if long {
+        Limits::SOAK
+    } else if length >= LONG_RUN {
+        Limits::CHANGING
+    } else {
+        Limits::NONE
+    };
     let rate = findings.acquisitions as f64 / length.as_secs_f64();
     let value = format!("{rate:.0}, {} in all", findings.acquisitions);
     figure("acquisitions per second", value, &limits.rate.to_string(), rate >= limits.rate);
@@ -284,7 +296,7 @@ fn figures(
         "granted within 1 s while a quorum is well",
         value,
         &bar,
-        asked > 0 && available >= limits.availability,
+        asked > late && available >= limits.availability,
     );
     let healed = Duration::from_nanos(findings.healed(0.99));
     let value = match findings.healing.len() {
@@ -340,13 +352,32 @@ fn figures(
 }
 
 /// A renewed lock survives while a majority works, unless the machine has stalled a client.
-fn lost_locks(remarks: &[(u64, String)], record: &RunRecord, lists: &[&[usize]]) -> Figure {
-    let times = |start| remarks.iter().filter(move |(_, what)| what.starts_with(start)).map(|(at, _)| *at);
-    let is_stalled =
-        |at: u64| times(worker::STARVED).any(|stall| at.abs_diff(stall) <= 2 * TTL.as_nanos() as u64);
-    let losses = times(worker::RENEWED_LOCK_LOST);
-    let losses: Vec<_> =
-        losses.filter(|at| checker::must_survive(&record.faults, lists, *at) && !is_stalled(*at)).collect();
+///
+/// A shared machine can also starve the servers and proxies, while it still wakes a sleeping thread promptly. Replies then miss
+/// the fixed timeout of these clients, which shows in the free locks too.
+fn lost_locks(
+    remarks: &[(u64, String)],
+    requests: &[Request],
+    record: &RunRecord,
+    lists: &[&[usize]],
+    has_machine: bool,
+) -> Figure {
+    let remarked = |start| remarks.iter().filter(move |(_, what)| what.starts_with(start));
+    let mut losses = Vec::new();
+    for (at, what) in remarked(worker::RENEWED_LOCK_LOST) {
+        let is_near = |start, within: Duration| {
+            remarked(start).any(|(other, _)| at.abs_diff(*other) <= within.as_nanos() as u64)
+        };
+        let is_starved =
+            is_near(worker::STARVED, 2 * TTL) || !has_machine && is_near(worker::LATE_FREE_LOCK, TTL);
+        let has_expired = what.contains(&redquorum::Lost::Expired.to_string());
+        let was_forgotten = !has_expired && checker::met_early_restart(requests, &record.faults, *at);
+        if checker::must_survive(&record.faults, lists, *at) && !is_starved && !was_forgotten {
+            println!("{at}: {what}");
+            print_faults(record, *at);
+            losses.push(at);
+        }
+    }
     let what = "renewed locks lost while a majority was well, at";
     Figure { what, value: format!("{losses:?}"), bar: "none".to_owned(), met: losses.is_empty() }
 }

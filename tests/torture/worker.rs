@@ -7,7 +7,7 @@ use std::future::IntoFuture;
 use std::path::Path;
 use std::time::Duration;
 
-use redquorum::{AcquireError, LockGuard, LockRequest, Lost, Redlock};
+use redquorum::{AcquireError, LockGuard, LockRequest, Redlock};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::history::{Pen, READER};
@@ -26,11 +26,14 @@ pub const REST: &str = "rest";
 /// on a shared machine some server gets too little and hangs, which is a fault that the checker does not know of.
 pub const PACED: &str = "paced";
 
-/// The remark of a task that has just lost a renewed lock.
+/// The start of the remark of a task that has just lost a renewed lock.
 pub const RENEWED_LOCK_LOST: &str = "a renewed lock was lost";
 
 /// The start of the remark of a process that did not run for a while.
 pub const STARVED: &str = "no processor";
+
+/// The start of the remark on a request for a free lock that was [`LATE`].
+pub const LATE_FREE_LOCK: &str = "free-";
 
 /// Runs until a file says that the run is over.
 pub async fn run(nodes: Vec<String>, folder: &Path) {
@@ -143,10 +146,8 @@ impl Client {
             }
             // A lock that is kept alive beyond its TTL.
             3 => {
-                if let Some(guard) = self.take("kept", |lock| lock.keep_alive().wait(3 * TTL)).await
-                    && self.hold(guard, between(10, 5_000)).await.is_some()
-                {
-                    self.pen.remark(RENEWED_LOCK_LOST);
+                if let Some(guard) = self.take("kept", |lock| lock.keep_alive().wait(3 * TTL)).await {
+                    self.hold(guard, between(10, 5_000)).await;
                 }
             }
             // All kinds of requests for one lock.
@@ -194,7 +195,7 @@ impl Client {
         let asked = self.pen.asked(self.task, key);
         let granted = queue_log::TASK.scope(self.task, lock.into_future()).await;
         let took = Duration::from_nanos(self.time.now().saturating_sub(asked));
-        if key.starts_with("free") && took > LATE {
+        if key.starts_with(LATE_FREE_LOCK) && took > LATE {
             match &granted {
                 Ok(guard) => self.pen.remark(&format!("{key} after {took:.1?}: {}", guard.report())),
                 Err(error) => self.pen.remark(&format!("{key} after {took:.1?}: {error:#}")),
@@ -232,8 +233,8 @@ impl Client {
     }
 
     /// Works under the lock, and stops once it is lost. At times it then keeps the guard, so that the checker covers all
-    /// of the time that the guard had promised. Returns the loss.
-    async fn hold(&self, mut guard: LockGuard, length: Duration) -> Option<Lost> {
+    /// of the time that the guard had promised.
+    async fn hold(&self, mut guard: LockGuard, length: Duration) {
         // This keeps a queue in front of the lock, in spite of the pauses.
         let length = if self.is_paced { length + ms(15) } else { length };
         let (end, mut lost) = (Instant::now() + length, Box::pin(guard.lost()));
@@ -246,6 +247,13 @@ impl Client {
             }
             promised = Instant::now() + guard.remaining();
             self.holds(&guard);
+        }
+        if let Some(reason) = loss.filter(|_| *guard.key() == "kept") {
+            let (held, cause) = ((end - length).elapsed(), guard.extension_failure().unwrap_or_default());
+            self.pen.remark(&format!(
+                "{RENEWED_LOCK_LOST} after {held:.1?}: {reason}: {cause}; {}",
+                guard.report()
+            ));
         }
         if loss.is_some() && rand::random_bool(0.5) {
             tokio::time::sleep_until(promised).await;
@@ -260,7 +268,6 @@ impl Client {
             1 => drop(timeout(ms(1), guard.release()).await),
             _ => drop(guard.release().await),
         }
-        loss
     }
 
     /// Asks for a lock, and drops the request a moment later: the client has to undo all grants.
