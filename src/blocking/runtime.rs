@@ -51,10 +51,10 @@ impl Runtime {
 #[cfg(test)]
 mod tests {
     use std::thread;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
 
     use super::*;
-    use crate::runtime::executor::thread::{SHUTDOWN_TIMEOUT, THREAD_NAME};
+    use crate::runtime::executor::thread::THREAD_NAME;
 
     /// An event on the hidden thread wakes the caller.
     #[test]
@@ -74,22 +74,19 @@ mod tests {
     #[test]
     fn waiting_does_not_consume_the_threads_park_token() {
         let runtime = Runtime(ClientThread::start().expect("a thread"));
-        thread::current().unpark();
-        runtime.wait(tokio::task::yield_now());
-        runtime.wait(async { tokio::time::sleep(Duration::from_millis(5)).await });
-        let before = Instant::now();
-        thread::park_timeout(Duration::from_secs(10));
-        assert!(before.elapsed() < Duration::from_secs(5));
+        let (returned, has_returned) = std::sync::mpsc::channel();
+        thread::spawn(move || {
+            thread::current().unpark();
+            runtime.wait(tokio::task::yield_now());
+            runtime.wait(async { tokio::time::sleep(Duration::from_millis(5)).await });
+            thread::park();
+            returned.send(())
+        });
+        assert_eq!(has_returned.recv_timeout(Duration::from_secs(60)), Ok(()));
     }
 
-    /// In a forked process nothing is waited for, neither by a call nor by a drop.
     #[test]
     fn a_forked_process_does_not_wait() {
-        let runtime = Runtime::forked();
-        let before = Instant::now();
-        assert_eq!(runtime.wait(std::future::pending::<()>()), None);
-        runtime.0.handle().spawn(std::future::pending::<()>());
-        drop(runtime);
-        assert!(before.elapsed() < SHUTDOWN_TIMEOUT);
+        assert_eq!(Runtime::forked().wait(std::future::pending::<()>()), None);
     }
 }

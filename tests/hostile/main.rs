@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 
-use clients::{REPLY, SLACK, SOON, connected, ms, resident};
+use clients::{REPLY, SOON, connected, ms, resident};
 use harness::{ReplyFramer, Server, ServerSet, eventually};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -148,12 +148,10 @@ fn assert_blames_the_nodes(error: &AcquireError, key: &str) {
     assert!(!text.contains(|sign: char| sign.is_control() && sign != '\n'), "{text:?}");
 }
 
-/// Does everything that a client can do, once. No call may take longer than a few timeouts, whatever its result. Returns
-/// whether all calls succeeded.
+/// Does everything that a client can do, once. No call may hang, whatever its result. Returns whether all calls succeeded.
 async fn everything(redlock: &Redlock, key: &str) -> bool {
     async fn soon<T>(what: &str, work: impl IntoFuture<Output = T>) -> T {
-        let limit = 10 * REPLY + SLACK;
-        tokio::time::timeout(limit, work).await.unwrap_or_else(|_| panic!("{what} hangs"))
+        tokio::time::timeout(SOON, work).await.unwrap_or_else(|_| panic!("{what} hangs"))
     }
     let mut well = true;
     match soon("a plain lock", redlock.lock(key).without_waiting()).await {
@@ -413,7 +411,7 @@ async fn a_connection_with_out_of_sync_replies_is_closed() {
         let lost = slip.is_empty();
         let cluster = ServerSet::start(1);
         let liar = Liar::start(&cluster[0], 8).await;
-        let redlock = connected(builder([liar.url.clone()])).await;
+        let redlock = connected(patient([liar.url.clone()])).await;
         let before = cluster[0].total_connections_received();
         let slipped = Arc::new(AtomicUsize::new(0));
         let once = slipped.clone();

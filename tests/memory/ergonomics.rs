@@ -169,7 +169,7 @@ async fn blocking_work_that_owns_its_guard_outlives_a_cancelled_handler() {
     assert!(redlock.try_acquire("report").await.unwrap_err().is_contention());
 
     drop(finish);
-    redlock.lock("report").wait(Duration::from_secs(5)).await.unwrap().release().await.unwrap();
+    redlock.lock("report").await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -180,7 +180,7 @@ async fn a_wiped_node_allows_no_second_holder() {
 }
 
 /// A machine that was suspended for an hour does not keep using an old lock.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn work_is_interrupted_after_a_system_suspend() {
     let clock = ManualClock::new();
     let cluster = MemoryCluster::with_clock(3, clock.clone());

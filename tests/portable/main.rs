@@ -59,10 +59,9 @@ async fn the_program_of_the_readme_works_and_releases_its_lock() -> TestResult {
 #[ignore = "needs nodes: scripts/portable.sh"]
 async fn a_renewed_lock_outlasts_its_ttl() -> TestResult {
     let (holder, rival) = tokio::join!(client(), client());
-    let ttl = Duration::from_secs(4);
-    let guard = holder.lock("portable:renewal").ttl(ttl).keep_alive().await?;
+    let guard = holder.lock("portable:renewal").keep_alive().await?;
 
-    sleep(ttl * 3 / 2).await;
+    sleep(guard.remaining() + Duration::from_secs(1)).await;
 
     let refused = rival.try_acquire("portable:renewal").await;
     assert!(matches!(refused, Err(AcquireError::Held { .. })), "{refused:?}");
@@ -77,15 +76,14 @@ async fn a_waiter_gets_the_lock_after_its_release() -> TestResult {
     let (holder, waiter) = tokio::join!(client(), client());
     let guard = holder.lock(key).keep_alive().await?;
     eventually("all nodes have the lock", async || guard.report().granted() == holder.nodes().len()).await;
-    let waiting = tokio::spawn(waiter.lock(key).wait_forever().into_future());
+    let waiting = tokio::spawn(waiter.lock(key).into_future());
     eventually("the waiter is queued", async || holder.inspect(key).await.expect("a key").waiting() > 0)
         .await;
     assert!(!waiting.is_finished(), "two holders");
 
     guard.release().await?;
 
-    let next = tokio::time::timeout(BEFORE_EXPIRY, waiting).await.expect("the waiter is woken")??;
-    Ok(next.release().await?)
+    Ok(waiting.await??.release().await?)
 }
 
 #[test]

@@ -132,7 +132,7 @@ mod tests {
                     ignore_termination();
                 }
                 raise(Signal::SIGTERM).expect("a signal");
-                tokio::time::sleep(Duration::from_millis(200)).await;
+                tokio::time::sleep(Duration::from_millis(if is_irreversible { 200 } else { 60_000 })).await;
                 Ok(7)
             };
             runtime.block_on(until_terminated(work)).expect("a code")

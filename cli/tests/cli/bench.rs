@@ -52,8 +52,10 @@ fn bench_measures_every_phase_and_leaves_no_keys() {
     assert!(number(&slowed["nodes"][node]["p50_ms"]) >= 30.0, "{value:#}");
     assert_eq!(slowed["quorum"]["count"], 40, "{value:#}");
     let contended = &value["contended"];
-    assert_eq!(number(&contended["shares"][0]) + number(&contended["shares"][1]), 40.0);
-    assert!(contended["failed"] == 0 && number(&contended["fairness"]) > 0.9, "{contended:#}");
+    let [first, second] = [0, 1].map(|contender| number(&contended["shares"][contender]));
+    assert!(first + second == 40.0 && contended["failed"] == 0, "{contended:#}");
+    let jains_index = 800.0 / (first * first + second * second);
+    assert!((number(&contended["fairness"]) - jains_index).abs() < 0.01, "{contended:#}");
     assert!(number(&contended["hand_over"]["p50_ms"]) > 0.0);
 
     let drawn = std::fs::read_to_string(&page).expect("the page");
@@ -120,7 +122,7 @@ fn bench_reports_slow_and_unreachable_nodes() {
     };
 
     let shown = bench(&cluster, "300ms");
-    let slow = Regex::new(r"(?m)^n[1-3] 127\.0\.0\.1:[0-9]+ +[0-9]{3} ms").expect("a pattern");
+    let slow = Regex::new(r"(?m)^n[1-3] 127\.0\.0\.1:[0-9]+ +([0-9]{3} ms|[0-9.]+ s)").expect("a pattern");
     assert!(slow.is_match(&shown) && !shown.contains("in time"), "{shown}");
 
     cluster[0].kill9();

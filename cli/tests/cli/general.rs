@@ -103,7 +103,8 @@ fn zsh_completes_the_command() {
     let mut zsh = std::process::Command::new("zsh");
     let is_there = zsh.args(["-c", "exit"]).output().is_ok();
     let mut shell = std::process::Command::new("zsh");
-    shell.arg("-i").env("ZDOTDIR", scratch.dir());
+    // The system's own `compinit` may stop at a question about insecure directories.
+    shell.args(["--no-globalrcs", "-i"]).env("ZDOTDIR", scratch.dir());
     let Some(terminal) = Terminal::open(shell).filter(|_| is_there) else {
         return harness::skip("no zsh, or no tmux");
     };

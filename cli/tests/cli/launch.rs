@@ -11,7 +11,7 @@ use crate::support::*;
 use harness::ServerSet;
 
 /// The TTL of the locks in these tests.
-const TTL: Duration = Duration::from_secs(2);
+const TTL: Duration = Duration::from_secs(5);
 
 /// An executable that records that it ran. Another process holds a file lease on it, so the kernel delays
 /// loading it, as a slow disk would.
@@ -51,7 +51,7 @@ impl Slow {
     /// Starts `run` with this executable as its command.
     fn run(&self, cluster: &ServerSet) -> Running {
         let program = self.scratch.path("slow");
-        let args = ["run", "--ttl", "2s", "job", "--", program.to_str().expect("a path")];
+        let args = ["run", "--ttl", "5s", "job", "--", program.to_str().expect("a path")];
         let running = spawn(cli(cluster, &args));
         eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
         running
@@ -79,7 +79,7 @@ fn the_lock_is_renewed_while_a_slow_executable_loads() {
     let (cluster, Some(mut slow)) = (ServerSet::start(3), Slow::new()) else { return };
     let running = slow.run(&cluster);
 
-    sleep(2 * TTL);
+    sleep(TTL + TTL / 5);
     assert!(cluster.iter().all(|server| server.exists("job")) && !slow.ran());
     slow.load();
 

@@ -46,11 +46,11 @@ fn a_lock_passes_from_process_to_process() {
     assert_eq!(std::fs::read_dir(steps.scratch.dir()).expect("a directory").count(), 1, "no draft is left");
     assert_eq!(code(&run_to_end(cli(&steps.cluster, &["run", "--wait", "0", "job", "--", "true"]))), 75);
 
-    let extended = steps.step(&["--json", "extend", "--ttl", "60s"]);
+    let extended = steps.step(&["--json", "extend", "--ttl", "10m"]);
     assert_eq!(code(&extended), 0, "{extended:?}");
     let value: serde_json::Value = serde_json::from_str(&out(&extended)).expect("JSON");
-    assert!(value["validity_ms"].as_f64() > Some(50_000.0), "{value}");
-    assert!(steps.cluster.iter().all(|server| server.pttl("job") > Some(Duration::from_secs(50))));
+    assert!(value["validity_ms"].as_f64() > Some(500_000.0), "{value}");
+    assert!(steps.cluster.iter().all(|server| server.pttl("job") > Some(Duration::from_secs(500))));
 
     assert_eq!(code(&steps.step(&["release"])), 0);
     assert!(!steps.is_held() && !steps.scratch.path("lock").exists());

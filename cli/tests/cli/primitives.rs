@@ -145,7 +145,9 @@ fn list_and_revoke_report_as_json() {
     let cluster = ServerSet::start(3);
     assert_eq!(out(&call(&cluster, "list", 0)), "no locks are held\n");
     call(&cluster, "revoke job", 76);
-    let _holder = holding(&cluster, "--ttl 1m job");
+    // Its first renewal would notice the revocation, and clear it.
+    let _holder = holding(&cluster, "--ttl 1h job");
+    eventually("its metadata is stored", || cluster.iter().all(|node| node.exists("{job}:redquorum:holder")));
     cluster[0].command(&["SET", "stray", &"A".repeat(32), "EX", "600"]);
 
     let locks = json(&cluster, "list")["locks"].take();
@@ -156,7 +158,7 @@ fn list_and_revoke_report_as_json() {
     call(&cluster, "revoke --holder another job", 75);
     assert_eq!(json(&cluster, "status job")["revoked"], false);
     let revoked = json(&cluster, &format!("revoke --holder {} job", locks[0]["holder"].as_str().unwrap()));
-    assert!(revoked["free_in_ms"].as_f64().is_some_and(|left| left > 0.0 && left <= 60_000.0));
+    assert!(revoked["free_in_ms"].as_f64().is_some_and(|left| left > 0.0 && left <= 3_600_000.0));
     assert_eq!(json(&cluster, "list j*")["locks"][0]["revoked"], true);
 
     cluster.command(&["ACL", "SETUSER", "default", "-scan"]);

@@ -131,20 +131,25 @@ fn a_reused_pid_is_neither_signalled_nor_awaited() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     let number = scratch.path("number");
     let mut inner = cli(&cluster, &["run", "--wait-for-all", "job", "--", "sh", "-c"]);
-    inner.arg("echo $$ > $0; (setsid sleep 0.3 >/dev/null 2>&1 &)").arg(&number);
-    // The ID is free once the CLI has reaped the command. The next process gets `ns_last_pid` plus one.
-    let script = "runs=$1; shift; same=0; run=0
-        while [ $run -lt $runs ]; do
-            run=$((run + 1)); : > $0; \"$@\" & tool=$!
-            until read -r number < $0 && [ ! -d /proc/$number ]; do :; done
-            echo $((number - 1)) > /proc/sys/kernel/ns_last_pid || exit 3
-            setsid sleep 20 & stranger=$!
-            [ $((run % 2)) = 0 ] || kill $tool
+    inner.arg("setsid sleep 600 >/dev/null 2>&1 & echo $$ $! > $0").arg(&number);
+    // The ID is free once the CLI has reaped the command, and the daemon has left its group. The next process gets
+    // `ns_last_pid` plus one.
+    let script = "runs=$1; shift
+        for run in $(seq $runs); do
+            : > $0; \"$@\" & tool=$!
+            until read -r number daemon < $0 && [ ! -d /proc/$number ] && grep -qx sleep /proc/$daemon/comm; do sleep 0.01; done
+            while :; do
+                echo $((number - 1)) > /proc/sys/kernel/ns_last_pid || exit 3
+                setsid sleep 60 &
+                [ $! != $number ] || break
+                kill -9 $!
+            done
+            until grep -qx sleep /proc/$number/comm; do :; done
+            kill $((run % 2 ? tool : daemon))
             wait $tool
-            read -r _ _ state _ < /proc/$stranger/stat && [ $state != Z ] || exit 4
-            kill -9 $stranger
-            [ $stranger != $number ] || same=$((same + 1))
-        done; echo $same";
+            read -r _ _ state _ < /proc/$number/stat && [ $state != Z ] || exit 4
+            kill -9 $number
+        done";
     let mut shell = Command::new("sh");
     wrap(shell.args(["-c", script]).arg(&number).arg(runs), &inner);
     let Some(mut container) = contained(&shell) else { return };
@@ -155,9 +160,6 @@ fn a_reused_pid_is_neither_signalled_nor_awaited() {
         return harness::skip("numbers cannot be chosen here");
     }
     assert_eq!(code(&output), 0, "a stranger was ended, or waited for: {output:?}");
-    let same: u32 = out(&output).trim().parse().expect("a number");
-    println!("{same} strangers got the number of a command");
-    assert!(same > 0);
 }
 
 /// Invariant: a killed watchdog is respawned, even after an upgrade has replaced the CLI's executable.

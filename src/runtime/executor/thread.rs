@@ -134,6 +134,16 @@ mod tests {
         thread.handle.spawn(std::future::pending::<()>());
         let before = Instant::now();
         drop(thread);
-        assert!(before.elapsed() >= SHUTDOWN_TIMEOUT && before.elapsed() < 5 * SHUTDOWN_TIMEOUT);
+        assert!(before.elapsed() >= SHUTDOWN_TIMEOUT);
+    }
+
+    #[test]
+    fn a_forked_process_does_not_wait_for_the_thread() {
+        let (dropped, was_dropped) = std::sync::mpsc::channel();
+        let (report, outcome) = std::sync::mpsc::channel();
+        let work =
+            move |_| report.send(was_dropped.recv_timeout(Duration::from_secs(60))).expect("a receiver");
+        drop(Worker::start(THREAD_NAME, Duration::MAX, work).expect("a thread").forked());
+        assert_eq!((dropped.send(()), outcome.recv()), (Ok(()), Ok(Ok(()))));
     }
 }

@@ -84,10 +84,9 @@ fn dropping_after_runtime_shutdown_neither_panics_nor_hangs() {
 /// A runtime can shut down at once while guards are held, waits go on and tasks watch for a loss.
 #[test]
 fn runtime_shuts_down_with_active_guards_and_waiters() {
-    let started = std::time::Instant::now();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().worker_threads(2).build().unwrap();
     runtime.block_on(async {
-        let (_cluster, [redlock]) = start(3).await;
+        let (cluster, [redlock]) = start(3).await;
         let guard = redlock.acquire(KEY).await.unwrap();
         tokio::spawn(guard.lost());
         tokio::spawn(async move {
@@ -95,12 +94,11 @@ fn runtime_shuts_down_with_active_guards_and_waiters() {
             std::future::pending::<()>().await;
         });
         tokio::spawn(async move { redlock.lock(KEY).wait_forever().await.map(drop) });
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        let is_queued = || cluster.nodes().iter().any(|node| node.waiting(KEY) > 0);
+        harness::eventually(clients::SOON, "the waiter is queued", is_queued).await;
     });
 
-    drop(runtime);
-
-    assert!(started.elapsed() < Duration::from_secs(2));
+    harness::ends("the shutdown", move || drop(runtime));
 }
 
 /// When the last handle is gone, the client's tasks end. Before that they write all releases that were begun.

@@ -39,6 +39,13 @@ struct Scripted {
 
 impl Scripted {
     async fn start() -> Self {
+        // The paused clock moves in small steps, with a turn for the sockets in each. So a stalled machine ends no timeout.
+        tokio::spawn(async {
+            loop {
+                std::thread::sleep(ms(1) / 4);
+                tokio::time::sleep(ms(1)).await;
+            }
+        });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let this = Self { port, script: Arc::default(), received: Received::default() };
@@ -151,7 +158,7 @@ fn asker(settings: &Settings) -> Asker<'_> {
     Asker { address: &settings.address, options: &settings.connection, prefix: b"", timeout: ms(30_000) }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_search_waits_for_a_slower_majority() {
     let group = Group::of_sentinels().await;
     group.name([1, 0, 0]);
@@ -163,7 +170,7 @@ async fn a_search_waits_for_a_slower_majority() {
     assert!(group.seeds[1..].iter().any(|seed| named.seed == server(seed.port)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn seeds_that_were_silent_delay_a_recheck_but_no_connection() {
     let group = Group::of_sentinels().await;
     group.name([9, 0, 0]);
@@ -181,7 +188,7 @@ async fn seeds_that_were_silent_delay_a_recheck_but_no_connection() {
 }
 
 /// G6.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_majority_overrules_a_primary_that_a_majority_has_named() {
     for is_named_later in [false, true] {
         let group = Group::of_sentinels().await;
@@ -200,7 +207,7 @@ async fn only_a_majority_overrules_a_primary_that_a_majority_has_named() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_tie_makes_a_client_without_a_majority_start_afresh() {
     let group = Group::of_sentinels().await;
     group.connect(false);
@@ -208,7 +215,7 @@ async fn a_tie_makes_a_client_without_a_majority_start_afresh() {
     assert!(!group.is_overruled_by([1, 2, 0]).await, "it has no primary to leave");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_names_of_one_server_are_no_disagreement_and_no_second_seed() {
     let group = Group::of_sentinels().await;
     group.name([1, 0, 0]);
@@ -221,7 +228,7 @@ async fn two_names_of_one_server_are_no_disagreement_and_no_second_seed() {
     assert_eq!(ask_all(asker(&twice)).await.len(), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_search_tells_a_wrong_group_name_from_an_outage() {
     let mut group = Group::of_sentinels().await;
     let unknown = [("SENTINEL", "$-1"), ("INFO", "+master0:name=other")];
@@ -239,7 +246,7 @@ async fn a_failed_search_tells_a_wrong_group_name_from_an_outage() {
     assert_eq!((failed.reason.fault().is_misconfigured(), failed.failure), (false, Failure::Away));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sentinel_gets_the_servers_password_only_if_it_asks_for_one() {
     for (error, expected) in [("-NOAUTH required", 1), ("-LOADING data", 0)] {
         let group = Group::new("redis+sentinel://:secret@SEEDS/locks").await;
@@ -249,7 +256,7 @@ async fn a_sentinel_gets_the_servers_password_only_if_it_asks_for_one() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_seed_owns_the_slot_unless_it_redirects() {
     let group = Group::cluster().await;
     let [seed, ..] = &group.seeds;
@@ -266,7 +273,7 @@ async fn a_cluster_seed_owns_the_slot_unless_it_redirects() {
     assert_eq!(count(&seed.received, "INFO"), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn owners_behind_one_name_are_told_apart_by_their_ids() {
     let group = Group::cluster().await;
     let addresses = group.seeds.iter().flat_map(|seed| server(seed.port).addresses).collect();
@@ -279,7 +286,7 @@ async fn owners_behind_one_name_are_told_apart_by_their_ids() {
     assert_eq!([owners[0] == owners[1], owners[0] == owners[2]], [true, false]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_seed_of_another_cluster_leads_no_client_away_but_may_correct_an_unsure_one() {
     let group = Group::cluster().await;
     group.connect(false);
@@ -292,7 +299,7 @@ async fn a_seed_of_another_cluster_leads_no_client_away_but_may_correct_an_unsur
     assert!(group.is_overruled().await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_remembered_replica_is_asked_for_a_new_primary_and_must_prove_its_cluster() {
     let group = Group::cluster().await;
     let Settings { node, node_table, .. } = &group.settings;
@@ -316,7 +323,7 @@ async fn a_remembered_replica_is_asked_for_a_new_primary_and_must_prove_its_clus
     assert_eq!(group.port().await, Ok(1));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_primary_must_know_one_of_the_seeds_unless_that_cannot_be_checked() {
     let known = Some(vec![Id::of(b"a")]);
     for (reply, seeds, expected) in [
@@ -346,7 +353,7 @@ async fn is_replaced(group: &Group, is_failing: bool, searches: usize) -> bool {
     false
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_rechecks_a_working_primary_after_a_pause() {
     let group = Group::of_sentinels().await;
     group.connect(true);
@@ -356,7 +363,7 @@ async fn a_watch_rechecks_a_working_primary_after_a_pause() {
     assert!(started.elapsed() >= ms(1_000));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_searches_for_the_successor_of_a_failing_primary() {
     let group = Group::of_sentinels().await;
     group.name([9, 9, 0]);
@@ -370,7 +377,7 @@ async fn a_watch_searches_for_the_successor_of_a_failing_primary() {
 }
 
 /// G3. Behind a proxy or NAT, a replica's address may mean another machine, which must not get the password.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_the_primarys_own_replicas_are_asked_and_believed_about_their_uptime() {
     const OWN: &str = "role:slave\nmaster_replid:ours";
     let [open, secret] = ["redis://127.0.0.1:1", "redis://:secret@127.0.0.1:1"];
@@ -402,7 +409,7 @@ async fn only_the_primarys_own_replicas_are_asked_and_believed_about_their_uptim
 }
 
 /// "Nobody listens" shortens cleanups (rule 4), but the primary may still run and execute an unanswered set.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_sentinel_that_is_down_does_not_show_that_its_primary_is() {
     // A connection's own port has no listener, and no other test can take it.
     let seed = Scripted::start().await;

@@ -483,7 +483,7 @@ mod tests {
         let wait_for_mark = |wanted: bool| {
             let started = Instant::now();
             while has_mark(pid, "abcd") != wanted {
-                assert!(started.elapsed() < Duration::from_secs(5), "not {wanted}");
+                assert!(started.elapsed() < Duration::from_secs(30), "not {wanted}");
                 std::thread::sleep(Duration::from_millis(1));
             }
         };
