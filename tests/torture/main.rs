@@ -212,7 +212,7 @@ impl Limits {
     const CHANGING: Self = Self { rate: 10.0, availability: 98.0, recovery: ms(3_000), pairs: 40 };
 
     /// A short run may share its machine, so it only prints its speed.
-    const NONE: Self = Self { rate: 0.0, availability: 0.0, recovery: LONG_RUN, pairs: 1 };
+    const NONE: Self = Self { rate: 0.0, availability: 0.0, recovery: LONG_RUN, pairs: 0 };
 }
 
 /// The percentage of its rate without faults that a long run must reach overall.

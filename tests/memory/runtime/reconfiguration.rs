@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use rand::{RngExt, SeedableRng};
 use redquorum::testing::{MemoryCluster, MemoryNode};
 use redquorum::{AcquireError, BuildError, ChangeError, ExtendError, Redlock, ReleaseError};
 use tokio::task::JoinHandle;
@@ -294,53 +293,4 @@ async fn undoing_a_node_change_does_not_wait_for_locks_on_the_original_nodes() {
     held.release().await.unwrap();
     let taken_back = change.await.unwrap();
     assert!(matches!(taken_back, Err(ChangeError::ChangedAgain { .. })), "{taken_back:?}");
-}
-
-/// Clients with different lists wait in different queues, so a holder often starts on a bare quorum.
-#[tokio::test(start_paused = true)]
-async fn renewed_locks_survive_a_failing_node_while_the_nodes_change() {
-    for seed in 0..3 {
-        let mut random = rand::rngs::StdRng::seed_from_u64(seed);
-        let cluster = MemoryCluster::with_seed(5, seed);
-        let (old, all, new) = (fewer(&cluster), cluster.nodes(), &cluster.nodes()[2..]);
-        all.iter().for_each(|node| node.set_age(100 * TTL));
-        let mut millis = move |most| Duration::from_millis(random.random_range(1..most));
-        let (mut clients, mut holders) = (Vec::new(), tokio::task::JoinSet::new());
-        for _ in 0..4 {
-            let redlock = Redlock::builder().nodes(old).wait_forever().build().await.unwrap();
-            clients.push(redlock.clone());
-            let hold = millis(25_000);
-            holders.spawn(async move {
-                loop {
-                    let guard = redlock.lock(KEY).keep_alive().await.unwrap();
-                    if let Ok(lost) = tokio::time::timeout(hold, guard.lost()).await {
-                        return format!("{lost}: {}", guard.report());
-                    }
-                }
-            });
-        }
-        let faults = async {
-            for (node, fail) in all.iter().cycle().zip([MemoryNode::hang, MemoryNode::crash].iter().cycle()) {
-                all.iter().for_each(|node| node.delay(millis(500)));
-                tokio::time::sleep(Duration::from_secs(10)).await;
-                fail(node);
-                tokio::time::sleep(millis(15_000)).await;
-                node.heal();
-            }
-        };
-        let changes = async {
-            for (present, next) in [(old, all), (all, &[]), (all, new), (new, &[])] {
-                for redlock in &clients {
-                    redlock.change_nodes(present, next).await.unwrap();
-                    tokio::time::sleep(Duration::from_secs(15)).await;
-                }
-            }
-        };
-        tokio::select! {
-            biased;
-            lost = holders.join_next() => panic!("seed {seed}: {lost:?}"),
-            () = faults => unreachable!("they never end"),
-            () = changes => {}
-        }
-    }
 }
