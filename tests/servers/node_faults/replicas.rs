@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clients::{SOON, all_count, builder, connected, held_on_all, ms};
 use harness::{Proxy, Server, ServerSet, eventually};
-use redquorum::{NodeVote, Redlock, RedlockBuilder, ResumeError};
+use redquorum::{Health, NodeVote, Redlock, RedlockBuilder, ResumeError};
 
 /// Short, so that restart delays are short.
 const TTL: Duration = Duration::from_secs(2);
@@ -18,7 +18,9 @@ fn delayed(urls: impl IntoIterator<Item = String>) -> RedlockBuilder {
 async fn until(redlock: &Redlock, what: &str, keep: &[usize], wanted: impl Fn(&[NodeVote]) -> bool) {
     let now = || redlock.nodes().iter().map(|node| node.vote).collect::<Vec<_>>();
     let mut poller = harness::Poller::new(2 * SOON);
-    while !wanted(&now()) {
+    // A client can compare only the nodes that it has reached.
+    let all_are_up = || redlock.nodes().iter().all(|node| node.health == Health::Up);
+    while !(all_are_up() && wanted(&now())) {
         for node in keep {
             assert_eq!(now()[*node], NodeVote::Counts, "n{} {what}: {:?}", node + 1, now());
         }

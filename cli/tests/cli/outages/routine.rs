@@ -35,9 +35,9 @@ impl Recording {
 
     /// Records uneventful seconds without waiting for them.
     fn fast_forward(&mut self, seconds: usize) {
-        for _ in 0..seconds {
+        for _ in 0..seconds / SCRAPE_SECONDS {
             let _ = self.service.request();
-            self.scrapes.push(self.service.scrape());
+            self.scrapes.extend(vec![self.service.scrape(); SCRAPE_SECONDS]);
         }
     }
 
