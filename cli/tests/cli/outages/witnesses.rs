@@ -64,7 +64,8 @@ impl Witnesses {
             rules.fires("job='alone',severity='critical'", 180);
         } else {
             // Of two minutes, this leaves 10 s for the client to notice, and 15 s for the first scrape.
-            rules.fires("job='alone',severity='critical'", 95);
+            // The alert must not depend on failed requests, since callers may give up first.
+            rules.fires("job='alone',severity='critical',outcome=''", 95);
         }
         rules.fires("job='of_three',alertname=~'RedquorumNode(Down|NotVoting)'", RECORDED_SECONDS);
         rules.never_fires("job='of_three',severity='critical'", RECORDED_SECONDS);
