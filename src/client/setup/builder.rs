@@ -521,7 +521,7 @@ mod tests {
         let most = millis(DEFAULT_RETRY_MOST);
         let rows = [
             format!("| `ttl` | {ttl} |"),
-            format!("| `wait`, `wait_forever` | {wait}, not counting"),
+            format!("| `wait`, `wait_forever` | {wait},"),
             format!("| `retry_delay` | random, up to {least} at first, doubling to {most} |"),
             format!("| `startup_timeout` | {}, or", seconds(DEFAULT_STARTUP_TIMEOUT)),
             "| `restart_delay`, `without_restart_delay` | the longest TTL of a request".to_owned(),
