@@ -43,37 +43,52 @@ type Fetch = dyn Fn(&str) -> BoxFuture<'static, Result<Credentials, String>> + S
 pub(crate) struct CredentialsProvider(pub(crate) Arc<Fetch>);
 
 impl CredentialsProvider {
-    /// Runs the provider on the application's runtime, unless that has ended or is blocked. It may depend on that runtime's
-    /// resources, and must not block the client's thread.
+    /// Runs the provider on the application's runtime, because it may depend on that runtime's resources. If that has ended or
+    /// is blocked, the provider gets a thread of its own. It must never block the client's thread.
     pub(crate) fn on(self, runtime: Handle) -> Self {
         Self(Arc::new(move |node| {
-            let (mut sender, fetched) = oneshot::channel();
+            let (sender, fetched) = oneshot::channel();
             let (start, started) = oneshot::channel();
             let node: Arc<str> = node.into();
-            let (provider, name) = (self.0.clone(), node.clone());
+            let fetch = self.clone().fetch(node.clone(), sender);
             crate::task::spawn(
                 &runtime,
                 Box::pin(async move {
-                    if start.send(()).is_err() {
-                        return;
+                    if start.send(()).is_ok() {
+                        fetch.await;
                     }
-                    let credentials = tokio::select! {
-                        biased;
-                        () = sender.closed() => return,
-                        credentials = provider(&name) => credentials,
-                    };
-                    let _ = sender.send(credentials);
                 }),
             );
-            let provider = self.0.clone();
+            let provider = self.clone();
             Box::pin(async move {
                 let has_started = tokio::time::timeout(BLOCKED_AFTER, started).await.is_ok();
                 if has_started && let Ok(credentials) = fetched.await {
                     return credentials;
                 }
-                provider(&node).await
+                provider.fetch_on_thread(node).await
             })
         }))
+    }
+
+    /// Calls the provider, until nobody waits for its result any more.
+    async fn fetch(self, node: Arc<str>, mut sender: oneshot::Sender<Result<Credentials, String>>) {
+        let credentials = tokio::select! {
+            biased;
+            () = sender.closed() => return,
+            credentials = (self.0)(&node) => credentials,
+        };
+        let _ = sender.send(credentials);
+    }
+
+    /// The client's runtime drives the provider's timers and sockets.
+    async fn fetch_on_thread(self, node: Arc<str>) -> Result<Credentials, String> {
+        let (sender, fetched) = oneshot::channel();
+        let runtime = Handle::current();
+        std::thread::Builder::new()
+            .name("redquorum-login".into())
+            .spawn(move || runtime.block_on(self.fetch(node, sender)))
+            .map_err(|error| format!("cannot start a thread for the provider: {error}"))?;
+        fetched.await.map_err(|_| "the provider has panicked")?
     }
 }
 

@@ -19,6 +19,9 @@ impl RedlockBuilder {
     /// next attempts, for up to a minute. Cache a token that is slow to fetch, because each reconnect waits for it. An error fails
     /// the attempt, and its text is shown as the reason, so it must not contain a secret.
     ///
+    /// It runs on the runtime that built the client, or on a separate thread if that runtime does not start it within a second.
+    /// A call that has started there waits for that runtime, so blocking work can still delay a reconnect.
+    ///
     /// ```
     /// use redquorum::{Credentials, Redlock};
     ///

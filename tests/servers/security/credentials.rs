@@ -9,6 +9,7 @@ use futures::future::try_join_all;
 use harness::{Server, ServerSet, eventually_blocking};
 use redquorum::{BuildError, Credentials, Redlock};
 use tokio::runtime::{Builder, Runtime};
+use tokio::task::block_in_place;
 
 /// Each rotation kills the connections, and the next one waits until every lock has been renewed over new ones.
 fn rotate_passwords(callers_runtime: &Runtime) {
@@ -22,8 +23,11 @@ fn rotate_passwords(callers_runtime: &Runtime) {
     cluster.command(&["ACL", "SETUSER", "default", "off"]);
     set_password(0);
     let read = current.clone();
+    let caller = std::thread::current().id();
     let builder = Redlock::builder().nodes(cluster.urls()).keep_alive().credentials_provider(move |_| {
-        let token = format!("token-{}", read.load(Ordering::SeqCst));
+        // A provider may block. On the client's thread, this would panic.
+        let block = || format!("token-{}", read.load(Ordering::SeqCst));
+        let token = if std::thread::current().id() == caller { block() } else { block_in_place(block) };
         async { Ok::<_, String>(Credentials::new("app", token)) }
     });
     let redlock = callers_runtime.block_on(connected(builder));
