@@ -102,14 +102,18 @@ image-test: ## Build deploy/Dockerfile and run it against those nodes; needs a c
 	@REDQUORUM_IMAGE=$${REDQUORUM_IMAGE:-redis:8.2-alpine} scripts/compose-test.sh scripts/image-test.sh
 
 # How to start the tool, for who has built it already.
-TOOL = cargo run --package redquorum-cli --
+TOOL = "$$cli"
+
+# Sets $cli. The small test target selects the features of `make test`, so that the two share their build.
+build_cli = built=$$(cargo build --bin redquorum --test portable --message-format json-render-diagnostics) && \
+	cli=$$(printf '%s\n' "$$built" | sed -nE 's/.*"executable":"([^"]*redquorum(\.exe)?)".*/\1/p') &&
 
 compose_nodes = $(foreach port,7101 7102 7103 7104 7105,redis://127.0.0.1:$(port))
 
 .PHONY: demo
 demo: ## Show what the lock does, on nodes in memory; on real ones with NODES="redis://… redis://…" or NODES=compose
 	@[ "$$NODES" != compose ] || NODES="$(compose_nodes)"; \
-		REDQUORUM_NODES="$$NODES" $(TOOL) demo $(if $(NODES),--real)
+		$(if $(filter file,$(origin TOOL)),$(build_cli)) REDQUORUM_NODES="$$NODES" $(TOOL) demo $(if $(NODES),--real)
 
 .PHONY: service
 service: ## Run examples/service; starts PostgreSQL and five nodes, unless DATABASE_URL and REDQUORUM_NODES name yours
