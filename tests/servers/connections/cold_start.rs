@@ -39,7 +39,8 @@ async fn a_new_client_waits_for_a_distant_node_whose_vote_it_needs() {
     let proxy = Proxy::start(&cluster[2]);
     proxy.replies(Mode::Delay(ms(200)));
 
-    let redlock = Redlock::builder().nodes([cluster[0].url(), cluster[1].url(), proxy.url()]).build().await;
+    let redlock =
+        builder([cluster[0].url(), cluster[1].url(), proxy.url()]).connect_timeout(SOON).build().await;
 
     let _guard = redlock.expect("connected").try_acquire("k").await.expect("two nodes vote");
 }

@@ -214,3 +214,17 @@ async fn releases_of_separate_tasks_share_a_script() {
     let sent = scripts(&server) - before;
     assert!((1..=LOCKS as u64 / 2).contains(&sent), "{sent} scripts");
 }
+
+/// A slower machine only makes the batches larger.
+#[tokio::test]
+async fn renewals_of_many_locks_share_scripts() {
+    let server = Server::start();
+    let redlock = connected(Redlock::builder().node(server.url()).keep_alive()).await;
+    let _guards = try_join_all((0..500).map(|key| redlock.acquire(format!("k{key}")))).await.expect("free");
+    let before = scripts(&server);
+
+    eventually(2 * SOON, "each lock is renewed twice", || server.commandstats("pexpire") >= 1_000).await;
+
+    let (sent, extensions) = (scripts(&server) - before, server.commandstats("pexpire"));
+    assert!(sent <= extensions / 10, "{sent} scripts for {extensions} extensions");
+}
