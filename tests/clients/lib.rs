@@ -10,13 +10,6 @@ use redquorum::{IntoNode, LockGuard, NodeVote, Outcome, Redlock, RedlockBuilder,
 
 use harness::{Poller, Server, ServerSet, eventually};
 
-/// The reply timeout of [`fixed_timeout`] clients: enough for a healthy server on a busy machine, short against every TTL here.
-pub const REPLY: Duration = Duration::from_millis(200);
-
-/// Allowance for scheduling delays on a busy machine, added to a bound that the library guarantees. It is
-/// always much shorter than the delay that a violation would cause.
-pub const SLACK: Duration = Duration::from_millis(500);
-
 /// A timeout that no test outlasts.
 pub const NEVER: Duration = Duration::from_secs(600);
 
@@ -88,36 +81,6 @@ pub mod undelayed {
     /// [`super::client`] without the delay.
     pub async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
         connected(builder(nodes)).await
-    }
-}
-
-/// Clients for tests that wait for a reply to time out. All others use the default, which adapts to a busy machine.
-pub mod fixed_timeout {
-    use super::{IntoNode, REPLY, Redlock, RedlockBuilder, connected};
-
-    /// [`super::builder`] with the timeout [`REPLY`].
-    pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-        super::builder(nodes).reply_timeout(REPLY)
-    }
-
-    /// [`super::client`] with the timeout [`REPLY`].
-    pub async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
-        connected(builder(nodes)).await
-    }
-
-    /// The same as [`super::undelayed`], with the timeout [`REPLY`].
-    pub mod undelayed {
-        use super::{IntoNode, Redlock, RedlockBuilder, connected};
-
-        /// [`super::builder`] without the delay.
-        pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-            super::builder(nodes).without_restart_delay()
-        }
-
-        /// [`super::client`] without the delay.
-        pub async fn client<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> Redlock {
-            connected(builder(nodes)).await
-        }
     }
 }
 

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 
-use clients::{REPLY, SOON, connected, ms, resident};
+use clients::{SOON, connected, ms, resident};
 use harness::{ReplyFramer, Server, ServerSet, eventually};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -22,6 +22,9 @@ use redquorum::{AcquireError, IntoNode, Redlock, RedlockBuilder};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+
+/// The reply timeout for servers that may never reply.
+const REPLY: Duration = ms(200);
 
 /// What replaces the n-th reply of a connection; `None` lets the real one through.
 type Lie = Arc<dyn Fn(u64, &mut StdRng) -> Option<Vec<u8>> + Send + Sync>;
@@ -122,7 +125,12 @@ fn panics() -> usize {
 }
 
 fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    clients::fixed_timeout::builder(nodes).ttl(ms(2_000)).max_ttl(ms(2_000)).connect_timeout(REPLY).lazy()
+    clients::builder(nodes)
+        .reply_timeout(REPLY)
+        .ttl(ms(2_000))
+        .max_ttl(ms(2_000))
+        .connect_timeout(REPLY)
+        .lazy()
 }
 
 /// A builder with longer timeouts, for a client that must succeed on a busy machine.

@@ -1,6 +1,7 @@
 //! Sets that are ready together share an `MSETEX`, which sets all its keys or none. Rules 2 to 5 hold for each key.
 //!
-//! The clients run on the test's thread, so that which calls are ready together does not depend on scheduling.
+//! The clients run on the test's thread, so that which calls are ready together does not depend on scheduling. Their
+//! limit of attempts in flight is fixed, since it would shrink on a busy machine.
 
 use clients::{SOON, builder, connected, lock_keys, ms};
 use futures::future::join_all;
@@ -25,7 +26,10 @@ fn servers(arguments: &[&str]) -> Vec<Server> {
 
 /// A client that has found enough free keys to batch its sets.
 async fn busy_client(url: String) -> Redlock {
-    let redlock = connected(builder([url]).reply_timeout(SOON).on_current_runtime()).await;
+    let redlock = connected(
+        builder([url]).reply_timeout(SOON).max_in_flight(FREE_SETS_BEFORE_BATCHING).on_current_runtime(),
+    )
+    .await;
     lock_free_keys(&redlock).await;
     redlock
 }
@@ -54,7 +58,13 @@ async fn sets_for_many(server: &Server, redlock: &Redlock) -> [u64; 2] {
 #[tokio::test]
 async fn batched_sets_use_one_command_and_keep_their_own_owners_and_ttls() {
     for server in servers(&[]) {
-        let redlock = connected(builder([server.url()]).reply_timeout(SOON).on_current_runtime()).await;
+        let redlock = connected(
+            builder([server.url()])
+                .reply_timeout(SOON)
+                .max_in_flight(FREE_SETS_BEFORE_BATCHING)
+                .on_current_runtime(),
+        )
+        .await;
         assert_eq!(sets_for_many(&server, &redlock).await, [LOCKS as u64, 0], "a new client does not batch");
         lock_free_keys(&redlock).await;
         assert_eq!(sets_for_many(&server, &redlock).await, [0, 1]);

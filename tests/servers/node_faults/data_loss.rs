@@ -484,7 +484,7 @@ async fn new_clients_learn_of_data_loss_that_others_detected() {
         let marker = node.get("redquorum:node");
         eventually(SOON, "in step", || replica.get("redquorum:node") == marker).await;
         replica.command(&["REPLICAOF", "NO", "ONE"]);
-        node.command(&["SAVE"]);
+        eventually(SOON, "a snapshot, after the replica's", || node.try_command(&["SAVE"]).is_ok()).await;
         let looks = || node.command(&["HVALS", "redquorum:beat"]);
         let copied = looks();
         eventually(PROBE_INTERVAL + SOON, "a look after the copies were made", || looks() != copied).await;

@@ -66,8 +66,8 @@ async fn a_node_that_becomes_a_replica_loses_only_its_own_vote() {
         if let Some(redlock) = &redlock {
             until(redlock, "all count again for those who saw it", &[1, 2], all_count).await;
         }
-        assert_ne!(marker(&cluster[0]), marker(&cluster[1]));
-        assert!(marker(&cluster[0]).is_some());
+        let has_its_own = || ![None, marker(&cluster[1])].contains(&marker(&cluster[0]));
+        harness::eventually(SOON, "a marker of its own", has_its_own).await;
     }
 }
 

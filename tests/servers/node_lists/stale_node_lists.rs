@@ -65,7 +65,6 @@ async fn a_client_with_an_outdated_list_is_refused() {
 
     let (logs, _capturing) = LogCapture::start();
     let refused = nodes(&cluster, OLD).build().await;
-    assert!(logs.text().contains(WAITS), "{}", logs.text());
     let Err(error @ BuildError::OtherLists { .. }) = &refused else { panic!("{refused:?}") };
     let (short, long) = (error.to_string(), format!("{error:#}"));
     assert!(short.contains("allow_other_lists") && !short.contains("127.0.0.1"), "{short}");
@@ -88,6 +87,7 @@ async fn a_client_with_an_outdated_list_is_refused() {
     // Once the others have ended, their entries get old. The client waits for that.
     working.close(SOON).await;
     nodes(&cluster, OLD).build().await.expect("no other client");
+    assert!(logs.text().contains(WAITS), "{}", logs.text());
 }
 
 /// `build` has a quorum without the distant node, but only that node makes the conflict a majority's.

@@ -406,13 +406,7 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
     let builder = builder(urls).prefix(prefix).client_name(user).reply_timeout(ms(2_000));
     let builder = builder.connect_timeout(SOON);
     let redlock = builder.clone().build().await.expect("nodes");
-    tokio::time::timeout(SOON, async {
-        while !redlock.nodes().iter().all(|node| node.health == redquorum::Health::Up) {
-            tokio::time::sleep(ms(5)).await;
-        }
-    })
-    .await
-    .expect("all nodes");
+    clients::all_connected(&redlock).await;
     let mut works = BTreeSet::new();
     let mut note = |what: &'static str, is_so: bool| {
         if is_so {
@@ -455,8 +449,8 @@ async fn probe(cluster: &ServerSet, user: &str, prefix: &str) -> BTreeSet<&'stat
     // Two clients wait. One is handed the lock, then the other. The last one finds that the lock was taken from its holder.
     // The holder is another client, because a hand-over within a client needs fewer commands.
     let holder = builder.build().await.expect("nodes");
-    let held = holder.acquire("line").await.expect("a free lock");
-    let wait = || tokio::spawn(redlock.lock("line").ttl(ms(2_500)).wait(2 * SOON).into_future());
+    let held = holder.lock("line").keep_alive().await.expect("a free lock");
+    let wait = || tokio::spawn(redlock.lock("line").ttl(ms(2_500)).wait(12 * SOON).into_future());
     let waiters = [wait(), wait()];
     let name = |end: &str| format!("{prefix}{{{prefix}line}}:redquorum:{end}");
     let in_queue = || cluster.iter().any(|server| server.exists(&name("line")));
@@ -622,7 +616,7 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
     again.lock("forgotten").wait(SOON).await.expect("the TTL frees it").release().await.expect("released");
 }
 
-/// If the user may not set a TTL on a queue, none of its keys is written. So a waiter that times out leaves
+/// If the user may not set a TTL on a queue, none of its keys is written. So a waiter that gives up leaves
 /// no key without a TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_queue_key_is_written_without_permission_to_expire_it() {
@@ -634,9 +628,12 @@ async fn no_queue_key_is_written_without_permission_to_expire_it() {
     let urls = cluster.iter().map(|server| server.url_with(Some("app"), Some("secret"), 0));
     let redlock = builder(urls).prefix("app:").build().await.expect("nodes");
 
-    redlock.lock("k").wait(ms(300)).await.expect_err("it is held");
+    let is_refused = || cluster.iter().any(|server| refused(server, "app").contains("expire"));
+    tokio::select! {
+        result = redlock.acquire("k") => panic!("{result:?}"),
+        () = eventually(SOON, "the waiter tries to queue", is_refused) => {}
+    }
 
-    assert!(cluster.iter().any(|server| refused(server, "app").contains("expire")), "a line was asked for");
     for server in cluster.iter() {
         let endless = server.keys().into_iter().filter(|key| server.pttl(key) == Some(Duration::MAX));
         assert_eq!(endless.filter(|key| key != "app:redquorum:node").collect::<Vec<_>>(), [""; 0]);

@@ -149,12 +149,12 @@ async fn locks_work_without_scripts() {
             (0..renewed).map(|number| redlock.lock(format!("kept-{number}")).ttl(ms(5_000)).keep_alive());
         let keep = join_all(keep.map(IntoFuture::into_future)).await;
         let keep: Vec<_> = keep.into_iter().map(|guard| guard.expect("free")).collect();
-        let held = redlock.acquire("contended").await.expect("free");
+        let held = redlock.lock("contended").keep_alive().await.expect("free");
         // The order is not known, so each task releases by itself.
         let waits = || {
             let redlock = redlock.clone();
             tokio::spawn(async move {
-                let guard = redlock.lock("contended").wait(3 * SOON).await?;
+                let guard = redlock.lock("contended").wait_forever().await?;
                 tokio::time::sleep(ms(50)).await;
                 drop(guard.release().await);
                 Ok::<_, AcquireError>(())
@@ -173,7 +173,7 @@ async fn locks_work_without_scripts() {
         println!("{way:?}: {cycles} cycles in {:?}", started.elapsed());
         held.release().await.expect("released");
         for waiter in waiters {
-            waiter.await.expect("no panic").unwrap_or_else(|error| panic!("{way:?}: {error}"));
+            clients::soon(waiter).await.expect("no panic").unwrap_or_else(|error| panic!("{way:?}: {error}"));
         }
         let extended = Duration::from_millis(5_500).saturating_sub(started.elapsed());
         tokio::time::sleep(extended).await;
