@@ -126,3 +126,31 @@ fn the_documented_stop_hook_needs_no_permission_to_execute() {
     let output = run_to_end(hook);
     assert_eq!(code(&output), 0, "{output:?}");
 }
+
+#[test]
+fn the_command_that_promotes_a_replica_comes_with_a_warning() {
+    let (primary, replica) = (ServerSet::start(1), ServerSet::start(1));
+    replica.command(&["REPLICAOF", "127.0.0.1", &primary[0].port().to_string()]);
+
+    let shown = out(&call(&replica, "--json doctor --only replica", 2));
+    assert!(shown.contains("REPLICAOF NO ONE") && shown.contains("could then have two holders"), "{shown}");
+}
+
+#[test]
+fn a_restart_delay_that_a_forbidden_clock_causes_names_it() {
+    let cluster = ServerSet::start(1);
+    cluster.command(&["ACL", "SETUSER", "default", "-time"]);
+
+    let line = ["doctor", "--only", "availability", "--restart-delay", "1h", "--nodes", &cluster[0].url()];
+    let output = run_to_end(cli_without_nodes(&line));
+    assert!(out(&output).contains("+time"), "{output:?}");
+}
+
+#[test]
+fn a_wait_for_a_full_node_names_the_cause() {
+    let cluster = ServerSet::start(1);
+    cluster.command(&["CONFIG", "SET", "maxmemory", "1"]);
+
+    let shown = err(&call(&cluster, "run --wait 10s job -- true", 69));
+    assert!(shown.lines().any(|line| line.contains("waiting for lock") && line.contains("OOM")), "{shown}");
+}

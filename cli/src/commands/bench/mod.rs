@@ -214,7 +214,8 @@ fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
     let quorum = &measured.uncontended.quorum;
     if quorum.len() > 0 {
         let [median, most] = [50.0, 99.0].map(|percentile| time(quorum.percentile(percentile)));
-        let answer = format!("An acquire takes {median} at the median, and 99 % take at most {most}.");
+        let share = if quorum.has(99.0) { "99 %" } else { "all" };
+        let answer = format!("An acquire takes {median} at the median, and {share} take at most {most}.");
         output.line(output.paint(Tone::Strong, &answer))?;
     }
     output.line(format!(

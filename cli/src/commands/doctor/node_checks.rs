@@ -234,7 +234,10 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
         Some((
             format!("is a replica of {primary}, port {port}"),
             Fix::command(format!("{cli} REPLICAOF NO ONE && {marker}{keep}"))
-                .and("or name a server that is no replica in its place"),
+                .and(
+                "do not run this if any client takes these locks on the primary instead, as after a failover: a lock could \
+                 then have two holders. In that case, name the primary in this node's place",
+),
         ))
     })
 }
@@ -699,6 +702,13 @@ fn restart_delays(survey: &Survey, how_long: impl Fn(Duration) -> String) -> Vec
                     "allow INFO (ACL +info); if the service has no uptime, use a --wait longer than the TTL",
                 ),
             }),
+            NodeVote::TooYoung { .. } if server.refused.iter().any(|(command, _)| *command == "TIME") => {
+                Some(Finding {
+                    node: Some(index),
+                    what: "does not vote yet, and refuses TIME, so every new client may wait out the restart delay".to_owned(),
+                    fix: Fix::advice("allow TIME (ACL +time)"),
+                })
+            }
             NodeVote::TooYoung { remaining } => {
                 let left = remaining.map_or("until a client has written its marker".to_owned(), &how_long);
                 if survey.group(index).is_some() {

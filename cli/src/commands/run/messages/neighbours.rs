@@ -13,16 +13,14 @@ use crate::output::json::Event;
 impl Job<'_> {
     /// Reports who holds the lock that this run is waiting for.
     pub async fn announce_wait(&self, redlock: &Redlock) {
-        let delay = match remaining_restart_delay(redlock) {
-            Some(left) if !redlock.has_quorum() => format!("; the restart delay ends within {}", time(left)),
-            _ => String::new(),
-        };
+        let obstacle = obstacle(redlock);
         if self.args.permits.is_some() {
             let Ok(permits) = Permits::fetch(redlock, &self.args.key).await else { return };
             let first = permits.held.first().map(|permit| &permit.lock);
             let state = first.map_or(State::Unknown, LockView::state).name();
             let holder = first.and_then(LockView::value).map(str::to_owned);
-            let text = format!("waiting for a permit of \"{}\": {}{delay}", self.args.key, permits.summary());
+            let text =
+                format!("waiting for a permit of \"{}\": {}{obstacle}", self.args.key, permits.summary());
             return self.event(Event::Waiting { state, holder, waiting: permits.waiting() }, &text);
         }
         let views = join_all(self.args.keys().map(|key| LockView::fetch(redlock, key))).await;
@@ -42,7 +40,7 @@ impl Job<'_> {
                     "job \"{key}\" has the lock, and is waiting for its start to be recorded: a node or replica is missing"
                 )
             }
-            _ => format!("waiting for lock \"{key}\": {}{delay}", found.situation()),
+            _ => format!("waiting for lock \"{key}\": {}{obstacle}", found.situation()),
         };
         self.event(Event::Waiting { state, holder, waiting: found.waiting() }, &text);
     }
@@ -58,4 +56,20 @@ impl Job<'_> {
             self.event(Event::Warning, &namesake_warning(key));
         }
     }
+}
+
+/// A clause on why running nodes grant nothing, which the lock's own state does not show. Empty if there is no such cause.
+fn obstacle(redlock: &Redlock) -> String {
+    if redlock.has_quorum() {
+        return String::new();
+    }
+    if let Some(left) = remaining_restart_delay(redlock) {
+        return format!("; the restart delay ends within {}", time(left));
+    }
+    for (index, node) in redlock.nodes().iter().enumerate() {
+        if let Some(refusal) = &node.refusal {
+            return format!("; n{} refuses locks: {refusal}", index + 1);
+        }
+    }
+    String::new()
 }
