@@ -47,6 +47,10 @@ const MAX_DISPLACED_INTERVAL: Duration = Duration::from_millis(MIN_RESERVATION.a
 /// must hit a gap between its rivals' attempts, which can take hundreds of tries.
 const URGENT_INTERVAL: Duration = Duration::from_millis(5);
 
+/// How long a new lease may stay unknown to the renewal task. It is shorter than [`MIN_GROUP_INTERVAL`], even with jitter,
+/// because only that task can hasten a renewal.
+const ADOPTION_DELAY: Duration = Duration::from_millis(100);
+
 /// The resolution of timers.
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 
@@ -174,6 +178,16 @@ impl Renewal {
                 None if self.renews => Due::Extension(validity.until()),
                 None => Due::Nothing,
             },
+        }
+    }
+
+    /// When the renewal task must begin to drive a new lease. The late replies to an attempt can wait, but those to an
+    /// extension may call for a heal.
+    pub fn adoption_due(&self, lease: &Lease) -> Instant {
+        let started = lease.round().started();
+        match self.due(lease) {
+            Due::Extension(at) if lease.is_attempt() => at.min(started.after(ADOPTION_DELAY)),
+            _ => started,
         }
     }
 

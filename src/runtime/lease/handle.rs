@@ -26,12 +26,13 @@ impl LeaseHandle {
     /// Registers a lease as held by this client. With `renew_to`, the renewal task keeps extending it to that TTL.
     pub(crate) fn new(renewal: &Arc<Renewal>, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
         let schedule = renew_to.map(|ttl| renewal::Renewal::new(driver.lease(), ttl, driver.jitter()));
+        let due = schedule.map(|schedule| schedule.adoption_due(driver.lease()));
         let watched = driver.watched().clone();
         let started = driver.lease().round().started();
         driver.register();
         let slot = Slot::new(renewal, driver, schedule.is_some());
-        match schedule {
-            Some(schedule) => renewal.order(Order::Renew { slot: slot.clone(), schedule }),
+        match schedule.zip(due) {
+            Some((schedule, due)) => renewal.renew(&slot, schedule, due),
             None => drop(renewal.unrenewed().insert(slot.id, Arc::downgrade(&slot))),
         }
         // `check_all` stores its time first, so either its order covers this lease or the lease sees that time.
@@ -98,9 +99,7 @@ impl LeaseHandle {
 
 impl Drop for LeaseHandle {
     fn drop(&mut self) {
-        if !self.slot.is_renewed {
-            self.slot.renewal.unrenewed().remove(&self.slot.id);
-        }
+        self.slot.renewal.forget(&self.slot);
         // Release here if possible, because the runtime may end before the renewal task runs again.
         let driver = self.slot.try_lock().map(|mut locked| locked.take());
         if self.slot.is_renewed || driver.is_none() {

@@ -22,6 +22,30 @@ async fn acquire_renewed(redlock: &Redlock) -> LockGuard {
     redlock.lock(KEY).keep_alive().await.unwrap()
 }
 
+/// The renewal task learns of new locks late, and several at once. The first lock here must not set the time for the second.
+#[tokio::test(start_paused = true)]
+async fn a_very_short_lock_is_renewed_in_time_beside_a_long_one() {
+    let redlock = MemoryCluster::new(3).builder().build().await.unwrap();
+    let _long = acquire_renewed(&redlock).await;
+    let short = redlock.lock("short").ttl(60 * TICK).keep_alive().await.unwrap();
+
+    sleep(1_000 * TICK).await;
+
+    assert!(short.is_valid());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_shows_when_a_late_grant_arrived() {
+    let cluster = MemoryCluster::new(3);
+    let redlock = cluster.builder().build().await.unwrap();
+    cluster.node(2).delay(20 * TICK);
+    let guard = acquire_renewed(&redlock).await;
+
+    sleep(1_000 * TICK).await;
+
+    assert_eq!(guard.report().nodes()[2].elapsed, 20 * TICK);
+}
+
 /// The near node's denial fails each renewal long before the distant node's reply, without which the holder may not heal.
 #[tokio::test(start_paused = true)]
 async fn a_lock_on_a_bare_quorum_survives_although_its_last_key_is_on_a_distant_node() {

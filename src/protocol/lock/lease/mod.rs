@@ -485,10 +485,11 @@ impl Lease {
     /// Processes a reply to a call of this or an earlier round.
     pub fn handle_answer(&mut self, answer: Answer, now: Instant) {
         let reply = self.weighed(&answer);
-        // The mailbox may have buffered this grant without waking the driver, because it could not decide the round.
+        // This reply may have waited in the mailbox, because it could not decide the round, or came after the lock was granted.
         // Use the time at which it was read from the socket, so that the report shows the node's real latency.
-        let may_have_waited =
+        let is_deferrable =
             answer.reply.is_granted() && self.deferrable_grants().is_some_and(|grants| grants.count > 0);
+        let may_have_waited = is_deferrable || (self.is_attempt() && self.validity().is_some());
         let Answer { node, call, connection, creates, .. } = answer;
         if call == UNDO || (call == self.call && self.request == Purpose::Release) {
             self.releasing.remove(node);

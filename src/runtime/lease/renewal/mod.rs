@@ -22,12 +22,25 @@ use crate::protocol::lock::lease::Event;
 use crate::protocol::lock::renewal;
 use crate::protocol::lock::{Instant, Ttl};
 
+/// The renewed leases that the task has yet to adopt. Most are released before that, and so never wake it.
+#[derive(Default)]
+struct Fresh {
+    leases: BTreeMap<LeaseId, (Arc<Slot>, renewal::Renewal)>,
+    /// When the task will adopt them without another order.
+    due: Option<Instant>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// The sender of orders to a client's renewal task.
 pub(crate) struct Renewal {
     orders: mpsc::UnboundedSender<Order>,
     pub(super) clock: Clock,
     next: AtomicU64,
-    /// The guards' slots that are not renewed. The task knows the others.
+    fresh: Arc<Mutex<Fresh>>,
+    /// The guards' slots that are not renewed.
     unrenewed: Mutex<BTreeMap<LeaseId, Weak<Slot>>>,
     /// In nanoseconds: rounds that started before this time may have preceded a loss of data.
     data_loss_seen: AtomicU64,
@@ -35,10 +48,8 @@ pub(crate) struct Renewal {
 
 /// A request to the renewal task. Their number is bounded by the number of guards.
 pub(super) enum Order {
-    Renew {
-        slot: Arc<Slot>,
-        schedule: renewal::Renewal,
-    },
+    /// [`Fresh::due`] has moved closer.
+    Reschedule,
     Extend {
         id: LeaseId,
         ttl: Ttl,
@@ -68,14 +79,36 @@ impl Renewal {
     /// Creates the sender, and the receiver for [`task::run`].
     pub(crate) fn channel(clock: Clock) -> (Arc<Self>, Orders) {
         let (orders, receiver) = mpsc::unbounded_channel();
+        let fresh = Arc::<Mutex<Fresh>>::default();
         let renewal = Self {
             orders,
+            fresh: fresh.clone(),
             clock,
             next: AtomicU64::new(0),
             unrenewed: Mutex::default(),
             data_loss_seen: AtomicU64::new(0),
         };
-        (Arc::new(renewal), Orders(receiver))
+        (Arc::new(renewal), Orders { receiver, fresh })
+    }
+
+    /// Has the task renew this lease. The task is woken only if it would otherwise adopt the lease too late.
+    pub(super) fn renew(&self, slot: &Arc<Slot>, schedule: renewal::Renewal, due: Instant) {
+        let mut fresh = lock(&self.fresh);
+        fresh.leases.insert(slot.id, (slot.clone(), schedule));
+        if fresh.due.is_none_or(|planned| due < planned) {
+            fresh.due = Some(due);
+            drop(fresh);
+            self.order(Order::Reschedule);
+        }
+    }
+
+    /// Stops listing the slot of a guard that ends. Afterwards only the task or an order can share the slot with its guard.
+    pub(super) fn forget(&self, slot: &Slot) {
+        if slot.is_renewed {
+            lock(&self.fresh).leases.remove(&slot.id);
+        } else {
+            self.unrenewed().remove(&slot.id);
+        }
     }
 
     /// Checks every held lease, because a node may have lost data.
@@ -91,7 +124,7 @@ impl Renewal {
     }
 
     pub(super) fn unrenewed(&self) -> MutexGuard<'_, BTreeMap<LeaseId, Weak<Slot>>> {
-        self.unrenewed.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.unrenewed)
     }
 
     pub(super) fn data_loss_seen(&self) -> Instant {
@@ -112,7 +145,10 @@ impl Renewal {
 }
 
 /// The renewal task's receiver.
-pub(crate) struct Orders(mpsc::UnboundedReceiver<Order>);
+pub(crate) struct Orders {
+    receiver: mpsc::UnboundedReceiver<Order>,
+    fresh: Arc<Mutex<Fresh>>,
+}
 
 tokio::task_local! {
     /// Set while this thread polls a renewal task.
@@ -141,7 +177,7 @@ impl Slot {
 
     pub(super) fn lock(&self) -> Locked<'_> {
         // A panic in the protocol leaves the lease in a sound state, so poisoning can be ignored.
-        self.driver.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.driver)
     }
 
     pub(super) fn try_lock(&self) -> Option<Locked<'_>> {

@@ -1,13 +1,13 @@
 //! The renewal task: it wakes each auto-renewed lease for its replies and its timers.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{IN_RENEWAL_TASK, LeaseId, Order, Orders, Slot};
+use super::{Fresh, IN_RENEWAL_TASK, LeaseId, Order, Orders, Slot, lock};
 use crate::clock::Clock;
 use crate::node::redis::MAX_BATCH;
 use crate::node::{Cork, Node};
@@ -34,10 +34,12 @@ pub(crate) async fn run(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdo
     IN_RENEWAL_TASK.scope((), work(nodes, orders, clock, shutdown)).await;
 }
 
-async fn work(nodes: Arc<[Node]>, Orders(mut orders): Orders, clock: Clock, shutdown: CancellationToken) {
+async fn work(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdown: CancellationToken) {
+    let Orders { receiver: mut orders, fresh } = orders;
     let (replied, mut with_replies) = mpsc::unbounded_channel();
     let (leases, due, in_flight, result_senders) = Default::default();
-    let mut work = Work { nodes, clock, replied, leases, due, in_flight, result_senders, closed: false };
+    let mut work =
+        Work { nodes, clock, replied, fresh, leases, due, in_flight, result_senders, closed: false };
     loop {
         // Process orders and replies first, so that neither a released lease nor a just-confirmed one is extended.
         let mut taken = 0;
@@ -72,6 +74,7 @@ struct Work {
     clock: Clock,
     /// Where a [`ReplyWaker`] reports its lease.
     replied: mpsc::UnboundedSender<LeaseId>,
+    fresh: Arc<Mutex<Fresh>>,
     /// Boxed, because a hash table has up to twice as many places as entries.
     leases: HashMap<LeaseId, Box<Renewing>>,
     /// Leases that wait for their next extension, or for their end.
@@ -114,19 +117,24 @@ fn give_up(driver: &mut Driver, now: Instant) -> bool {
 }
 
 impl Work {
-    fn take_order(&mut self, order: Order) {
-        match order {
-            Order::Renew { slot, mut schedule } => {
-                if let Some(driver) = slot.lock().as_ref().filter(|driver| driver.is_on_single_group()) {
-                    schedule.hasten(driver.lease(), self.leases.len() + 1, driver.jitter());
-                }
-                let id = slot.id;
-                self.leases.insert(id, Renewing::new(slot, schedule));
-                if self.closed {
-                    return self.end(id);
-                }
-                self.process(id);
+    fn adopt_fresh_leases(&mut self) {
+        let fresh = std::mem::take(&mut *lock(&self.fresh));
+        for (id, (slot, mut schedule)) in fresh.leases {
+            if let Some(driver) = slot.lock().as_ref().filter(|driver| driver.is_on_single_group()) {
+                schedule.hasten(driver.lease(), self.leases.len() + 1, driver.jitter());
             }
+            self.leases.insert(id, Renewing::new(slot, schedule));
+            if self.closed { self.end(id) } else { self.process(id) }
+        }
+    }
+
+    fn take_order(&mut self, order: Order) {
+        // Any other order may concern a fresh lease.
+        if self.closed || !matches!(order, Order::Reschedule | Order::Release { .. }) {
+            self.adopt_fresh_leases();
+        }
+        match order {
+            Order::Reschedule => {}
             Order::Extend { id, ttl, result_sender } => {
                 if let Some(entry) = self.leases.get_mut(&id) {
                     entry.schedule.request(ttl);
@@ -197,6 +205,9 @@ impl Work {
     /// Times out overdue rounds and starts the next extensions. Returns whether more may be due.
     fn pass(&mut self) -> bool {
         let now = self.clock.now();
+        if self.adoption_due() <= now {
+            self.adopt_fresh_leases();
+        }
         while let Some((_, id)) = self.in_flight.first().copied().filter(|(at, _)| *at <= now) {
             self.reschedule(id, Due::Nothing);
             if let Some(entry) = self.leases.get(&id)
@@ -286,7 +297,14 @@ impl Work {
 
     fn next_timeout(&self) -> Instant {
         let due = self.due.first().filter(|_| self.in_flight.len() < MAX_EXTENSIONS_IN_FLIGHT);
-        due.into_iter().chain(self.in_flight.first()).map(|(at, _)| *at).min().unwrap_or(Instant::FAR_FUTURE)
+        due.into_iter()
+            .chain(self.in_flight.first())
+            .map(|(at, _)| *at)
+            .fold(self.adoption_due(), Instant::min)
+    }
+
+    fn adoption_due(&self) -> Instant {
+        lock(&self.fresh).due.unwrap_or(Instant::FAR_FUTURE)
     }
 }
 
