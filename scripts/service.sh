@@ -15,6 +15,8 @@ stop() {
     local pid
     trap '' INT TERM HUP
     for pid in $started; do
+        # A script's background job inherits INT as ignored, and after TERM alone PostgreSQL waits for its clients.
+        kill -TERM -- "-$pid" 2>/dev/null || true
         kill -INT -- "-$pid" 2>/dev/null || true
         wait "$pid" 2>/dev/null || true
     done

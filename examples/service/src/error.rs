@@ -17,6 +17,8 @@ pub enum Error {
     Timeout(#[from] tokio::time::error::Elapsed),
     #[error("this order is being placed; ask again for the result")]
     DoubleSubmit,
+    #[error("this ID was already used for another amount")]
+    ReusedId,
     #[error("this instance is shutting down")]
     ShuttingDown,
 }
@@ -27,7 +29,7 @@ impl Error {
     /// Logs the error with its causes, which HTTP callers must not see.
     pub fn log(self, task: &str) {
         match self {
-            Self::DoubleSubmit | Self::ShuttingDown => {}
+            Self::DoubleSubmit | Self::ReusedId | Self::ShuttingDown => {}
             Self::Lock(error) => tracing::warn!("{task} failed: {error:#}"),
             error => tracing::warn!("{task} failed: {:#}", anyhow::Error::new(error)),
         }
@@ -40,6 +42,7 @@ impl IntoResponse for Error {
 
         let status = match &self {
             Self::DoubleSubmit => StatusCode::CONFLICT,
+            Self::ReusedId => StatusCode::UNPROCESSABLE_ENTITY,
             // The lock was not granted, so the work did not start:
             Self::Lock(Acquire(error)) if error.is_contention() => StatusCode::LOCKED,
             Self::Lock(Acquire(error)) if error.is_overload() => StatusCode::TOO_MANY_REQUESTS,

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::shop::{Shop, with_timeout};
 
-const FIND: &str = "SELECT FROM orders WHERE id = $1";
+const FIND: &str = "SELECT cents FROM orders WHERE id = $1";
 /// One statement, so that an order and its confirmation are stored together or not at all.
 const BOOK: &str = "
     WITH booked AS (INSERT INTO orders VALUES ($1, $2) ON CONFLICT DO NOTHING RETURNING id)
@@ -19,12 +19,12 @@ impl Shop {
 
     async fn charge_unless_paid(&self, id: i64, cents: i64) -> Result<(), Error> {
         // The lock refuses only a submit that overlaps with the first. This check catches a later one.
-        let is_paid = self.pool.get().await?.query_opt(FIND, &[&id]).await?.is_some();
-        if !is_paid {
-            let key = format!("order:{id}");
-            self.provider.post("charges", &key, format!("{cents} cents for order {id}")).await?;
-            self.pool.get().await?.execute(BOOK, &[&id, &cents]).await?;
+        if let Some(booked) = self.pool.get().await?.query_opt(FIND, &[&id]).await? {
+            return if booked.get::<_, i64>("cents") == cents { Ok(()) } else { Err(Error::ReusedId) };
         }
+        let key = format!("order:{id}");
+        self.provider.post("charges", &key, format!("{cents} cents for order {id}")).await?;
+        self.pool.get().await?.execute(BOOK, &[&id, &cents]).await?;
         Ok(())
     }
 }

@@ -6,7 +6,7 @@
 use crate::error::Error;
 use crate::shop::{Shop, with_timeout};
 
-const FIND: &str = "SELECT FROM top_ups WHERE account = $1 AND id = $2";
+const FIND: &str = "SELECT cents FROM top_ups WHERE account = $1 AND id = $2";
 const BOOK: &str = "
     WITH booked AS (INSERT INTO top_ups VALUES ($1, $2, $3) ON CONFLICT DO NOTHING RETURNING account, cents)
     INSERT INTO accounts SELECT account, cents FROM booked
@@ -20,12 +20,12 @@ impl Shop {
     }
 
     async fn charge_and_credit(&self, account: i64, id: i64, cents: i64) -> Result<(), Error> {
-        let is_booked = self.pool.get().await?.query_opt(FIND, &[&account, &id]).await?.is_some();
-        if !is_booked {
-            let key = format!("top-up:{account}:{id}");
-            self.provider.post("charges", &key, format!("{cents} cents for top-up {account}/{id}")).await?;
-            self.pool.get().await?.execute(BOOK, &[&account, &id, &cents]).await?;
+        if let Some(booked) = self.pool.get().await?.query_opt(FIND, &[&account, &id]).await? {
+            return if booked.get::<_, i64>("cents") == cents { Ok(()) } else { Err(Error::ReusedId) };
         }
+        let key = format!("top-up:{account}:{id}");
+        self.provider.post("charges", &key, format!("{cents} cents for top-up {account}/{id}")).await?;
+        self.pool.get().await?.execute(BOOK, &[&account, &id, &cents]).await?;
         Ok(())
     }
 }

@@ -43,6 +43,9 @@ async fn hang_ups_and_retries_repeat_no_call() {
     fleet.provider.release();
     let statuses = [top_up.status().await, double_submit, price.status().await];
     fleet.complete(2).await;
+    for request in &purchase(2)[..2] {
+        assert_eq!(ask(fleet.port(2), &format!("{request}0")).await, Some(422), "ten times the amount");
+    }
 
     fleet.audit(2, 0).await;
     assert_eq!(statuses, [200, 409, 200].map(Some));
@@ -224,7 +227,9 @@ async fn without_a_majority_the_service_is_not_ready_and_charges_nothing() {
 
 #[tokio::test]
 async fn make_service_answers_its_printed_request_and_cleans_up() {
-    let mut command = Command::new(harness::top().join("scripts/service.sh"));
+    // INT is ignored, as in a script's background job.
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"trap '' INT; exec "$0" "$1""#]).arg(harness::top().join("scripts/service.sh"));
     command.arg(Path::new(env!("CARGO_BIN_EXE_redquorum-service")).parent().expect("a folder"));
     for name in ["DATABASE_URL", "REDQUORUM_NODES", "PROVIDER_URL", "LISTEN"] {
         command.env_remove(name);
