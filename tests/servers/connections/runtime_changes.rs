@@ -87,8 +87,11 @@ async fn child_process_exhausts_its_file_descriptors() {
     let redlock = connected(builder(nodes.split(','))).await;
     let mut administrators = Vec::new();
     for node in nodes.split(',') {
+        let config =
+            redis::AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
         let client = redis::Client::open(node).expect("an address");
-        administrators.push(client.get_multiplexed_async_connection().await.expect("a connection"));
+        administrators
+            .push(client.get_multiplexed_async_connection_with_config(&config).await.expect("a connection"));
     }
     // The three standard streams use all numbers that are left. So no connection that ends makes room for another.
     let before = getrlimit(Resource::Nofile);

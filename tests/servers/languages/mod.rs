@@ -314,8 +314,7 @@ async fn an_expired_lock_passes_between_libraries() {
         assert!(quorum_value(cluster) == ours && ours.is_some() && guard.is_valid(), "{kind:?} took it away");
         guard.release().await.expect("still ours");
 
-        let guard =
-            clients::client(cluster.urls()).await.lock(KEY).ttl(ms(300)).wait(SOON).await.expect("free");
+        let guard = clients::client(cluster.urls()).await.lock(KEY).ttl(life).wait(SOON).await.expect("free");
         assert!(other.acquire(SOON).await, "{kind:?} does not get in");
         let theirs = quorum_value(cluster);
         let released = guard.release().await;

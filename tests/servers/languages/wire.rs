@@ -44,8 +44,10 @@ impl Wire {
     pub async fn start(manner: Manner, key: &str, ttl: Duration, urls: &[String]) -> Self {
         let mut nodes = Vec::new();
         for url in urls {
+            let config =
+                redis::AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
             let client = Client::open(url.as_str()).expect("a url");
-            nodes.push(client.get_multiplexed_async_connection().await.expect("connect"));
+            nodes.push(client.get_multiplexed_async_connection_with_config(&config).await.expect("connect"));
         }
         Self { manner, key: key.to_owned(), ttl, nodes, value: Vec::new() }
     }

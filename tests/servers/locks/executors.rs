@@ -255,7 +255,7 @@ fn a_stalled_runtime_does_not_block_guard_calls() {
     let (redlock, [mut renewed, transferred, own]) = home.block_on(async {
         let redlock = client(&server).await;
         let renewed = redlock.lock(KEY).keep_alive().await.unwrap();
-        let transferred = redlock.lock("transferred").keep_alive().await.unwrap();
+        let transferred = redlock.lock("transferred").ttl(NEVER).keep_alive().await.unwrap();
         let own = redlock.acquire("own").await.unwrap();
         (redlock, [renewed, transferred, own])
     });

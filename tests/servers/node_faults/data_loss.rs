@@ -769,6 +769,8 @@ async fn a_marker_without_a_timestamp_is_replaced() {
     let markers = || cluster.iter().map(|server| server.get("redquorum:node")).collect::<Vec<_>>();
     let replaced = markers();
 
+    // A new marker is dated a little ahead.
+    tokio::time::sleep(DELAY).await;
     let next = client(&cluster).await;
 
     assert!(next.nodes().iter().all(|node| node.vote == NodeVote::Counts), "{:?}", next.nodes());
