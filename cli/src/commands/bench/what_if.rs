@@ -155,8 +155,8 @@ impl WhatIf {
         ];
         let left_out: Vec<_> = left_out.into_iter().flatten().collect();
         let basis = format!(
-            "The table replays the successful round of {rounds} of {requests} requests. Its times end when the deciding \
-             vote arrives, so even \"all nodes\" is quicker than a whole acquire, which includes the client's own work."
+            "These times end when the deciding vote arrives, so even \"all nodes\" is quicker than a whole acquire, which \
+             includes the client's own work. The table replays the successful round of {rounds} of {requests} requests."
         );
         if left_out.is_empty() {
             basis
