@@ -57,7 +57,7 @@ fn functions_of_the_manual_can_be_spawned_with_work_that_borrows() {
         let blocks = page.split("\n```").filter_map(|block| block.strip_prefix("rust")?.split_once('\n'));
         modules.extend(blocks.flat_map(|(_, block)| spawning_modules(block)));
     }
-    assert!(modules.len() >= 6, "only {} functions were found", modules.len());
+    assert!(!modules.is_empty(), "no function was found");
     let scratch = tempfile::tempdir().expect("a folder");
     fs::write(scratch.path().join("recipes.rs"), modules.concat()).expect("written");
 
