@@ -146,6 +146,12 @@ impl OpenCall<'_> {
             Ok(output) => return Some(output),
             Err(Error::Acquire(error)) => self.answer(outcome_of(error)),
             Err(error) if has_worked => self.record(|hold, now| hold.lost = Some((now, error.to_string()))),
+            // The lock ended before the work could start, as while a job records its start. That is judged like any loss.
+            Err(error @ Error::Lost { .. }) => {
+                let now = self.day.now();
+                let lost = Some((now, error.to_string()));
+                self.answer(Outcome::Granted(Hold { shown: now, dropped: now, lost, ..Hold::default() }));
+            }
             Err(error) => self.answer(Outcome::Failed(format!("{error:#}"))),
         }
         None
