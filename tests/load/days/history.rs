@@ -135,8 +135,10 @@ pub struct StoredKey {
     pub node: usize,
     /// `None` for the value that readers share.
     pub client: Option<usize>,
-    /// Whether a queue gave it to a waiter that never claimed it.
-    pub is_reservation: bool,
+    /// For a reservation: when its waiter had last polled this node.
+    pub polled: Option<Time>,
+    /// When its client first wrote it here. That is [`NEVER`] for a reservation that was not claimed.
+    pub claimed: Time,
     /// When any node first executed a release of this value, or [`NEVER`].
     pub released: Time,
     pub during: Range<Time>,

@@ -21,9 +21,10 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
+use self::checker::excuses::Excuse;
 use self::checker::{Verdict, check};
 use self::conditions::overlap;
-use self::history::{Call, History, StoredKey};
+use self::history::{Call, History, StoredKey, TTL};
 use self::plan::{Bug, Plan};
 use self::run::{DAY_BEGAN, run};
 use self::score::{Check, Conditions, DAYS, Score, Seeds};
@@ -189,6 +190,33 @@ fn a_reservation_that_passes_to_a_later_caller_is_not_left_behind() {
         };
         call.waits() && call.hold().is_none() && own.any(outlasts_it)
     });
+}
+
+/// A reservation was older than the caller that claimed it, and then held the lock for over a TTL.
+#[test]
+fn an_inherited_reservation_is_in_use_while_its_lock_is_held() {
+    assert_passes(Plan::draw(401_395_741_904_279), &[Check::KeyLeftBehind], |history, call| {
+        let mut own = keys_of(history, call).filter(|key| key.client == Some(call.client));
+        own.any(|key| {
+            key.during.start + 3 * history.round_trip < call.started
+                && call.span().contains(&key.claimed)
+                && call.life().end > key.claimed + TTL
+        })
+    });
+}
+
+#[test]
+fn a_reservation_for_a_waiter_that_has_left_is_excused_only_on_a_node_that_was_away() {
+    let mut history = run(Plan::draw(118_844_791_307_823));
+    let excused =
+        |history: &History| check(history).iter().any(|it| it.excuse == Some(Excuse::StaleQueueEntry));
+    let fails = |history: &History| failures(history).iter().any(|it| it.check == Check::KeyLeftBehind);
+    assert!(excused(&history) && !fails(&history));
+
+    // As if each waiter had still reached the node after its return.
+    history.keys.iter_mut().for_each(|key| key.polled = Some(key.during.start));
+
+    assert!(fails(&history));
 }
 
 /// A try wins although a node has the key of another try, or of a dead client. If it yielded to that key, it would leave the lock

@@ -32,6 +32,8 @@ pub enum Excuse {
     ClientGone,
     /// A node that is away keeps its key, and makes `close` return `false` ("Threads and exit"). `inspect` cannot see it.
     NodeAway,
+    /// A node that returns can reserve the key for a waiter that left while it was away ("Waiting").
+    StaleQueueEntry,
     /// After an unconfirmed resume, the keys belong to the parts (`ResumeError::Unconfirmed`).
     UnresumedParts,
 }
@@ -135,14 +137,7 @@ impl Lock<'_> {
         client: usize,
         sending: &Range<Time>,
     ) -> Option<Excuse> {
-        let hinders = |fault: &Fault| {
-            let mut away = fault.during.clone();
-            if fault.failure == Failure::LostReplies {
-                // The node executes requests until the client gives the connection up.
-                away.start = away.end.min(away.start + QUORUM_TIMEOUT);
-            }
-            fault.nodes.contains(&left.node) && overlap(&away, sending)
-        };
+        let was_away = |span: &Range<Time>| history.misses_requests(left.node, client, span);
         // A hung node starts the TTL of a resume only when it returns.
         let extends_parts = |fault: &Fault| {
             let has_met_it = |call: &&Call| {
@@ -158,8 +153,12 @@ impl Lock<'_> {
             history.closes.iter().any(|close| close.client == client && close.ended <= sending.end);
         if has_closed || history.is_killed(client, sending.end) {
             Some(ClientGone)
-        } else if history.faults_for(client).any(hinders) {
+        } else if was_away(sending) {
             Some(NodeAway)
+        } else if left.claimed == NEVER
+            && left.polled.is_some_and(|polled| was_away(&(polled..sending.start)))
+        {
+            Some(StaleQueueEntry)
         } else {
             history.faults_for(client).any(extends_parts).then_some(UnresumedParts)
         }
@@ -185,10 +184,9 @@ pub(super) fn of_inspection(history: &History, inspection: &Inspection) -> Optio
 }
 
 /// A later caller can take the place of one that gives up ("Waiting"), with its reservation or its claim in flight.
-pub(super) fn may_pass_to_a_later_caller(key: &StoredKey, grace: Time) -> bool {
-    // A waiter keeps its reservation during the pause before its next claim. Beside a hung node, that claim stays in flight for a
-    // reply timeout.
-    key.is_reservation || key.during.end <= key.during.start + grace + PAUSE_AFTER_CLAIM + REPLY_TIMEOUT
+pub(super) fn may_pass_to(call: &Call, key: &StoredKey, grace: Time) -> bool {
+    // Beside a hung node, a claim stays in flight for a reply timeout.
+    call.waits() && call.started <= key.claimed + grace + REPLY_TIMEOUT
 }
 
 /// The allowances.
@@ -257,6 +255,18 @@ impl Case<'_> {
 }
 
 impl History {
+    /// Whether the node may not have executed what the client sent in this time.
+    fn misses_requests(&self, node: usize, client: usize, span: &Range<Time>) -> bool {
+        self.faults_for(client).filter(|fault| fault.nodes.contains(&node)).any(|fault| {
+            let mut away = fault.during.clone();
+            if fault.failure == Failure::LostReplies {
+                // The node executes requests until the client gives the connection up.
+                away.start = away.end.min(away.start + QUORUM_TIMEOUT);
+            }
+            overlap(&away, span)
+        })
+    }
+
     /// Whether the call's client was quiet before a slow spell, and needs more than [`MIN_ATTEMPTS`] in flight during it.
     fn is_in_sudden_burst(&self, call: &Call) -> bool {
         let Some((spell, _)) = &self.slow_spell else { return false };

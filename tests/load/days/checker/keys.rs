@@ -13,8 +13,7 @@ use crate::score::Check;
 fn last_use(key: &StoredKey, calls: &[&Call], grace: Time) -> Time {
     let mut last = key.during.start;
     for call in calls {
-        let may_inherit =
-            excuses::may_pass_to_a_later_caller(key, grace) && call.waits() && call.started <= last;
+        let may_inherit = excuses::may_pass_to(call, key, grace) && call.started <= last;
         let may_use = match key.client {
             Some(client) => {
                 call.client == client && (call.started <= key.during.start + grace || may_inherit)

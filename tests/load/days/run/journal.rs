@@ -12,6 +12,8 @@ pub struct Journal {
     pub polls: Vec<Poll>,
     pub commands: u64,
     clients: HashMap<Owner, usize>,
+    /// See [`StoredKey::polled`].
+    last_polls: HashMap<(usize, Owner), Time>,
     /// See [`StoredKey::released`].
     releases: HashMap<Owner, Time>,
     /// The indices in `keys` of each owner that has not been released.
@@ -41,6 +43,7 @@ impl Journal {
             }
         }
         if let Operation::Queue { key, .. } = operation {
+            self.last_polls.insert((node, owner), now);
             self.polls.push(Poll {
                 key: String::from_utf8_lossy(key.as_bytes()).into_owned(),
                 client,
@@ -51,20 +54,26 @@ impl Journal {
         let place = (node, operation.key().clone());
         let expires = holder.as_ref().and_then(|holder| holder.remaining).map_or(NEVER, |left| now + left);
         if let Some((value, index)) = self.present.get(&place) {
-            let stored = &mut self.keys[*index].during;
-            if now <= stored.end && holder.as_ref().is_some_and(|holder| holder.value == *value) {
-                stored.end = expires;
-                self.keys[*index].is_reservation &= is_queues || *value != HolderValue::Owner(owner);
+            let stored = &mut self.keys[*index];
+            if now <= stored.during.end && holder.as_ref().is_some_and(|holder| holder.value == *value) {
+                stored.during.end = expires;
+                if !is_queues && *value == HolderValue::Owner(owner) {
+                    stored.claimed = stored.claimed.min(now);
+                }
                 return;
             }
-            stored.end = stored.end.min(now);
+            stored.during.end = stored.during.end.min(now);
             self.present.remove(&place);
         }
         let Some(Holder { value, .. }) = holder else { return };
         let mut client = None;
+        let mut polled = None;
         let mut released = NEVER;
         if let HolderValue::Owner(owner) = value {
             client = Some(self.clients[&owner]);
+            if is_queues {
+                polled = self.last_polls.get(&(node, owner)).copied();
+            }
             match self.releases.get(&owner) {
                 Some(at) => released = *at,
                 None => self.unreleased.entry(owner).or_default().push(self.keys.len()),
@@ -76,7 +85,8 @@ impl Journal {
             key,
             node,
             client,
-            is_reservation: is_queues,
+            polled,
+            claimed: if is_queues { NEVER } else { now },
             released,
             during: now..expires,
         });
