@@ -31,6 +31,7 @@ pub mod workload;
 
 use std::io::Write;
 
+use checks::invariants::Invariant;
 use engine::runner::{env_number, replay, run_seeds};
 use engine::trace::Trace;
 use engine::world::World;
@@ -41,8 +42,8 @@ use crate::features::Feature;
 /// Seeds of the ordinary run. `make soak` runs many more.
 const SEEDS: u64 = 10_000;
 
-/// Waiters are served out of order in at most one of so many histories. Fresh seeds may have twice as many, and the fixed ones none.
-const SEEDS_PER_DISORDER: u64 = 25_000;
+/// At most one of so many histories has a shortfall. Fresh seeds may have twice as many, and the fixed ones none.
+const SEEDS_PER_SHORTFALL: u64 = 25_000;
 
 /// Every invariant holds in every history, under all faults that the protocol must survive, all coverage events
 /// occur, and each pair of features acts on the same key.
@@ -67,8 +68,8 @@ fn every_invariant_holds_under_every_seed() {
         // Past the capture of output, so that a run that passes shows what it has tolerated.
         writeln!(std::io::stdout(), "seed {}: {:?}", failure.seed, failure.violation).unwrap();
     }
-    let tolerated = if first == 0 { 0 } else { 2 * count.div_ceil(SEEDS_PER_DISORDER) };
-    let broken_promise = run.failures.iter().find(|failure| !failure.violation.invariant.is_of_order());
+    let tolerated = if first == 0 { 0 } else { 2 * count.div_ceil(SEEDS_PER_SHORTFALL) };
+    let broken_promise = run.failures.iter().find(|failure| !failure.violation.invariant.is_shortfall());
     if let Some(failure) = broken_promise.or(run.failures.get(tolerated as usize)) {
         panic!("{}", failure.explain());
     }
@@ -112,5 +113,27 @@ fn the_same_seed_gives_the_same_history() {
         assert!(first.trace.lines().len() > 100, "seed {seed} has next to no history");
         assert_eq!(first.trace.lines(), second.trace.lines(), "seed {seed}");
         assert_eq!((first.now, first.counters), (untraced.now, untraced.counters), "seed {seed}");
+    }
+}
+
+/// Two clients disagree on the queue node, and the holder has its key on neither of the two.
+#[test]
+fn waiters_that_keep_waking_each_other_still_get_the_lock() {
+    let violation = World::new(118_844_791_315_972, None, Trace::default()).run();
+
+    assert_eq!(violation.map(|it| it.invariant), Some(Invariant::SplitQueuesStayQuiet));
+}
+
+/// One of two granting nodes loses its data before the first renewal, while the third has only reserved the key.
+#[test]
+fn a_stray_reservation_does_not_widen_a_bare_quorum() {
+    let mut world = World::new(401_395_741_920_948, None, Trace::new(true));
+
+    assert_eq!(world.run(), None);
+    for step in ["the vote of n2 for o33 has run out", "o33: NotExtended(Lost)"] {
+        assert!(
+            world.trace.lines().iter().any(|line| line.contains(step)),
+            "the seed has lost its situation"
+        );
     }
 }

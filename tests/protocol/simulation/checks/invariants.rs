@@ -51,6 +51,7 @@ pub enum Invariant {
     AsksNoMore,
     ContentionQueues,
     Progress,
+    SplitQueuesStayQuiet,
     NoLeftovers,
     FirstComeFirstServed,
     HandedOnlyToTheQueue,
@@ -83,9 +84,9 @@ pub enum Invariant {
 }
 
 impl Invariant {
-    /// Whether this concerns the order of waiters, which has rare exceptions (`docs/limits.md`).
-    pub fn is_of_order(self) -> bool {
-        matches!(self, Self::FirstComeFirstServed | Self::OvertakenRarely)
+    /// Whether a violation costs only order or commands, for which `docs/limits.md` states rare exceptions.
+    pub fn is_shortfall(self) -> bool {
+        matches!(self, Self::FirstComeFirstServed | Self::OvertakenRarely | Self::SplitQueuesStayQuiet)
     }
 }
 

@@ -104,6 +104,13 @@ impl World {
         rank::rank(key, &names, self.plan.quorums[client]).avoiding(self.slow_nodes(client))
     }
 
+    /// Whether two clients wait for one key, and rank different nodes first for its queue.
+    pub fn has_split_queues(&self) -> bool {
+        let waiters = || self.waiters.iter().filter(|it| !it.over && !self.clients[it.client].dead);
+        let best = |waiter: &Queued| self.ranks(waiter.client, &self.keys[waiter.key]).as_slice()[0];
+        waiters().any(|one| waiters().any(|other| one.key == other.key && best(one) != best(other)))
+    }
+
     /// The nodes that a client takes for slow. Clients disagree, except in histories that check the order of the queue.
     fn slow_nodes(&self, client: usize) -> NodeSet {
         let is_slow = |node: &NodeId| self.links[self.link_of(client, node.index())].speed > SLOW_LINK;

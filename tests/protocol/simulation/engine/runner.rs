@@ -70,7 +70,7 @@ fn work(next: &AtomicU64, end: &AtomicU64, broken: Option<Bug>) -> Run {
         let mut world = World::new(seed, broken, Trace::default());
         if let Some(violation) = world.run() {
             run.failures.push(Failure { seed, violation, broken });
-            let broken_promises = run.failures.iter().filter(|it| !it.violation.invariant.is_of_order());
+            let broken_promises = run.failures.iter().filter(|it| !it.violation.invariant.is_shortfall());
             if broken.is_some() || broken_promises.count() == MOST_FAILURES {
                 end.fetch_min(seed, Ordering::Relaxed);
             }

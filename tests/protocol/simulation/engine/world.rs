@@ -148,6 +148,9 @@ const LONGEST_SAFETY_PHASE: TrueTime = 30_000 * MILLI;
 /// their number depends only on the history's length.
 const MOST_EVENTS: u64 = 200_000;
 
+/// The same limit if clients disagree on a key's queue node, so that their first waiters can wake each other without a pause.
+const MOST_EVENTS_WITH_SPLIT_QUEUES: u64 = 10 * MOST_EVENTS;
+
 /// A probe is sent, arrives and is answered.
 const EVENTS_PER_PROBE: u64 = 3;
 
@@ -218,8 +221,8 @@ pub struct World {
     pub words: Words,
     pub broken: Option<Bug>,
     violation: Option<Violation>,
-    /// The first violation of order. It does not end the history, so that it cannot hide a broken promise.
-    disorder: Option<Violation>,
+    /// The first shortfall. It does not end the history, so that it cannot hide a broken promise.
+    shortfall: Option<Violation>,
 }
 
 impl World {
@@ -307,7 +310,7 @@ impl World {
             words: Words { lost: "reset".into(), refused: "READONLY".into(), failed: "ERR in script".into() },
             broken,
             violation: None,
-            disorder: None,
+            shortfall: None,
             draw,
             plan,
             fencing,
@@ -373,8 +376,8 @@ impl World {
         let counts = self.broken.map_or(!excused && !is_lost_in_failover, |bug| bug.invariant() == invariant);
         if counts && self.violation.is_none() {
             note!(self, "VIOLATION of {invariant:?}: {detail}");
-            let goes_on = invariant.is_of_order() && self.broken.is_none();
-            let first = if goes_on { &mut self.disorder } else { &mut self.violation };
+            let goes_on = invariant.is_shortfall() && self.broken.is_none();
+            let first = if goes_on { &mut self.shortfall } else { &mut self.violation };
             first.get_or_insert(Violation { invariant, at: self.now, detail });
         }
     }
@@ -382,6 +385,7 @@ impl World {
     /// Plays the history to its end, or to the first violation.
     pub fn run(&mut self) -> Option<Violation> {
         let mut events = 0;
+        let mut most_events = MOST_EVENTS;
         let mut regular_probes = 0;
         let mut is_overdue = false;
         while let Some((at, event)) = self.queue.pop() {
@@ -392,10 +396,14 @@ impl World {
                 Event::Deadline => is_overdue = true,
                 _ => {}
             }
-            if events > MOST_EVENTS + EVENTS_PER_PROBE * regular_probes {
-                let detail = format!("no end after {MOST_EVENTS} events; the next is {event:?}");
-                self.demand(Invariant::Progress, Err(detail));
-                break;
+            if events > most_events + EVENTS_PER_PROBE * regular_probes {
+                let detail = format!("no end after {most_events} events; the next is {event:?}");
+                if most_events > MOST_EVENTS || !self.has_split_queues() {
+                    self.demand(Invariant::Progress, Err(detail));
+                    break;
+                }
+                self.demand(Invariant::SplitQueuesStayQuiet, Err(detail));
+                most_events = MOST_EVENTS_WITH_SPLIT_QUEUES;
             }
             self.happen(event);
             self.see_free_permits();
@@ -415,7 +423,7 @@ impl World {
             }
         }
         self.end();
-        self.violation.take().or(self.disorder.take())
+        self.violation.take().or(self.shortfall.take())
     }
 
     fn happen(&mut self, event: Event) {

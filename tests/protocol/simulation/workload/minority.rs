@@ -10,6 +10,7 @@ use redquorum::protocol::lock::renewal::{Due, Renewal};
 use super::task::State;
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{Invariant, require};
+use crate::simulation::checks::witness::OwnerWitness;
 use crate::simulation::engine::clock::MILLI;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
@@ -62,12 +63,21 @@ impl World {
 
     /// Notes the leases that a loss of data has just left without their key on a quorum.
     fn see_lost_quorums(&mut self) {
-        for driver in self.drivers.iter_mut().filter(|driver| driver.lease.end().is_none()) {
-            let (key, owner) = (driver.lease.key(), driver.lease.owner());
-            let carriers = self.servers.iter_mut().map(|server| server.carries(key, owner, self.now));
-            let is_on_a_quorum = carriers.filter(|carries| *carries).count() > self.plan.nodes / 2;
-            driver.has_lost_its_quorum |= !is_on_a_quorum;
+        for driver in 0..self.drivers.len() {
+            if self.drivers[driver].lease.end().is_none() {
+                let owner = self.drivers[driver].owner;
+                let carriers = (0..self.plan.nodes).filter(|node| self.has_lock_of(owner, *node)).count();
+                self.drivers[driver].has_lost_its_quorum |= carriers <= self.plan.nodes / 2;
+            }
         }
+    }
+
+    /// A waiter that wins on the other nodes still has its queue entry. A reservation for that entry is no grant, and expires
+    /// unclaimed. It counts only if the holder has asked for it.
+    fn has_lock_of(&mut self, owner: usize, node: usize) -> bool {
+        let OwnerWitness { key, owner: value, has_queued_as_holder, .. } = self.owners[owner];
+        let is_stray = self.queue_record(key, node).idle_vote == Some(owner) && !has_queued_as_holder;
+        !is_stray && self.servers[node].carries(&self.keys[key], value, self.now)
     }
 
     /// Occupies a minority of the nodes for a moment, so that the next lock is won like a race.
