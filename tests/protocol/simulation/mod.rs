@@ -124,16 +124,27 @@ fn waiters_that_keep_waking_each_other_still_get_the_lock() {
     assert_eq!(violation.map(|it| it.invariant), Some(Invariant::SplitQueuesStayQuiet));
 }
 
+/// Replays a history that a check has misjudged. A change to the code can alter it, so these steps must still occur.
+fn assert_passes(seed: u64, steps: &[&str]) {
+    let mut world = World::new(seed, None, Trace::new(true));
+
+    assert_eq!(world.run(), None);
+    let mut lines = world.trace.lines().iter();
+    for step in steps {
+        assert!(lines.any(|line| line.contains(step)), "seed {seed} has lost its situation: {step}");
+    }
+}
+
 /// One of two granting nodes loses its data before the first renewal, while the third has only reserved the key.
 #[test]
 fn a_stray_reservation_does_not_widen_a_bare_quorum() {
-    let mut world = World::new(401_395_741_920_948, None, Trace::new(true));
+    assert_passes(401_395_741_920_948, &["Amnesia", "n2 for o33 has run out", "o33: NotExtended(Lost)"]);
+}
 
-    assert_eq!(world.run(), None);
-    for step in ["the vote of n2 for o33 has run out", "o33: NotExtended(Lost)"] {
-        assert!(
-            world.trace.lines().iter().any(|line| line.contains(step)),
-            "the seed has lost its situation"
-        );
-    }
+#[test]
+fn a_resume_that_is_read_after_its_expiry_was_still_continuous() {
+    assert_passes(
+        201_294_738_014_239,
+        &["resumes o23", "c3 stands still", "o36: Held(Validity", "o23: Held(Validity"],
+    );
 }

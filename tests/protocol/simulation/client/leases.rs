@@ -559,7 +559,12 @@ impl World {
         let now = self.client_now(self.drivers[driver].client);
         self.drivers[driver].valid_until = Some(until);
         match before {
-            None => self.holders.push(driver),
+            None => {
+                self.holders.push(driver);
+                if self.drivers[driver].parts.is_some() {
+                    self.see_continuity(driver);
+                }
+            }
             Some(old) => {
                 self.demand(Invariant::ExpiredIsNotExtended, invariants::expired_is_not_extended(now, old));
                 self.demand(
@@ -597,9 +602,6 @@ impl World {
             }
             LeaseEvent::Failed(_) if holder.raises => self.counters.add(Seen::RaiseFailed),
             LeaseEvent::Extended(_) | LeaseEvent::Held(_) => {
-                if is_resumed {
-                    self.see_continuity(driver);
-                }
                 self.see_not_revoked(driver);
                 self.judge_carried_token(driver);
                 self.demand(Invariant::StillHeldByQuorum, invariants::still_held_by_quorum(&round, quorum));

@@ -190,7 +190,8 @@ impl World {
         }
     }
 
-    /// Checks that nobody else has held a resumed lock's key since its acquire.
+    /// Checks that nobody else has held a resumed lock's key since its acquire. Call it when the lease becomes valid: a client
+    /// that is paused before it reads the event gets a guard that has expired.
     pub fn see_continuity(&mut self, driver: usize) {
         let Driver { owner, client, .. } = self.drivers[driver];
         let last = self.last_holders[self.owners[owner].key];
