@@ -59,6 +59,27 @@ async fn a_crowd_leaves_a_hung_queue_node_and_returns_with_few_requests() {
     assert!(polls <= 30 && guard.is_valid(), "{polls} polls of five clients");
 }
 
+/// A renewal would have to wait behind a crowd that entered at once.
+#[tokio::test(start_paused = true)]
+async fn a_crowd_enters_a_queue_and_moves_to_the_next_gradually() {
+    const SIZE: usize = 2_000;
+    let (cluster, clients) = start_delayed::<1>(3).await;
+    let _guard = clients[0].lock(KEY).keep_alive().await.unwrap();
+    let _waiters = crowd(&clients, SIZE);
+
+    // The hung node keeps its entries.
+    for entries in [SIZE, 2 * SIZE] {
+        for _ in 0..5_000 {
+            let before = waiting(&cluster);
+            sleep(ms(1)).await;
+            let entered = waiting(&cluster).saturating_sub(before);
+            assert!(entered <= SIZE / 10, "{entered} entries in a millisecond, after {before}");
+        }
+        assert_eq!(waiting(&cluster), entries);
+        cluster.node(queue_node(&cluster)).hang();
+    }
+}
+
 /// The node takes a client for dead after a hand-over of 500 ms, or 3 s without a poll.
 #[tokio::test(start_paused = true)]
 async fn requests_grow_linearly_with_waiters_even_if_the_runtime_stalls() {

@@ -268,3 +268,24 @@ async fn releases_still_wake_waiters_after_a_flush_has_changed_the_ranking() {
         eventually(SOON, &format!("wake-ups for {key}"), || wake_ups(&cluster) >= before + 2).await;
     }
 }
+
+/// For about one key in twelve, the new marker turns the last node of the ranking into the first.
+#[tokio::test]
+async fn a_release_wakes_a_waiter_on_a_node_that_kept_no_queue_at_the_grant() {
+    let cluster = ServerSet::start(3);
+    let redlock = client(cluster.urls()).await;
+    let keys: Vec<_> = (0..100).map(|number| format!("k{number}")).collect();
+    let guards = join_all(keys.iter().map(|key| held_on_all(&redlock, key))).await;
+
+    cluster[0].command(&["DEL", "redquorum:node"]);
+    eventually(SOON, "a new marker", || cluster[0].exists("redquorum:node")).await;
+
+    for (key, guard) in keys.iter().zip(guards) {
+        let waiter = take_turn(&redlock, key);
+        until_waiting(&redlock, key, 1).await;
+        let before = wake_ups(&cluster);
+        guard.release().await.expect("released");
+        soon(waiter).await.expect("it had its turn");
+        eventually(SOON, &format!("a wake-up for {key}"), || wake_ups(&cluster) > before).await;
+    }
+}
