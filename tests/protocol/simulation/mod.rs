@@ -27,11 +27,11 @@ mod client;
 pub mod engine;
 pub mod injection;
 mod nodes;
+mod rare_histories;
 pub mod workload;
 
 use std::io::Write;
 
-use checks::invariants::Invariant;
 use engine::runner::{env_number, replay, run_seeds};
 use engine::trace::Trace;
 use engine::world::World;
@@ -114,37 +114,4 @@ fn the_same_seed_gives_the_same_history() {
         assert_eq!(first.trace.lines(), second.trace.lines(), "seed {seed}");
         assert_eq!((first.now, first.counters), (untraced.now, untraced.counters), "seed {seed}");
     }
-}
-
-/// Two clients disagree on the queue node, and the holder has its key on neither of the two.
-#[test]
-fn waiters_that_keep_waking_each_other_still_get_the_lock() {
-    let violation = World::new(118_844_791_315_972, None, Trace::default()).run();
-
-    assert_eq!(violation.map(|it| it.invariant), Some(Invariant::SplitQueuesStayQuiet));
-}
-
-/// Replays a history that a check has misjudged. A change to the code can alter it, so these steps must still occur.
-fn assert_passes(seed: u64, steps: &[&str]) {
-    let mut world = World::new(seed, None, Trace::new(true));
-
-    assert_eq!(world.run(), None);
-    let mut lines = world.trace.lines().iter();
-    for step in steps {
-        assert!(lines.any(|line| line.contains(step)), "seed {seed} has lost its situation: {step}");
-    }
-}
-
-/// One of two granting nodes loses its data before the first renewal, while the third has only reserved the key.
-#[test]
-fn a_stray_reservation_does_not_widen_a_bare_quorum() {
-    assert_passes(401_395_741_920_948, &["Amnesia", "n2 for o33 has run out", "o33: NotExtended(Lost)"]);
-}
-
-#[test]
-fn a_resume_that_is_read_after_its_expiry_was_still_continuous() {
-    assert_passes(
-        201_294_738_014_239,
-        &["resumes o23", "c3 stands still", "o36: Held(Validity", "o23: Held(Validity"],
-    );
 }

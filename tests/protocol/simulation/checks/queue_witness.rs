@@ -201,13 +201,15 @@ impl World {
     pub fn witness_release_that_asked(&mut self, node: usize, subject: usize, reply: &Reply) {
         let key = self.owners[subject].key;
         let is_free = self.servers[node].value(&self.keys[key], self.now).is_none();
+        let mut waiting = self.queue_record(key, node).waiting.clone();
+        waiting.retain(|waiter| !self.waiters[*waiter].may_be_skipped);
         if *reply == Reply::Awaited {
             self.counters.add(Seen::ReleaseAwaited);
             let until = self.now + queue_invariants::ANSWER_AND_COMMAND * self.plan.latency;
             let line = self.queue_record(key, node);
-            line.awaited = line.awaited.or(Some(until)).filter(|_| is_free && !line.waiting.is_empty());
+            line.awaited = line.awaited.or(Some(until)).filter(|_| is_free && !waiting.is_empty());
         } else if is_free && self.plan.calm {
-            let finding = queue_invariants::release_hands_over(&self.queue_record(key, node).waiting, node);
+            let finding = queue_invariants::release_hands_over(&waiting, node);
             self.demand(Invariant::ReleaseHandsOver, finding);
         }
     }
@@ -495,10 +497,14 @@ impl World {
         let quorum = self.plan.quorums[client];
         let usable = quorum.all().filter(|node| self.is_usable(client, node.index()));
         let usable = usable.map(|node| (self.links[self.link_of(client, node.index())].usable_since, node));
-        let resumed = match had_turn {
+        let mut resumed = match had_turn {
             true => resumed.max(quorum.reached_at(NodeSet::EMPTY, usable).unwrap_or(now)),
             false => resumed,
         };
+        if self.groups.skew > 0 && node < self.plan.nodes {
+            // A successor whose clock is behind looks stopped at first, and a waiter ignores such a node's replies.
+            resumed = resumed.max(self.links[self.link_of(client, node)].usable_since);
+        }
         // A semaphore's queue is at the nodes of its first slot.
         let (node, ranks) =
             (NodeId::new(node), self.ranks(client, &self.keys[if takes_turns { 0 } else { key }]));

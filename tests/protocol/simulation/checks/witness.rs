@@ -36,6 +36,8 @@ pub struct OwnerWitness {
     pub wake_lost: bool,
     /// Whether it was ever turned into parts.
     pub is_transferred: bool,
+    /// The key's last recorded holder after this owner's grant. That is another owner if this one's client was excused then.
+    pub holder_at_grant: Option<usize>,
     /// When its revocation was confirmed.
     pub revoked: Option<TrueTime>,
     /// Its lease was never held.
@@ -162,6 +164,7 @@ impl OwnerWitness {
             has_queued_as_holder: false,
             wake_lost: false,
             is_transferred: false,
+            holder_at_grant: None,
             revoked: None,
             undone: false,
             retired: false,

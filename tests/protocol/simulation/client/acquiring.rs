@@ -445,7 +445,11 @@ impl World {
         (acquiring.waiter, acquiring.must_queue, acquiring.has_queued) = (Some(waiter), false, true);
         // The request still has its leases for the earlier keys.
         let index = acquiring.leases.iter().take_while(|lease| lease.is_some()).count();
-        if let Some(rounds) = acquiring.rounds.get_mut(index).filter(|it| it.was_won && !acquiring.waits) {
+        // A request whose wait has ended before its admission is a try too.
+        if let Some(rounds) = acquiring.rounds.get_mut(index)
+            && rounds.was_won
+            && (!acquiring.waits || rounds.late > 0)
+        {
             rounds.has_yielded = true;
             self.counters.add(Seen::TryYielded);
         }

@@ -28,6 +28,7 @@ use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::nodes::network::{NO_OWNER, Purpose};
+use crate::simulation::workload::primitives::Primitive;
 use crate::simulation::workload::unpolled::Unpolled;
 
 /// A link with more than this per mille of the mean latency counts as slow.
@@ -104,11 +105,12 @@ impl World {
         rank::rank(key, &names, self.plan.quorums[client]).avoiding(self.slow_nodes(client))
     }
 
-    /// Whether two clients wait for one key, and rank different nodes first for its queue.
+    /// Whether waiters for one lock or semaphore are queued on different nodes.
     pub fn has_split_queues(&self) -> bool {
         let waiters = || self.waiters.iter().filter(|it| !it.over && !self.clients[it.client].dead);
-        let best = |waiter: &Queued| self.ranks(waiter.client, &self.keys[waiter.key]).as_slice()[0];
-        waiters().any(|one| waiters().any(|other| one.key == other.key && best(one) != best(other)))
+        let is_semaphore = matches!(self.plan.primitive, Primitive::Semaphore(_));
+        let compete = |one: &Queued, other: &Queued| is_semaphore || one.key == other.key;
+        waiters().any(|one| waiters().any(|other| compete(one, other) && one.node != other.node))
     }
 
     /// The nodes that a client takes for slow. Clients disagree, except in histories that check the order of the queue.

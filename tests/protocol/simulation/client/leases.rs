@@ -599,6 +599,7 @@ impl World {
                 if !self.is_excused(self.drivers[driver].client) {
                     self.last_holders[self.owners[owner].key] = Some(owner);
                 }
+                self.owners[owner].holder_at_grant = self.last_holders[self.owners[owner].key];
             }
             LeaseEvent::Failed(_) if holder.raises => self.counters.add(Seen::RaiseFailed),
             LeaseEvent::Extended(_) | LeaseEvent::Held(_) => {

@@ -17,7 +17,7 @@ use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::nodes::network::Connection;
-use crate::simulation::nodes::server::Presence;
+use crate::simulation::nodes::server::{Presence, ProbeCount};
 
 /// How clients watch their nodes in one history.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ struct Probe {
     began: Instant,
     sent: TrueTime,
     /// The node's readings, and the new value of its probe counter.
-    told: Option<([Reading; 2], u64)>,
+    told: Option<([Reading; 2], ProbeCount)>,
 }
 
 /// What a client knows of a node from its probes.
@@ -59,7 +59,7 @@ pub struct Probed {
     /// Since when the client has kept its evidence about the node's present server.
     pub known_since: TrueTime,
     /// The node's last known run, and the value of its probe counter.
-    pub probe_counter: Option<(u64, u64)>,
+    pub probe_counter: Option<ProbeCount>,
 }
 
 impl Probed {
@@ -174,7 +174,7 @@ impl World {
             return;
         }
         let link = self.link_of(client, node);
-        let known = self.links[link].probed.probe_counter.map(|(run, _)| run);
+        let known = self.links[link].probed.probe_counter.map(|counter| counter.run);
         let [mut first, second] =
             self.servers[server].reading(self.now, self.probes.probes[probe].began, known);
         // On an old connection the run cannot have changed.
@@ -232,12 +232,11 @@ impl World {
     }
 
     /// Applies the result of incrementing a node's probe counter.
-    pub fn take_probe_counter(&mut self, link: usize, raised: u64, now: Instant) {
-        let run = self.servers[self.links[link].server].run();
-        if self.links[link].memory.handle_count(raised, now).is_some() {
+    pub fn take_probe_counter(&mut self, link: usize, raised: ProbeCount, now: Instant) {
+        if self.links[link].memory.handle_count(raised.count, now).is_some() {
             self.counters.add(Seen::TooYoung);
         }
-        self.links[link].probed.probe_counter = Some((run, raised));
+        self.links[link].probed.probe_counter = Some(raised);
     }
 
     /// A node sends an invalidation to all connected clients.

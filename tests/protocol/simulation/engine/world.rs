@@ -148,7 +148,7 @@ const LONGEST_SAFETY_PHASE: TrueTime = 30_000 * MILLI;
 /// their number depends only on the history's length.
 const MOST_EVENTS: u64 = 200_000;
 
-/// The same limit if clients disagree on a key's queue node, so that their first waiters can wake each other without a pause.
+/// The same limit if a lock has queues on two nodes, whose first waiters can wake each other without a pause.
 const MOST_EVENTS_WITH_SPLIT_QUEUES: u64 = 10 * MOST_EVENTS;
 
 /// A probe is sent, arrives and is answered.

@@ -474,7 +474,7 @@ impl World {
             self.links[link].probed.known_since = self.now;
         }
         let read = self.client_now(client);
-        let known = self.links[link].probed.probe_counter.map(|(run, _)| run);
+        let known = self.links[link].probed.probe_counter.map(|counter| counter.run);
         let readings = self.servers[server].reading(self.now, read, known);
         self.take_readings(link, readings, self.now);
         let raised = self.servers[server].raise_probe_counter();

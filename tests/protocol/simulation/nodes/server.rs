@@ -78,6 +78,13 @@ pub struct Server {
     pub is_replaced_until: TrueTime,
 }
 
+/// The value of one run's probe counter. A client may read it only after the server has restarted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ProbeCount {
+    pub run: u64,
+    pub count: u64,
+}
+
 impl Server {
     pub fn new(clock: Clock, node: usize, forbids_wake_ups: bool, durable: bool) -> Self {
         let mut store = Store::default();
@@ -184,21 +191,16 @@ impl Server {
         [first, Reading { run: None, marker, probe_count: None, ..first }]
     }
 
-    /// The id of this run of the server.
-    pub fn run(&self) -> u64 {
-        self.run
-    }
-
     /// Increments the probe counter of the current run.
-    pub fn raise_probe_counter(&mut self) -> u64 {
+    pub fn raise_probe_counter(&mut self) -> ProbeCount {
         let count = self.probe_counters.entry(self.run).or_default();
         *count += 1;
-        *count
+        ProbeCount { run: self.run, count: *count }
     }
 
-    /// Rolls the probe counters back below the values that the clients remember, given as (run, count).
-    pub fn lower_probe_counters(&mut self, probed: &[(u64, u64)]) {
-        for (run, remembered) in probed {
+    /// Rolls the probe counters back below the values that the clients remember.
+    pub fn lower_probe_counters(&mut self, probed: &[ProbeCount]) {
+        for ProbeCount { run, count: remembered } in probed {
             let count = self.probe_counters.entry(*run).or_default();
             *count = (*count).min(remembered - 1);
         }
@@ -427,7 +429,11 @@ impl World {
             invariants::others_are_untouched(subject, &operation, &change),
         );
         self.demand(Invariant::GateRefusesReaders, gate_refuses_readers(is_gated, &reply));
-        if carries && carried {
+        // A release can hand the key to an entry of its own owner that it cannot remove: that of the giver of a transfer.
+        if carries
+            && carried
+            && !(self.owners[self.calls[call].owner].is_transferred && reply == Reply::HandedOver)
+        {
             self.demand(
                 Invariant::LivesOnlyGrow,
                 invariants::lives_only_grow(&operation, life.flatten(), left.flatten()),

@@ -195,8 +195,7 @@ impl World {
     pub fn see_continuity(&mut self, driver: usize) {
         let Driver { owner, client, .. } = self.drivers[driver];
         let last = self.last_holders[self.owners[owner].key];
-        // A grant to a client that was excused at that time is not recorded.
-        let finding = require(last.is_none_or(|last| last == owner) || self.is_excused(client), || {
+        let finding = require(last == self.owners[owner].holder_at_grant || self.is_excused(client), || {
             format!("o{owner} is resumed, and o{last:?} held the lock in between")
         });
         self.demand(Invariant::TransferIsContinuous, finding);

@@ -1,0 +1,91 @@
+//! Histories that are too rare for the fixed seeds, and that a check could mistake for a broken promise.
+
+use super::checks::invariants::Invariant;
+use super::engine::trace::Trace;
+use super::engine::world::World;
+
+/// A change to the code can alter a seed's history, so these steps must still occur.
+fn assert_passes(seed: u64, steps: &[&str]) {
+    let mut world = World::new(seed, None, Trace::new(true));
+
+    assert_eq!(world.run(), None);
+    let mut lines = world.trace.lines().iter();
+    for step in steps {
+        assert!(lines.any(|line| line.contains(step)), "seed {seed} has lost its situation: {step}");
+    }
+}
+
+/// One of two granting nodes loses its data before the first renewal, while the third has only reserved the key.
+#[test]
+fn a_stray_reservation_does_not_widen_a_bare_quorum() {
+    assert_passes(401_395_741_920_948, &["Amnesia", "n2 for o33 has run out", "o33: NotExtended(Lost)"]);
+}
+
+#[test]
+fn a_resume_that_is_read_after_its_expiry_was_still_continuous() {
+    assert_passes(
+        201_294_738_014_239,
+        &["resumes o23", "c3 stands still", "o36: Held(Validity", "o23: Held(Validity"],
+    );
+}
+
+#[test]
+fn a_lock_that_was_granted_during_an_unnoticed_clock_pause_can_be_resumed() {
+    assert_passes(
+        356_452_466_549_972,
+        &["o0: Held(Validity", "o1: Held(Validity", "clock stood still", "resumes o1 "],
+    );
+}
+
+/// The client reads the reply to a probe after the node has been restored.
+#[test]
+fn a_late_probe_reply_hides_no_rollback() {
+    assert_passes(369_842_539_448_181, &["Restore, c1, n4", "c1: n4 is too young: it went back"]);
+    assert_passes(
+        216_351_984_531_605,
+        &["Restore, c0, n5", "(s4) by #22", "3717.081006 ms  c0: n5 is too young: it went back"],
+    );
+}
+
+#[test]
+fn a_release_skips_a_client_whose_reservation_has_expired() {
+    assert_passes(
+        364_755_613_400_062,
+        &["w5 is 2.", "n7 for o7 has run out", "s6 executes hand over o30: Granted"],
+    );
+}
+
+/// A failover has brought back the giver's queue entry.
+#[test]
+fn the_release_of_a_transferred_lock_may_reserve_the_key_for_its_own_owner() {
+    assert_passes(
+        356_452_466_525_855,
+        &["is o30 at n1", "n1: Promote", "resumes o30", "hand over o30: HandedOver"],
+    );
+}
+
+#[test]
+fn a_request_that_is_admitted_after_its_wait_yields_like_a_try() {
+    assert_passes(
+        372_896_265_647_113,
+        &["o22: Held(Validity", "task 9 waits in the queue", "task 9 asks for k1 as o37"],
+    );
+}
+
+#[test]
+fn a_waiter_returns_to_the_best_node_after_failovers_to_earlier_clocks() {
+    assert_passes(
+        82_796_937_310_663,
+        &["is o36 at n1", "c0: connected to n1 (s4)", "c0 → n1 #29: hand over o36"],
+    );
+}
+
+/// In the first, two clients disagree on the queue node. In the second, one waits for a slot and one for any permit.
+#[test]
+fn waiters_that_keep_waking_each_other_still_get_the_lock() {
+    for seed in [118_844_791_315_972, 21_646_575_146_193] {
+        let violation = World::new(seed, None, Trace::default()).run();
+
+        assert_eq!(violation.map(|it| it.invariant), Some(Invariant::SplitQueuesStayQuiet), "seed {seed}");
+    }
+}
