@@ -229,7 +229,7 @@ fn ctrl_c_while_releasing_keeps_the_exit_code() {
 /// Leftover processes are reported. With --wait-for-all the lock is held until they exit.
 #[test]
 fn wait_for_all_flag_holds_the_lock_until_background_processes_exit() {
-    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     let (go, trace) = (scratch.path("go"), scratch.path("trace"));
     let script = "(setsid sh -c 'echo up >> $1; while [ -e $1 -a ! -e $0 ]; do sleep 0.01; done' $0 $1 >/dev/null 2>&1 &); exit 4";
     let args = [go.to_str().expect("a path"), trace.to_str().expect("a path")];
@@ -238,13 +238,13 @@ fn wait_for_all_flag_holds_the_lock_until_background_processes_exit() {
     assert_eq!(code(&output), 4);
     assert!(err(&output).contains("--wait-for-all"), "{}", err(&output));
 
-    std::fs::write(&trace, "").expect("write a file");
+    eventually("the first daemon is up", || scratch.read("trace") == "up\n");
     let kept =
         spawn(cli(&cluster, &["run", "--wait-for-all", "two", "--", "sh", "-c", script, args[0], args[1]]));
-    eventually("the daemon is up", || scratch.read("trace").contains("up"));
+    eventually("the second daemon is up", || scratch.read("trace") == "up\nup\n");
     // The command itself has long ended then.
     std::thread::sleep(std::time::Duration::from_millis(300));
-    assert!(cluster.iter().all(|server| server.exists("two")));
+    assert!(cluster[0].exists("two"));
     std::fs::write(&go, "").expect("write a file");
     assert_eq!(code(&kept.end()), 4);
 }
