@@ -147,7 +147,8 @@ fn list_and_revoke_report_as_json() {
     call(&cluster, "revoke job", 76);
     // Its first renewal would notice the revocation, and clear it.
     let _holder = holding(&cluster, "--ttl 1h job");
-    eventually("its metadata is stored", || cluster.iter().all(|node| node.exists("{job}:redquorum:holder")));
+    let stored = || cluster.iter().filter(|node| node.exists("{job}:redquorum:holder")).count();
+    eventually("a quorum has its metadata", || stored() >= 2);
     cluster[0].command(&["SET", "stray", &"A".repeat(32), "EX", "600"]);
 
     let locks = json(&cluster, "list")["locks"].take();

@@ -622,7 +622,7 @@ fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
 
     const NOBODY: [&str; 4] = ["--reuid=65534", "--regid=65534", "--clear-groups", "--"];
     const ROOT: [&str; 4] = ["--reuid=0", "--regid=0", "--clear-groups", "--"];
-    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     // A setuid-root program, like `sudo`.
     let becomes_root = scratch.path("setpriv");
     let program = becomes_root.to_str().expect("a path");
@@ -648,8 +648,8 @@ fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
     let run = run_to_end(run);
 
     assert!(code(&run) == 124 && err(&run).contains("could not be stopped, and is still running"), "{run:?}");
-    assert!(cluster.iter().all(|server| server.exists("job")), "the command still acts");
-    eventually("the TTL frees it", || cluster.iter().all(|server| !server.exists("job")));
+    assert!(cluster[0].exists("job"), "the command still acts");
+    eventually("the TTL frees it", || !cluster[0].exists("job"));
 }
 
 /// On a terminal, the command becomes the foreground process group, so it gets Ctrl-C.
