@@ -51,13 +51,9 @@ fn replay(seed: u64) {
     let logs = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
     logs.with_timer(TimeOfDay).init();
     let plan = Plan::draw(seed);
-    println!(
-        "{:?}\n{:?}\n{:?}\n{:?}",
-        (&plan.distances, &plan.ttls),
-        plan.slow_spell,
-        plan.faults,
-        (&plan.kill, &plan.closes)
-    );
+    let Plan { distances, ttls, slow_spell, faults, kill, closes, .. } = &plan;
+    println!("distances of each client: {distances:?}\nother TTLs: {ttls:?}\nslow spell: {slow_spell:?}");
+    println!("faults: {faults:?}\nkill: {kill:?}\ncloses: {closes:?}");
     let history = run(plan);
     history.calls.iter().for_each(|call| println!("{call}"));
     for Verdict { check, conditions, failure, .. } in failures(&history) {
@@ -65,7 +61,8 @@ fn replay(seed: u64) {
     }
     let mut score = Score::default();
     score.add(seed, &history, check(&history));
-    assert_eq!(score.excesses(Seeds::Fresh), "", "the day broke a promise");
+    let report = score.excesses(Seeds::Fresh);
+    assert!(report.is_empty(), "{report}");
 }
 
 /// Runs these days on all cores.

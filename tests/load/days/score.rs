@@ -121,7 +121,8 @@ impl Score {
                 Seeds::Fresh => days > 2.0 * scale * bound[1],
             };
             if is_excess {
-                writeln!(report, "{name} is above its bound:").unwrap();
+                let kind = if scale * bound[1] == 0.0 { "breaks a promise" } else { "is above its bound" };
+                writeln!(report, "{name} {kind}:").unwrap();
                 for (seed, failure) in count.days.iter().take(5) {
                     writeln!(report, "  day {seed}: {failure}").unwrap();
                 }

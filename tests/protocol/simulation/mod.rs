@@ -69,6 +69,9 @@ fn every_invariant_holds_under_every_seed() {
         writeln!(std::io::stdout(), "seed {}: {:?}", failure.seed, failure.violation).unwrap();
     }
     let tolerated = if first == 0 { 0 } else { 2 * count.div_ceil(SEEDS_PER_SHORTFALL) };
+    let shortfalls = run.failures.iter().filter(|it| it.violation.invariant.is_shortfall()).count();
+    writeln!(std::io::stdout(), "shortfalls from seed {first}: {shortfalls} ({tolerated} are tolerated)")
+        .unwrap();
     let broken_promise = run.failures.iter().find(|failure| !failure.violation.invariant.is_shortfall());
     if let Some(failure) = broken_promise.or(run.failures.get(tolerated as usize)) {
         panic!("{}", failure.explain());
