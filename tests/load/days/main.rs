@@ -160,6 +160,16 @@ fn two_rare_days_starve_no_waiter() {
     }
 }
 
+/// The holder had queued for its key on a node that had returned, and then two other nodes hung.
+#[test]
+fn a_renewal_does_not_wait_for_hung_nodes_until_its_queue_entry_has_lapsed() {
+    assert_passes(Plan::draw(356_452_466_509_471), &[Check::LostLock], |history, call| {
+        let met =
+            history.faults.iter().filter(|fault| overlap(&fault.during, &(call.ended..call.life().end)));
+        call.hold().is_some() && met.count() == 2
+    });
+}
+
 /// A release missed a node that was away, and a call of its client for that lock ended later.
 #[test]
 fn a_released_key_is_not_counted_against_a_later_call() {

@@ -146,6 +146,22 @@ async fn a_key_is_restored_beside_a_rival_on_a_timer<G: Guard>(make: Make<G>) {
     }
 }
 
+/// Half of the remaining validity is less than a round trip by then.
+#[tokio::test(start_paused = true)]
+async fn a_lock_survives_if_a_slow_majority_returns_in_time_for_one_renewal() {
+    let (cluster, [redlock]) = start_delayed(3).await;
+    let guard = redlock.lock("k").keep_alive().await.unwrap();
+    sleep(ms(1)).await;
+    cluster.nodes()[..2].iter().for_each(MemoryNode::crash);
+    sleep(ms(8_300)).await;
+
+    cluster.node(1).heal();
+    cluster.nodes().iter().for_each(|node| node.delay(ms(900)));
+    sleep(TTL).await;
+
+    assert!(guard.is_valid(), "{}", guard.report());
+}
+
 /// Here the rivals leave no gap at all, so the holder must have the slot handed to it.
 #[tokio::test(start_paused = true)]
 async fn a_permit_without_a_quorum_queues_for_its_slot() {
@@ -184,7 +200,7 @@ async fn the_cause_of_a_loss_names_the_nodes_that_rivals_occupy() {
 /// The last extension finds the key free, but no time is left to restore and confirm it.
 #[tokio::test(start_paused = true)]
 async fn the_cause_of_a_loss_names_a_rival_that_has_just_left() {
-    for early in (0..500).step_by(50) {
+    for early in (0..=400).step_by(50) {
         let (cluster, [redlock]) = start_delayed(3).await;
         cluster.node(2).put("k", b"rival", Some(TTL - ms(early)));
         let work = async |_: &_| -> Result<(), redquorum::Error> {

@@ -36,6 +36,26 @@ impl Lease {
         self.extend(Ttl::unchecked(Duration::ZERO), now);
     }
 
+    /// When an undecided extension stops waiting for replies.
+    ///
+    /// It can succeed until the validity ends, so it gives up earlier only if a retry could do without the pending nodes.
+    /// It then leaves half of the validity for that retry.
+    pub(super) fn extension_deadline(&self, validity: Validity) -> Instant {
+        if !self.params.quorum.is_reached_without(self.round.pending()) {
+            return validity.until();
+        }
+        let started = self.round.started();
+        let timeouts = self.params.timeouts;
+        let mut wait = validity.remaining(started) / 2;
+        if self.may_heal_with(self.round.with_key()) {
+            // Healing begins only after the round, and the holder's queue entry lapses unless a heal renews it.
+            wait = wait.min(timeouts.longest());
+        }
+        // The timeouts date from the acquire, and the network may have slowed down since.
+        let shortest = timeouts.reply.max(self.round.time_of_last_grant().saturating_mul(2));
+        started.after(wait.max(shortest)).min(validity.until())
+    }
+
     pub(super) fn extended(&mut self, asked: Ttl, now: Instant) {
         let Phase::Held(old) = self.phase else { return };
         // The Q-th reply must be read before the old deadline. After that deadline, another client may hold the lock on

@@ -57,7 +57,7 @@ impl Lease {
         }
     }
 
-    fn may_heal_with(&self, with_key: NodeSet) -> bool {
+    pub(super) fn may_heal_with(&self, with_key: NodeSet) -> bool {
         !with_key.is_empty() && self.params.quorum.is_reached_by(with_key | self.round.denied())
     }
 

@@ -562,16 +562,10 @@ impl Lease {
         if !self.is_undecided() {
             return None;
         }
-        let started = self.round.started();
         let timeouts = self.params.timeouts;
         Some(match self.phase {
-            // An extension can succeed until the validity ends, so wait that long. If a node has already failed in this
-            // round, wait only half as long, which leaves time for a retry that may reach that node.
-            Phase::Held(validity) if timeouts.limit.is_some() => match self.round.is_unanimous() {
-                true => validity.until(),
-                false => started.after((validity.remaining(started) / 2).max(timeouts.reply)),
-            },
-            _ => started.after(timeouts.of_round(self.round.quorum_replied())),
+            Phase::Held(validity) if timeouts.limit.is_some() => self.extension_deadline(validity),
+            _ => self.round.started().after(timeouts.of_round(self.round.quorum_replied())),
         })
     }
 

@@ -18,14 +18,25 @@ fn adapted_timeouts_end_while_a_grant_would_leave_the_minimum_validity() {
 }
 
 #[test]
-fn an_extension_waits_for_the_remaining_validity_or_half_of_it_after_a_failure() {
-    let mut lease = Lease::acquire(adaptive(), key(), OWNER, Asking::Set, Options::default(), at(0));
-    round_trip(&mut lease, at(0), &Reply::Granted, at(1));
-    lease.extend(ttl(10_000), at(1_898));
-    let sends = drain(&mut lease, at(1_898));
-    assert_eq!(lease.poll_timeout(), Some(at(9_898)));
-    answer(&mut lease, &sends[0], Reply::Unknown(Unknown::Closed), at(1_900));
-    assert_eq!(lease.poll_timeout(), Some(at(5_898)));
+fn an_extension_gives_up_early_only_if_a_retry_could_do_without_the_pending_nodes() {
+    let failed = || Reply::Unknown(Unknown::Closed);
+    for (replies, took, wait) in [
+        (vec![], 2, 8_000),
+        (vec![Reply::Granted], 2, 8_000),
+        (vec![failed()], 2, 8_000),
+        (vec![failed(), Reply::Granted], 2, 4_000),
+        (vec![failed(), Reply::Granted], 5_000, 8_000),
+        (vec![Reply::Absent, Reply::Granted], 2, 2_000),
+        (vec![Reply::Absent, Reply::Granted], 1_500, 3_000),
+    ] {
+        let mut lease = Lease::acquire(adaptive(), key(), OWNER, Asking::Set, Options::default(), at(0));
+        round_trip(&mut lease, at(0), &Reply::Granted, at(1));
+        lease.extend(ttl(10_000), at(1_898));
+        for (send, reply) in drain(&mut lease, at(1_898)).iter().zip(&replies) {
+            answer(&mut lease, send, reply.clone(), at(1_898 + took));
+        }
+        assert_eq!(lease.poll_timeout(), Some(at(1_898 + wait)), "{replies:?} after {took} ms");
+    }
 
     assert_eq!(extending(3, at(1_000)).0.poll_timeout(), Some(at(1_200)), "a fixed timeout applies as it is");
 }
