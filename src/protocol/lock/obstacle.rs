@@ -50,7 +50,9 @@ impl Obstacle {
             Kind::Unreachable => !is_denied,
             _ => true,
         };
-        replies.filter_map(obstacle).filter(explains_failure).min_by_key(|it| it.kind)
+        // A pending node may only be distant, so one that has failed comes first.
+        let rank = |obstacle: &Self| (obstacle.kind, round.pending().contains(obstacle.node));
+        replies.filter_map(obstacle).filter(explains_failure).min_by_key(rank)
     }
 }
 
@@ -120,6 +122,15 @@ mod tests {
             }
             assert_eq!(Obstacle::of(&round).map(|it| (it.node.index(), it.kind)), expected, "{replies:?}");
         }
+    }
+
+    #[test]
+    fn a_failed_node_is_named_before_one_that_had_no_time_to_reply() {
+        let mut round = Round::new(Quorum::of(3).unwrap(), at(0));
+        for node in [1, 2] {
+            round.record(NodeId::new(node), Reply::NotSent(NotSent::Suspect), at(0));
+        }
+        assert_eq!(Obstacle::of(&round), Some(Obstacle { node: NodeId::new(1), kind: Kind::Unreachable }));
     }
 
     #[test]
