@@ -30,6 +30,7 @@ macro_rules! document {
         /// [cli.md#configuration]: crate::docs::cli#configuration
         /// [cli.md#exit-codes]: crate::docs::cli#exit-codes
         /// [cli.md#scheduled-jobs]: crate::docs::cli#scheduled-jobs
+        /// [cli.md#when-the-lock-is-lost]: crate::docs::cli#when-the-lock-is-lost
         /// [clients.md]: crate::docs::clients
         /// [concepts.md]: crate::docs::concepts
         /// [concepts.md#the-restart-delay]: crate::docs::concepts#the-restart-delay
