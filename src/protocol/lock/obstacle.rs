@@ -2,7 +2,7 @@
 
 use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::{NodeFault, NotSent, Reply, ServerMessage, Uncounted, Unknown};
-use crate::protocol::lock::round::{Round, Verdict};
+use crate::protocol::lock::round::Round;
 
 /// Why one node did not vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,9 +50,8 @@ impl Obstacle {
             Kind::Unreachable => !is_denied,
             _ => true,
         };
-        // A node that had no time to reply may be healthy, so it comes last.
-        let had_no_time = |node| round.verdict() == Verdict::OutOfReach && round.pending().contains(node);
-        let rank = |obstacle: &Self| (obstacle.kind, had_no_time(obstacle.node));
+        // A pending node may only be distant, so one that has failed comes first.
+        let rank = |obstacle: &Self| (obstacle.kind, round.pending().contains(obstacle.node));
         replies.filter_map(obstacle).filter(explains_failure).min_by_key(rank)
     }
 }
