@@ -1,7 +1,8 @@
 # Counters start at zero, but their first event may precede the first scrape, and increase() misses that. Their `unless`
 # terms catch it. Nodes that a reconfiguration removed are left out.
 #
-# Scrape every 15 s or more often. With longer intervals, the critical alerts come later, and a failover can look like an outage.
+# Scrape every 60 s or more often. `x > x offset 70s` says that a counter has risen: 70 s covers that interval and the time
+# that a scrape may take. rate() over so short a range would lack its second sample.
 groups:
   - name: redquorum
     interval: 5s
@@ -14,9 +15,12 @@ groups:
           summary: A client cannot reach {{ $labels.node }}, so fault tolerance is reduced.
       # Also fires if callers cancel before an acquire can fail. `for` outlasts a failover: 30 s until Sentinel acts by default,
       # some seconds for the switch, and a restart delay of up to 30 s. If your TTL is longer, add the difference.
+      # The second term reads the previous scrape. Without it, two scrapes 60 s apart would stretch a failover to two minutes.
       - alert: RedquorumMajorityDown
-        expr: avg by (job, instance) (redquorum_node_votes unless redquorum_node_listed == 0) <= 0.5
-        for: 90s
+        expr: |
+          avg by (job, instance) (redquorum_node_votes unless redquorum_node_listed == 0) <= 0.5
+          and avg by (job, instance) (redquorum_node_votes - idelta(redquorum_node_votes[5m]) unless redquorum_node_listed == 0) <= 0.5
+        for: 75s
         labels: {severity: critical}
         annotations:
           summary: Client {{ $labels.instance }} gets no locks, because too few of its nodes vote. Run redquorum doctor.
@@ -28,8 +32,8 @@ groups:
             redquorum_node_votes == 0 and max_over_time(redquorum_node_up[2m]) == 1 unless redquorum_node_listed == 0
           )
           or count by (job, node) (
-            rate(redquorum_node_answers_total{outcome="refused"}[1m]) > 0
-            unless on (job, instance, node) rate(redquorum_node_answers_total{outcome=~"granted|held"}[1m]) > 0
+            redquorum_node_answers_total{outcome="refused"} > redquorum_node_answers_total offset 70s
+            unless on (job, instance, node) redquorum_node_answers_total{outcome=~"granted|held"} > redquorum_node_answers_total offset 70s
           )
         for: 3m
         labels: {severity: warning}
@@ -39,8 +43,8 @@ groups:
       - alert: RedquorumNoQuorum
         expr: |
           sum by (job, outcome) (
-            rate(redquorum_acquires_total{outcome=~"no_quorum|too_young|too_late"}[1m]) > 0
-            unless ignoring (outcome) rate(redquorum_acquires_total{outcome=~"held|contended"}[1m]) > 0
+            redquorum_acquires_total{outcome=~"no_quorum|too_young|too_late"} > redquorum_acquires_total offset 70s
+            unless ignoring (outcome) redquorum_acquires_total{outcome=~"held|contended"} > redquorum_acquires_total offset 70s
           )
         for: 150s
         labels: {severity: critical}
@@ -60,7 +64,7 @@ groups:
       - alert: RedquorumOverloaded
         expr: |
           (
-            sum by (job, instance) (rate(redquorum_acquires_total{outcome="overloaded"}[2m])) > 0
+            sum by (job, instance) (rate(redquorum_acquires_total{outcome="overloaded"}[130s])) > 0
             or sum by (job, instance) (redquorum_backlog) > 0
           )
           unless avg by (job, instance) (max_over_time(redquorum_node_votes[1m]) unless redquorum_node_listed == 0) <= 0.5
