@@ -43,7 +43,7 @@ pub(super) struct KeyRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Start {
     /// The request may wait for this key. It was `refused` if its caller knows of a holder or of other waiters.
-    Waiting { refused: bool },
+    MayWait { refused: bool },
     /// The request is a try that has given this key up for a possible waiter, and now asks the queue.
     Yielded,
     /// One attempt for the first key that the request lacks, beside those for the following keys.
@@ -117,7 +117,7 @@ impl KeyRequest {
             (Start::Yielded, _) => true,
             // Concurrent readers do not contend with each other; they queue only behind a writer.
             (Start::Leading | Start::Following, _) | (_, Role::Reader { .. }) => false,
-            (Start::Waiting { refused }, _) if refused || host.is_contended(role.queue()) => true,
+            (Start::MayWait { refused }, _) if refused || host.is_contended(role.queue()) => true,
             // Only waiters must not be overtaken.
             _ if is_single => false,
             // Allow at least as many concurrent attempts as the semaphore has slots. They may all be free, and queueing
@@ -127,7 +127,7 @@ impl KeyRequest {
             }
             (_, Role::Lock(_) | Role::Gate(_)) => is_crowded(MAX_DIRECT_ATTEMPTS),
         };
-        let wait = if let Start::Waiting { .. } | Start::Yielded = start { spec.wait } else { Wait::No };
+        let wait = if let Start::MayWait { .. } | Start::Yielded = start { spec.wait } else { Wait::No };
         let Spec { backoff, queues, .. } = *spec;
         // The host answers one query at a time, and that is the leading key's.
         let may_yield = queues && start != Start::Following && !matches!(role, Role::Reader { .. });
@@ -192,7 +192,7 @@ impl KeyRequest {
 
     /// A wait does not end meanwhile, because the reply may show that the key is free.
     fn awaits_first_poll(&self) -> bool {
-        matches!(self.start, Start::Waiting { refused: false } | Start::Yielded)
+        matches!(self.start, Start::MayWait { refused: false } | Start::Yielded)
             && self.waiter().is_some_and(Waiter::awaits_first_poll)
     }
 
@@ -222,7 +222,7 @@ impl KeyRequest {
     pub(super) fn change_wait(&mut self, wait: Wait, started: Instant) {
         if started < self.strategy.started() {
             // An earlier caller takes this place to give it up, and leaves its own to a later one.
-            self.start = Start::Waiting { refused: true };
+            self.start = Start::MayWait { refused: true };
         }
         self.strategy.change_wait(wait, started);
     }

@@ -416,7 +416,7 @@ impl Request {
             None if index == keys => self.refresh(host),
             None => {
                 if keys == 1 || !self.try_next(self.budget.max(1), host) {
-                    self.wait_for_next(Start::Waiting { refused: false }, host);
+                    self.request_next_key(Start::MayWait { refused: false }, host);
                 }
             }
             // A try has found no waiter to yield to, some time after its quorum.
@@ -429,20 +429,20 @@ impl Request {
             }
             Some(Part::Trying(head) | Part::Waiting(head)) if head.has_yielded() => {
                 self.truncate(index, host);
-                self.wait_for_next(Start::Yielded, host);
+                self.request_next_key(Start::Yielded, host);
             }
             Some(Part::Trying(head) | Part::Waiting(head)) if head.is_checking_queue() => return false,
             Some(Part::Trying(attempt)) if attempt.has_failed() => {
                 let end = attempt.end();
                 if host.now() < self.deadline() && !end.last.is_final() {
                     self.truncate(index, host);
-                    self.wait_for_next(
-                        Start::Waiting { refused: end.last.failure == Failure::Contended },
+                    self.request_next_key(
+                        Start::MayWait { refused: end.last.failure == Failure::Contended },
                         host,
                     );
                 } else if attempt.deserves_own_attempt(host) {
                     self.truncate(index, host);
-                    self.wait_for_next(Start::Waiting { refused: false }, host);
+                    self.request_next_key(Start::MayWait { refused: false }, host);
                 } else if self
                     .parts
                     .iter()
@@ -489,7 +489,8 @@ impl Request {
         self.parts.len() > first
     }
 
-    fn wait_for_next(&mut self, start: Start, host: &mut impl Host) {
+    /// Asks for the first key that is not held yet. A free key takes one attempt, and a held one may be waited for.
+    fn request_next_key(&mut self, start: Start, host: &mut impl Host) {
         let head = KeyRequest::start(self.held, start, self.started, &self.spec, host);
         self.parts.push(Part::Waiting(head));
     }
