@@ -11,7 +11,7 @@ cd "$(dirname "$0")/.."
 
 [ $# != 0 ] || set -- 0.5
 figures=target/bench
-scenarios=(open-loop wide-area cold-start turns burst capacity server-cost idle confirm)
+scenarios=(open-loop wide-area cold-start capacity server-cost idle confirm)
 
 need etcd
 need protoc libprotobuf

@@ -81,7 +81,8 @@ fn compare(arguments: Vec<String>) -> Result<(), Box<dyn Error>> {
         contention: contention::measure(&nodes, &clients, HOLD, settings)?,
         leftovers,
     };
-    for (name, table) in tables::all(&run).into_iter().chain([("ticks", ticks)]) {
+    println!("\nticks\n{ticks}");
+    for (name, table) in tables::all(&run) {
         println!("\n{name}");
         publish(name, &table)?;
     }

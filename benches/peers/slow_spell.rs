@@ -1,6 +1,7 @@
 //! Requests for free keys while other programs slow the one server down, beside rslock (part of `make bench`).
 //!
-//! The load is light, so a request that fails is the client's choice.
+//! Other connections keep the server busy with `DEBUG SLEEP`, which delays every reply. The client's own load is light, so no
+//! request needs to fail. rslock gives a node only 500 ms, so its requests fail once replies take longer.
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -14,7 +15,6 @@ use redquorum_bench::goal::Goal;
 use redquorum_bench::load::{Arrivals, Callers, LOOPBACK};
 use redquorum_bench::locker::Locker;
 use redquorum_bench::ours::{How, Ours};
-use redquorum_bench::page::publish;
 use redquorum_bench::results::{OURS, median};
 use redquorum_bench::settings::{Settings, step};
 use redquorum_bench::table::{Table, percent, time};
@@ -69,7 +69,8 @@ fn run() -> Fallible<()> {
         let goal = Goal::AtMost(0.0).judge(&[ours]);
         table.push([spell.name.to_owned(), time(reply), percent(ours), percent(rslock), goal]);
     }
-    Ok(publish("slow-spell", &table)?)
+    println!("{table}");
+    Ok(())
 }
 
 /// The share of failed requests of a client that connected before the spell, and the median reply time in microseconds.

@@ -1,6 +1,9 @@
 //! Replicas in three zones try for one lock on a common tick, and skip their work if they are refused.
 //!
 //! Each replica is next to one node, so each can win that one alone. Nobody works in such a tick, unless a client retries.
+//!
+//! redquorum does not wait for a holder here. The other clients use their defaults: rslock and redlock make three attempts with
+//! pauses of up to 200 ms, and distributed-lock makes one. "Until the last refusal" is how long the slowest replica waits.
 
 use std::time::Duration;
 

@@ -1,4 +1,10 @@
 //! Overload in a process that is short of processor time, with default settings.
+//!
+//! Calls for free keys arrive at a multiple of the capacity, which is the rate of tasks that lock in a loop. Meanwhile, the client
+//! must keep renewing its held locks. "Served" is the rate of grants, as a share of the capacity.
+//!
+//! With the CPU as the bottleneck, throughput falls, because even a waiting call costs CPU time. Those rows vary severalfold
+//! between runs. In the other rows, the network is the bottleneck, and unrelated threads keep all cores busy.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -8,7 +14,6 @@ use redquorum::Redlock;
 use redquorum_bench::goal::Goal;
 use redquorum_bench::load::{Callers, LOOPBACK, PATIENT, THIN_LINKS, Workload};
 use redquorum_bench::ours::{How, Ours};
-use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
 use redquorum_bench::table::{Table, percent};
 
@@ -41,7 +46,8 @@ pub fn run(settings: &Settings) -> crate::Outcome {
         Workload { warm_up: Duration::ZERO, ..THIN_LINKS },
         length,
     )?;
-    Ok(publish("burst", &table)?)
+    println!("{table}");
+    Ok(())
 }
 
 fn compare(table: &mut Table, bottleneck: &str, workload: Workload, length: Duration) -> crate::Outcome {

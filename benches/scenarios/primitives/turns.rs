@@ -1,5 +1,9 @@
 //! What waiting costs, for twelve clients at a round trip of 20 ms.
 //!
+//! A *turn* is the time from one grant to the next, if each holder releases at once. It should take two round trips: one to
+//! release the lock and wake the next waiter, and one for that waiter to acquire it. Tasks of one client need only one, because
+//! the next claim follows right behind the release. The measured time to acquire a free lock counts as one round trip.
+//!
 //! The row "a lock that had no waiter before" checks that the first hand-over of a lock is no slower than later ones. The rows
 //! with 100 clients or permits vary widely, because clients, servers and proxies compete for CPU time.
 
@@ -10,7 +14,6 @@ use futures::future::try_join_all;
 use harness::{Proxy, ServerSet};
 use redquorum::{Guard, LockRequest, Redlock};
 use redquorum_bench::goal::Goal::{self, AtLeast, AtMost};
-use redquorum_bench::page::publish;
 use redquorum_bench::settings::Settings;
 use tokio::time::sleep;
 
@@ -74,7 +77,8 @@ pub fn turns(settings: &Settings) -> crate::Outcome {
             row("commands/s on the busiest node, 1,000 waiters on 256 permits", idle, AtMost(500.0)),
         ])
     })?;
-    Ok(publish("turns", &table)?)
+    println!("{table}");
+    Ok(())
 }
 
 /// The mean time between two grants, with one task for each entry of `clients`. Counting starts when all tasks contend.
