@@ -169,7 +169,8 @@ fn not_connected(
     trouble: &NodeTroubles,
     f: &mut fmt::Formatter<'_>,
 ) -> fmt::Result {
-    const USE_LAZY: &str = "to start before the nodes are ready, use `Redlock::builder()` with `lazy()`";
+    const USE_LAZY: &str =
+        "to start before the nodes are ready, use `Redlock::builder()` with `build_lazy()`";
     let known = trouble.faults.iter().filter_map(|fault| Some((fault, startup_cause(*fault)?))).min();
     write!(f, "connected to {connected} of {nodes} nodes")?;
     match known {

@@ -388,7 +388,7 @@ impl RedlockBuilder {
     /// [`connect_timeout`](Self::connect_timeout) if that is set. A first attempt that still makes progress may finish.
     ///
     /// A shorter time reports a wrong address sooner; a longer one allows for nodes that start after the service. A rejected
-    /// password fails at once. To start regardless, use [`lazy`](Self::lazy).
+    /// password fails at once. To start regardless, use [`build_lazy`](Self::build_lazy).
     ///
     /// Raise it if many clients start together on a slow link: each uploads about 40 KB of scripts to a restarted server.
     pub fn startup_timeout(mut self, startup_timeout: Duration) -> Self {

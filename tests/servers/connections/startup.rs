@@ -38,7 +38,7 @@ async fn build_gives_up_after_ten_seconds_and_names_the_cause_and_lazy() {
         assert!(matches!(error, BuildError::NotConnected { .. }), "{error:#}");
         assert!(
             error.to_string().contains(cause)
-                && error.to_string().contains("`Redlock::builder()` with `lazy()`"),
+                && error.to_string().contains("`Redlock::builder()` with `build_lazy()`"),
             "{error:#}"
         );
     }
