@@ -7,6 +7,7 @@ mod jobs;
 mod peers;
 mod primitives;
 mod queues;
+mod readme;
 mod recipes;
 mod releases;
 mod source;

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use serde_json::Value;
 
@@ -63,42 +63,6 @@ fn released_examples_run_unchanged() {
         let except: &[&str] = if release.name == FIRST { &["axum.rs"] } else { &[] };
         assert_eq!(run_examples(release.name, except), release.examples, "{}", release.name);
     }
-}
-
-/// Runs the README's program with only its addresses replaced, and calls `meanwhile` until it has ended.
-fn run_readme_program(nodes: &str, meanwhile: impl Fn()) {
-    let readme = fs::read_to_string(harness::top().join("README.md")).expect("the README");
-    let source = readme.split("```").find_map(|block| block.strip_prefix("rust,no_run")).expect("a program");
-    let listed = (7101..=7105).map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
-    assert!(source.contains(&listed), "{source}");
-    let scratch = tempfile::tempdir().expect("a folder");
-    fs::write(scratch.path().join("main.rs"), source.replace(&listed, nodes)).expect("written");
-    stdout(Command::new("rustc").args(["--edition=2024", "main.rs"]).args(libraries()).current_dir(&scratch));
-
-    let mut program =
-        Command::new(scratch.path().join("main")).stdout(Stdio::piped()).spawn().expect("started");
-    while program.try_wait().expect("a status").is_none() {
-        std::thread::sleep(std::time::Duration::from_millis(1_500));
-        meanwhile();
-    }
-
-    let output = program.wait_with_output().expect("its output");
-    assert!(output.status.success() && output.stdout.ends_with(b"paid\n"), "{output:?}");
-}
-
-/// The servers are new, and keep closing its connections.
-#[test]
-#[ignore = "make compat"]
-fn the_readme_program_runs_on_real_servers() {
-    let cluster = harness::ServerSet::just_started(5);
-    run_readme_program(&cluster.urls().join(","), || cluster.command(&["CLIENT", "KILL", "TYPE", "pubsub"]));
-}
-
-#[test]
-#[ignore = "make compat"]
-fn the_readme_program_runs_on_a_sentinel_group() {
-    let group = harness::Group::start(3, 3);
-    run_readme_program(&group.url(), || {});
 }
 
 #[test]

@@ -28,7 +28,8 @@ async fn primitives(redlock: Redlock, [key, a, b]: [&str; 3], retention: Duratio
     redlock.election(key).campaign("host-1").run_to_completion(async |_| anyhow::Ok(())).await?;
 
     let work = async |_guard: &OnceGuard| anyhow::Ok(());
-    let _outcome = redlock.lock(key).once_per("2027-01-31", retention).wait_forever().run(work).await?;
+    let outcome = redlock.lock(key).once_per("2027-01-31", retention).wait_forever().run(work).await?;
+    let _has_run: bool = outcome.output().is_some();
     Ok(())
 }
 
@@ -37,15 +38,16 @@ async fn other_calls(key: &str, duration: Duration) -> Result<()> {
     let _request = redlock.lock(key).wait(duration);
     let guard = redlock.lock(key).fenced().await?;
     let _token: u64 = guard.fencing_token().expect("fenced").as_u64();
+    let parts = guard.into_parts().await?;
+    let _guard: LockGuard = redlock.resume(parts).keep_alive().await?;
     if let Some(holder) = redlock.inspect(key).await?.value() {
         redlock.revoke(key, holder).await?;
     }
-    let _is_ready: bool = redlock.has_quorum();
     let _no_key_remains: bool = redlock.close(duration).await;
     Ok(())
 }
 
 fn synchronous(nodes: &str, key: &str) -> Result<()> {
     let work = |_guard: &redquorum::blocking::LockGuard| Ok(());
-    redquorum::blocking::Redlock::connect(nodes)?.run(key, work)
+    Redlock::builder().node_list(nodes).build_blocking()?.lock(key).run(work)
 }

@@ -40,7 +40,9 @@ async fn eventually(what: &str, condition: impl AsyncFn() -> bool) {
 fn run_program(program: &str, arguments: &[&str]) -> Output {
     let runner = env::var("REDQUORUM_TEST_RUNNER").unwrap_or_default();
     let words: Vec<&str> = runner.split_whitespace().chain([program]).collect();
-    Command::new(words[0]).args(&words[1..]).args(arguments).output().expect("the program starts")
+    let mut command = Command::new(words[0]);
+    command.args(&words[1..]).args(arguments).env("REDQUORUM_NODES", nodes());
+    command.output().expect("the program starts")
 }
 
 #[tokio::test]

@@ -204,13 +204,7 @@ fn readme_commands_work() {
     let nodes = home.cluster.urls().join(",");
     let mut seen = 0;
     // `bench` has its own test.
-    let elsewhere =
-        |call: &str| call.is_empty() || call.starts_with("cargo ") || call.starts_with("redquorum bench ");
-    for call in calls.lines().filter(|call| !elsewhere(call)) {
-        if let Some(export) = call.strip_prefix("export REDQUORUM_NODES=") {
-            assert_eq!(code(&home.shell(&format!("redquorum --nodes {export} --help"))), 0);
-            continue;
-        }
+    for call in calls.lines().filter(|call| !call.starts_with("redquorum bench ")) {
         let output = home.shell(&format!("export REDQUORUM_NODES={nodes}\n{call}"));
         let expected = match call {
             call if call.contains("doctor") => 1,
@@ -221,6 +215,18 @@ fn readme_commands_work() {
         seen += 1;
     }
     assert_eq!(seen, 4, "{calls}");
+}
+
+/// `config` validates the addresses without connecting to them.
+#[test]
+fn the_readmes_node_lists_are_valid() {
+    let lists: Vec<_> =
+        README.lines().filter_map(|line| line.strip_prefix("export REDQUORUM_NODES=")).collect();
+    assert_eq!(lists.len(), 2, "one server, and the nodes of Compose");
+    for list in lists {
+        let output = run_to_end(cli_with(&[list.to_owned()], &["config"]));
+        assert_eq!(code(&output), 0, "{list}: {}", err(&output));
+    }
 }
 
 #[test]

@@ -1,0 +1,141 @@
+//! The README's program, compiled as it stands, on real servers and beside the README's command lines.
+
+use std::fs;
+use std::io::{self, BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use harness::{Group, Poller, ServerSet};
+use regex::Regex;
+use tempfile::TempDir;
+
+use crate::releases::CURRENT;
+use crate::source::libraries;
+use crate::{Running, redquorum, stdout};
+
+const README: &str = include_str!("../../README.md");
+
+/// A stand-in for `sleep`, which says that it has started, and ends when its input is closed.
+const SLEEP: &str = "#!/bin/sh\necho started\nread -r line || true\n";
+
+/// A reader's folder with the compiled program, and that reader's `REDQUORUM_NODES`.
+struct QuickStart {
+    folder: TempDir,
+    nodes: String,
+}
+
+impl QuickStart {
+    fn new(nodes: String) -> Self {
+        let source =
+            README.split("```").find_map(|block| block.strip_prefix("rust,no_run")).expect("a program");
+        let folder = tempfile::tempdir().expect("a folder");
+        let sleep = folder.path().join("sleep");
+        fs::write(&sleep, SLEEP).expect("written");
+        fs::set_permissions(sleep, fs::Permissions::from_mode(0o755)).expect("executable");
+        fs::write(folder.path().join("main.rs"), source).expect("written");
+        stdout(
+            Command::new("rustc").args(["--edition=2024", "main.rs"]).args(libraries()).current_dir(&folder),
+        );
+        Self { folder, nodes }
+    }
+
+    fn start_program(&self) -> Running {
+        let mut program = Command::new(self.folder.path().join("main"));
+        Running(program.env("REDQUORUM_NODES", &self.nodes).stdout(Stdio::piped()).spawn().expect("started"))
+    }
+
+    /// Each of the README's command lines with this subcommand.
+    fn command_lines(&self, subcommand: &str) -> Vec<Command> {
+        let line =
+            Regex::new(&format!(r"(?m)^(?:\$ )?redquorum ({subcommand} [^#&\n]*)")).expect("a pattern");
+        let mut commands = Vec::new();
+        for found in line.captures_iter(README) {
+            let mut command = redquorum(CURRENT);
+            command.args(found[1].split_whitespace());
+            command.env("REDQUORUM_NODES", &self.nodes).env("PATH", self.folder.path());
+            commands.push(command);
+        }
+        assert!(!commands.is_empty(), "the README has no `redquorum {subcommand}`");
+        commands
+    }
+}
+
+fn has_ended(program: &mut Running) -> bool {
+    program.0.try_wait().expect("a status").is_some()
+}
+
+#[track_caller]
+fn assert_pays(mut program: Running) {
+    let printed = io::read_to_string(program.0.stdout.take().expect("a pipe")).expect("text");
+    assert!(program.0.wait().expect("a status").success());
+    assert_eq!(printed, "paid\n");
+    assert!(README.contains(&format!("$ cargo run\n{printed}```")));
+}
+
+/// Starts a `redquorum run`, and returns once it holds its lock.
+fn hold(mut run: Command) -> Running {
+    let mut holder = Running(run.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("started"));
+    let mut line = String::new();
+    BufReader::new(holder.0.stdout.as_mut().expect("a pipe")).read_line(&mut line).expect("text");
+    assert_eq!(line, "started\n", "{run:?}");
+    holder
+}
+
+/// The line of `status` about the lock, without the holder's random value and remaining time.
+fn status_line(text: &str) -> String {
+    let line = text.lines().find(|line| line.starts_with("lock \"")).expect("a line about the lock");
+    Regex::new(r"[0-9A-F]{16}…|[0-9.]+ m?s").expect("a pattern").replace_all(line, "_").into_owned()
+}
+
+/// All samples take the same lock: the program waits for each `run`, and each `status` shows that.
+#[test]
+#[ignore = "make compat"]
+fn the_readme_program_waits_for_the_readmes_command_lines() {
+    for node_count in [1, 5] {
+        let servers = ServerSet::start(node_count);
+        let quick_start = QuickStart::new(servers.urls().join(","));
+        for run in quick_start.command_lines("run") {
+            let mut holder = hold(run);
+            let mut program = quick_start.start_program();
+
+            for mut status in quick_start.command_lines("status") {
+                let mut shown = String::new();
+                let shows_waiter = Poller::new(Duration::from_secs(60)).block_until(|| {
+                    shown = status_line(&stdout(&mut status));
+                    assert!(!has_ended(&mut program), "the program ended while `run` held its lock: {shown}");
+                    shown == status_line(README)
+                });
+                assert!(shows_waiter, "{status:?}: {shown}");
+            }
+
+            drop(holder.0.stdin.take());
+            assert!(holder.0.wait().expect("a status").success());
+            assert_pays(program);
+        }
+    }
+}
+
+/// The servers are new, and keep closing its connections.
+#[test]
+#[ignore = "make compat"]
+fn the_readme_program_runs_on_real_servers() {
+    let servers = ServerSet::just_started(5);
+    let quick_start = QuickStart::new(servers.urls().join(","));
+
+    let mut program = quick_start.start_program();
+    while !has_ended(&mut program) {
+        std::thread::sleep(Duration::from_millis(1_500));
+        servers.command(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+    }
+
+    assert_pays(program);
+}
+
+#[test]
+#[ignore = "make compat"]
+fn the_readme_program_runs_on_a_sentinel_group() {
+    let group = Group::start(3, 3);
+    let quick_start = QuickStart::new(group.url());
+    assert_pays(quick_start.start_program());
+}
