@@ -65,7 +65,7 @@ macro_rules! document {
         /// [fencing.md#the-guarantee]: crate::docs::fencing#the-guarantee
         /// [guide.md]: crate::docs::guide
         /// [guide.md#errors]: crate::docs::guide#errors
-        /// [guide.md#from-a-long-ttl-to-renewal]: crate::docs::guide#from-a-long-ttl-to-renewal
+        /// [guide.md#limit-how-long-work-holds-a-lock]: crate::docs::guide#limit-how-long-work-holds-a-lock
         /// [guide.md#release-in-the-background]: crate::docs::guide#release-in-the-background
         /// [guide.md#skip-the-work-if-the-lock-is-held]: crate::docs::guide#skip-the-work-if-the-lock-is-held
         /// [guide.md#testing-your-service]: crate::docs::guide#testing-your-service
@@ -100,11 +100,11 @@ macro_rules! document {
         /// [operations.md#server-settings]: crate::docs::operations#server-settings
         /// [primitives.md]: crate::docs::primitives
         /// [primitives.md#leader-election]: crate::docs::primitives#leader-election
+        /// [primitives.md#pass-a-lock-to-another-process]: crate::docs::primitives#pass-a-lock-to-another-process
         /// [primitives.md#revoking-a-lock]: crate::docs::primitives#revoking-a-lock
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
         /// [safety.md#replicated-groups]: crate::docs::safety#replicated-groups
-        /// [safety.md#transferring-a-lock]: crate::docs::safety#transferring-a-lock
         /// [safety.md#undetected-cases]: crate::docs::safety#undetected-cases
         /// [security.md]: crate::docs::security
         /// [security.md#hardening]: crate::docs::security#hardening
@@ -115,6 +115,7 @@ macro_rules! document {
         /// [testing.md]: crate::docs::testing
         /// [troubleshooting.md]: crate::docs::troubleshooting
         /// [troubleshooting.md#a-lock-was-lost]: crate::docs::troubleshooting#a-lock-was-lost
+        /// [troubleshooting.md#a-node-does-not-start]: crate::docs::troubleshooting#a-node-does-not-start
         ///
         #[doc = include_str!($file)]
         pub mod $name {

@@ -29,9 +29,10 @@
 //! | Work that may stop at any `await` | [`run`](LockRequest::run) | [`try_run`](LockRequest::try_run) |
 //! | A guard that you keep | [`keep_alive().await`](LockRequest::keep_alive) | [`without_waiting().keep_alive().await`](LockRequest::without_waiting) |
 //!
-//! - Finishing work owns its data, as with `tokio::spawn`. It goes on after a loss, so a loop must check its guard.
-//! - **A guard or permit without `keep_alive` expires after one TTL.** [`Redlock::builder().keep_alive()`](RedlockBuilder::keep_alive)
-//!   sets it for all.
+//! - The calls in the first row spawn your work, so the closure must own its data. The work goes on even if the lock is lost,
+//!   so a loop must check [`LockGuard::is_valid`].
+//! - **If you take a guard without `keep_alive`, its lock expires after one TTL** (time to live, 10 s by default). The same
+//!   goes for a semaphore's permit. To renew all of a client's guards, call [`RedlockBuilder::keep_alive`].
 //! - Skipping prevents overlap, not repetition: a later call runs the work again.
 //!
 //! # What a held lock means

@@ -259,7 +259,9 @@ impl<G> LockRequest<G> {
     ///
     /// It is off by default, because it has a price:
     ///
-    /// - **Another client's try can be refused** just after the call has returned. A request that waits gets the lock as usual.
+    /// - **Another client's try can be refused** just after the call has returned.
+    /// - **A worker that locks in a loop can overtake another client's waiter,** usually once or twice. Its client learns of the
+    ///   waiter from the reply to a release, and the next request no longer waits for that reply.
     /// - **A loss that only the release would reveal goes unreported,** such as a revocation or a deleted key since the last
     ///   renewal. A loss that the client already knows of is still an error.
     /// - **A process that dies at once leaves its key** until the TTL ends. So call [`close`](Redlock::close) before you exit,

@@ -32,7 +32,7 @@ pub enum Excuse {
     ClientGone,
     /// A node that is away keeps its key, and makes `close` return `false` ("Threads and exit"). `inspect` cannot see it.
     NodeAway,
-    /// A node that returns can reserve the key for a waiter that left while it was away ("Waiting").
+    /// A node that returns can reserve the key for a waiter that left while it was away (`docs/design/waiting.md`).
     StaleQueueEntry,
     /// After an unconfirmed resume, the keys belong to the parts (`ResumeError::Unconfirmed`).
     UnresumedParts,

@@ -84,7 +84,7 @@ pub enum Invariant {
 }
 
 impl Invariant {
-    /// Whether a violation costs only order or commands, for which `docs/limits.md` states rare exceptions.
+    /// Whether a violation costs only order or commands, for which the manual states rare exceptions.
     pub fn is_shortfall(self) -> bool {
         matches!(self, Self::FirstComeFirstServed | Self::OvertakenRarely | Self::SplitQueuesStayQuiet)
     }
