@@ -70,7 +70,7 @@ impl LockGuard {
             key: driver.lease().key().clone(),
             owner: driver.lease().owner(),
             token: driver.lease().fencing_token(),
-            lease: LeaseHandle::new(&running.renewal, driver, renew_to),
+            lease: LeaseHandle::new(&running.renewer, driver, renew_to),
             gate: None,
             epoch: running.epoch.clone(),
         }

@@ -127,7 +127,7 @@ impl Target {
         let gate = matches!(self.kind, Kind::Write).then(|| leases.remove(0));
         let mut first = guard(leases.remove(0));
         if let Some(driver) = gate {
-            let handle = LeaseHandle::new(&running.renewal, driver, Some(ttl));
+            let handle = LeaseHandle::new(&running.renewer, driver, Some(ttl));
             first.gate = Some(Gate::new(handle, first.lost(), runtime));
         }
         Acquired { first, rest: leases.into_iter().map(guard).collect() }

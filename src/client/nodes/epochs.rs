@@ -20,7 +20,7 @@ use crate::protocol::lock::Instant;
 use crate::protocol::nodes::restart::PROBE_INTERVAL;
 use crate::registry::NodeTable;
 use crate::runtime::epoch::Epoch;
-use crate::runtime::lease::renewal::Renewal;
+use crate::runtime::lease::renewal::Renewer;
 use crate::runtime::request::places::SharedPlaces;
 use crate::runtime::tasks::start::{ClientSettings, start};
 
@@ -46,7 +46,7 @@ const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct RunningEpoch {
     pub(crate) epoch: Arc<Epoch>,
     /// The renewal task. It is not part of `Epoch`, because the drivers that it owns refer to `Epoch`.
-    pub(crate) renewal: Arc<Renewal>,
+    pub(crate) renewer: Arc<Renewer>,
     /// Not part of `Epoch` either, for the same reason.
     pub(crate) places: SharedPlaces,
     lists: Lists,
@@ -78,8 +78,8 @@ impl RunningEpoch {
             None => NodeTable::new(lists.quorum),
         };
         let name = name(&settings.client_name, &lists, &settings.config.prefix);
-        let (epoch, renewal) = start(lists.addresses.clone(), node_table, settings, &name, held);
-        Self { epoch, renewal, places: SharedPlaces::default(), lists }
+        let (epoch, renewer) = start(lists.addresses.clone(), node_table, settings, &name, held);
+        Self { epoch, renewer, places: SharedPlaces::default(), lists }
     }
 
     /// Waits until the epoch has no locks or cleanups left, or until the deadline, and then closes its connections.
@@ -101,7 +101,7 @@ impl RunningEpoch {
         // wake-up causes. The wait is bounded, since other work may go on until its validity ends.
         let released = async {
             let mut pauses = Pauses::new();
-            let may_end_idle = self.renewal.close().await || idle;
+            let may_end_idle = self.renewer.close().await || idle;
             while may_end_idle && !epoch.open_work.is_idle(until) {
                 pauses.next(&epoch.clock).await;
             }

@@ -9,11 +9,12 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::driver::Driver;
-use super::renewal::{Order, Renewal, Slot};
+use super::renewal::{Order, Renewer, Slot};
 use crate::clock::Clock;
 use crate::node::redis::LINGER;
+use crate::protocol::lock::Ttl;
 use crate::protocol::lock::lease::Event;
-use crate::protocol::lock::{Ttl, renewal};
+use crate::protocol::lock::renewal::Renewal;
 use crate::runtime::epoch::watched::{Lost, Watched};
 
 /// A guard's handle on its lease. Dropping it releases the lock.
@@ -24,20 +25,20 @@ pub(crate) struct LeaseHandle {
 
 impl LeaseHandle {
     /// Registers a lease as held by this client. With `renew_to`, the renewal task keeps extending it to that TTL.
-    pub(crate) fn new(renewal: &Arc<Renewal>, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
-        let schedule = renew_to.map(|ttl| renewal::Renewal::new(driver.lease(), ttl, driver.jitter()));
+    pub(crate) fn new(renewer: &Arc<Renewer>, mut driver: Driver, renew_to: Option<Ttl>) -> Self {
+        let schedule = renew_to.map(|ttl| Renewal::new(driver.lease(), ttl, driver.jitter()));
         let due = schedule.map(|schedule| schedule.adoption_due(driver.lease()));
         let watched = driver.watched().clone();
         let started = driver.lease().round().started();
         driver.register();
-        let slot = Slot::new(renewal, driver, schedule.is_some());
+        let slot = Slot::new(renewer, driver, schedule.is_some());
         match schedule.zip(due) {
-            Some((schedule, due)) => renewal.renew(&slot, schedule, due),
-            None => drop(renewal.unrenewed().insert(slot.id, Arc::downgrade(&slot))),
+            Some((schedule, due)) => renewer.renew(&slot, schedule, due),
+            None => drop(renewer.unrenewed().insert(slot.id, Arc::downgrade(&slot))),
         }
         // `check_all` stores its time first, so either its order covers this lease or the lease sees that time.
-        if started < renewal.data_loss_seen() {
-            renewal.check(&slot);
+        if started < renewer.data_loss_seen() {
+            renewer.check(&slot);
         }
         Self { slot, watched }
     }
@@ -67,7 +68,7 @@ impl LeaseHandle {
             return Some(driver.event().await);
         }
         let (result_sender, event) = oneshot::channel();
-        self.slot.renewal.order(Order::Extend { id: self.slot.id, ttl, result_sender });
+        self.slot.renewer.order(Order::Extend { id: self.slot.id, ttl, result_sender });
         // Allow for two rounds: with too many extensions in flight, this one has to wait for others to finish.
         let longest = reply_timeout.saturating_mul(2).saturating_add(LINGER);
         tokio::select! {
@@ -85,7 +86,7 @@ impl LeaseHandle {
                 return locked.take();
             }
             let (sender, unlocked) = oneshot::channel();
-            self.slot.renewal.order(Order::Ping(sender));
+            self.slot.renewer.order(Order::Ping(sender));
             let _ = unlocked.await;
         }
     }
@@ -99,17 +100,17 @@ impl LeaseHandle {
 
 impl Drop for LeaseHandle {
     fn drop(&mut self) {
-        self.slot.renewal.forget(&self.slot);
+        self.slot.renewer.forget(&self.slot);
         // Release here if possible, because the runtime may end before the renewal task runs again.
         let driver = self.slot.try_lock().map(|mut locked| locked.take());
         if self.slot.is_renewed || driver.is_none() {
             // End the validity before the release, which may be sent later by the task. One that has run out is a loss.
-            self.watched.expire_by(self.slot.renewal.clock.now());
+            self.watched.expire_by(self.slot.renewer.clock.now());
             self.watched.end(Lost::Released);
         }
         drop(driver);
         if Arc::strong_count(&self.slot) > 1 {
-            self.slot.renewal.order(Order::Release { id: self.slot.id });
+            self.slot.renewer.order(Order::Release { id: self.slot.id });
         }
     }
 }
@@ -127,9 +128,9 @@ impl Drop for Borrowed<'_> {
         // The task wakes nobody while it holds an empty slot, so this cannot deadlock.
         *self.slot.lock() = Some(driver);
         // The task may have found the slot empty when it wanted to check the lease.
-        let renewal = &self.slot.renewal;
-        if started < renewal.data_loss_seen() || Arc::strong_count(self.slot) > 1 {
-            renewal.check(self.slot);
+        let renewer = &self.slot.renewer;
+        if started < renewer.data_loss_seen() || Arc::strong_count(self.slot) > 1 {
+            renewer.check(self.slot);
         }
     }
 }

@@ -10,13 +10,13 @@ use crate::node::{Node, State};
 use crate::protocol::lock::NodeId;
 use crate::protocol::nodes::restart::LossWatch;
 use crate::registry::NodeTable;
-use crate::runtime::lease::renewal::Renewal;
+use crate::runtime::lease::renewal::Renewer;
 
 /// Runs until the client shuts down.
 pub(crate) async fn run(
     nodes: Arc<[Node]>,
     node_table: Arc<NodeTable>,
-    renewal: Arc<Renewal>,
+    renewer: Arc<Renewer>,
     clock: Clock,
     shutdown: CancellationToken,
 ) {
@@ -35,7 +35,7 @@ pub(crate) async fn run(
             }
         }
         if must_check {
-            renewal.check_all(clock.now());
+            renewer.check_all(clock.now());
         }
         let changes = watched.iter_mut().map(|(state, watch)| {
             Box::pin(async {

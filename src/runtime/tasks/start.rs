@@ -30,7 +30,7 @@ use crate::runtime::epoch::open_work::{Held, OpenWork};
 use crate::runtime::epoch::random::Random;
 use crate::runtime::epoch::{Epoch, backlog};
 use crate::runtime::executor::Executor;
-use crate::runtime::lease::renewal::{self, Renewal};
+use crate::runtime::lease::renewal::{self, Renewer};
 
 /// The background tasks of an epoch, before they are spawned.
 struct Tasks {
@@ -79,7 +79,7 @@ pub(crate) fn start(
     settings: &ClientSettings,
     client_name: &str,
     held: Held,
-) -> (Arc<Epoch>, Arc<Renewal>) {
+) -> (Arc<Epoch>, Arc<Renewer>) {
     let config = settings.config.clone();
     let delay = settings.delay;
     let clock = settings.clock.clone();
@@ -160,10 +160,10 @@ pub(crate) fn start(
     tasks.add(backlog::run(backlog.clone(), node_table.clone(), clock.clone(), stop_waiting.clone()));
     let query_backlog = Arc::new(Backlog::new(config.max_in_flight));
     tasks.add(backlog::run(query_backlog.clone(), node_table.clone(), clock.clone(), stop_waiting.clone()));
-    let (renewal, orders) = Renewal::channel(clock.clone());
+    let (renewer, orders) = Renewer::channel(clock.clone());
     tasks.add(renewal::task::run(nodes.clone(), orders, clock.clone(), shutdown.clone()));
     let watching =
-        data_loss::run(nodes.clone(), node_table.clone(), renewal.clone(), clock.clone(), shutdown.clone());
+        data_loss::run(nodes.clone(), node_table.clone(), renewer.clone(), clock.clone(), shutdown.clone());
     tasks.add(watching);
     let open_work = OpenWork {
         leases: AtomicUsize::new(0),
@@ -202,5 +202,5 @@ pub(crate) fn start(
     let epoch = Arc::new(epoch);
     settings.executor.register(LastReleases::of(&epoch));
     settings.executor.spawn_all(tasks.futures);
-    (epoch, renewal)
+    (epoch, renewer)
 }

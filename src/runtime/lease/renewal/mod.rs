@@ -1,7 +1,7 @@
 //! Automatic renewal. One [`task`] per client extends all auto-renewed leases. After data loss it also checks the others; until
 //! then it does not know them. This module has what the task shares with the guards: its orders, and their slots.
 //!
-//! [`renewal::Renewal`] decides when a lease is extended, and the lease whether that succeeded. The task starts the
+//! [`Renewal`] decides when a lease is extended, and the lease whether that succeeded. The task starts the
 //! extensions that are due at about the same time together, so that each node's pipeline can batch them.
 //!
 //! The task sends a lease's extensions only while it holds that lease's [`Slot`]. So a guard can take the driver out and
@@ -19,13 +19,13 @@ use tokio::sync::{mpsc, oneshot};
 use super::driver::Driver;
 use crate::clock::Clock;
 use crate::protocol::lock::lease::Event;
-use crate::protocol::lock::renewal;
+use crate::protocol::lock::renewal::Renewal;
 use crate::protocol::lock::{Instant, Ttl};
 
 /// The renewed leases that the task has yet to adopt. Most are released before that, and so never wake it.
 #[derive(Default)]
 struct Fresh {
-    leases: BTreeMap<LeaseId, (Arc<Slot>, renewal::Renewal)>,
+    leases: BTreeMap<LeaseId, (Arc<Slot>, Renewal)>,
     /// When the task will adopt them without another order.
     due: Option<Instant>,
 }
@@ -35,7 +35,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// The sender of orders to a client's renewal task.
-pub(crate) struct Renewal {
+pub(crate) struct Renewer {
     orders: mpsc::UnboundedSender<Order>,
     pub(super) clock: Clock,
     next: AtomicU64,
@@ -75,12 +75,12 @@ pub(super) enum Order {
     },
 }
 
-impl Renewal {
+impl Renewer {
     /// Creates the sender, and the receiver for [`task::run`].
     pub(crate) fn channel(clock: Clock) -> (Arc<Self>, Orders) {
         let (orders, receiver) = mpsc::unbounded_channel();
         let fresh = Arc::<Mutex<Fresh>>::default();
-        let renewal = Self {
+        let renewer = Self {
             orders,
             fresh: fresh.clone(),
             clock,
@@ -88,11 +88,11 @@ impl Renewal {
             unrenewed: Mutex::default(),
             data_loss_seen: AtomicU64::new(0),
         };
-        (Arc::new(renewal), Orders { receiver, fresh })
+        (Arc::new(renewer), Orders { receiver, fresh })
     }
 
     /// Has the task renew this lease. The task is woken only if it would otherwise adopt the lease too late.
-    pub(super) fn renew(&self, slot: &Arc<Slot>, schedule: renewal::Renewal, due: Instant) {
+    pub(super) fn renew(&self, slot: &Arc<Slot>, schedule: Renewal, due: Instant) {
         let mut fresh = lock(&self.fresh);
         fresh.leases.insert(slot.id, (slot.clone(), schedule));
         if fresh.due.is_none_or(|planned| due < planned) {
@@ -163,16 +163,16 @@ pub(super) struct Slot {
     pub(super) id: LeaseId,
     pub(super) is_renewed: bool,
     /// The orders of the renewal task of the lease's epoch.
-    pub(super) renewal: Arc<Renewal>,
+    pub(super) renewer: Arc<Renewer>,
     driver: Mutex<Option<Driver>>,
 }
 
 pub(super) type Locked<'a> = MutexGuard<'a, Option<Driver>>;
 
 impl Slot {
-    pub(super) fn new(renewal: &Arc<Renewal>, driver: Driver, is_renewed: bool) -> Arc<Self> {
-        let id = LeaseId(renewal.next.fetch_add(1, Ordering::Relaxed));
-        Arc::new(Self { id, is_renewed, renewal: renewal.clone(), driver: Mutex::new(Some(driver)) })
+    pub(super) fn new(renewer: &Arc<Renewer>, driver: Driver, is_renewed: bool) -> Arc<Self> {
+        let id = LeaseId(renewer.next.fetch_add(1, Ordering::Relaxed));
+        Arc::new(Self { id, is_renewed, renewer: renewer.clone(), driver: Mutex::new(Some(driver)) })
     }
 
     pub(super) fn lock(&self) -> Locked<'_> {

@@ -318,10 +318,10 @@ mod tests {
     #[tokio::test]
     async fn a_flood_of_orders_does_not_postpone_the_next_pass() {
         let clock = Clock::Tokio(tokio::time::Instant::now());
-        let (renewal, orders) = super::super::Renewal::channel(clock.clone());
+        let (renewer, orders) = super::super::Renewer::channel(clock.clone());
         let ping = |_| {
             let (sender, answer) = oneshot::channel();
-            renewal.order(Order::Ping(sender));
+            renewer.order(Order::Ping(sender));
             answer
         };
         let mut answers: Vec<_> = (0..10 * MAX_INPUTS_PER_PASS).map(ping).collect();
