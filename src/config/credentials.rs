@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::runtime::Handle;
+use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 /// A runtime that has not started a task for this long counts as blocked. Held locks need the new connection well within a TTL.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
+
+const THREAD_NAME: &str = "redquorum-login";
 
 /// What a [credentials provider](crate::RedlockBuilder::credentials_provider) returns. `Debug` hides the password.
 #[derive(Clone, PartialEq, Eq)]
@@ -80,15 +82,27 @@ impl CredentialsProvider {
         let _ = sender.send(credentials);
     }
 
-    /// The client's runtime drives the provider's timers and sockets.
     async fn fetch_on_thread(self, node: Arc<str>) -> Result<Credentials, String> {
         let (sender, fetched) = oneshot::channel();
-        let runtime = Handle::current();
         std::thread::Builder::new()
-            .name("redquorum-login".into())
-            .spawn(move || runtime.block_on(self.fetch(node, sender)))
+            .name(THREAD_NAME.into())
+            .spawn(move || self.fetch_on_new_runtime(node, sender))
             .map_err(|error| format!("cannot start a thread for the provider: {error}"))?;
         fetched.await.map_err(|_| "the provider has panicked")?
+    }
+
+    /// With a runtime of its own, the tasks that the provider spawns stay off the client's thread, and end with the call.
+    fn fetch_on_new_runtime(self, node: Arc<str>, sender: oneshot::Sender<Result<Credentials, String>>) {
+        match Builder::new_current_thread().enable_all().thread_name(THREAD_NAME).build() {
+            Ok(runtime) => {
+                // Not on the thread that drives this runtime, where `block_in_place` would panic.
+                let fetch = move || Handle::current().block_on(self.fetch(node, sender));
+                let _ = runtime.block_on(runtime.spawn_blocking(fetch));
+            }
+            Err(error) => {
+                let _ = sender.send(Err(format!("cannot start a runtime for the provider: {error}")));
+            }
+        }
     }
 }
 

@@ -19,8 +19,9 @@ impl RedlockBuilder {
     /// next attempts, for up to a minute. Cache a token that is slow to fetch, because each reconnect waits for it. An error fails
     /// the attempt, and its text is shown as the reason, so it must not contain a secret.
     ///
-    /// It runs on the runtime that built the client, or on a separate thread if that runtime does not start it within a second.
-    /// A call that has started there waits for that runtime, so blocking work can still delay a reconnect.
+    /// It runs on the runtime that built the client. A call that has started there waits for that runtime, so blocking work can
+    /// delay a reconnect. If that runtime does not start the call within a second, the call gets a temporary runtime on another
+    /// thread. Tasks that it spawns there end with it.
     ///
     /// ```
     /// use redquorum::{Credentials, Redlock};

@@ -1,7 +1,7 @@
 //! Credentials that expire, own root certificates, client certificates and `#insecure`.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
 use clients::{SOON, connected, ms};
@@ -54,6 +54,36 @@ fn locks_survive_rotating_passwords() {
 #[test]
 fn locks_survive_rotating_passwords_while_the_callers_runtime_is_blocked() {
     rotate_passwords(&Builder::new_current_thread().enable_all().build().expect("a runtime"));
+}
+
+/// The task blocks its thread until the test ends. On the client's thread, it would stop all renewals.
+#[test]
+fn a_task_that_a_provider_spawns_beside_a_blocked_runtime_stops_no_renewal() {
+    let cluster = ServerSet::start(3);
+    cluster.command(&["ACL", "SETUSER", "app", "on", ">token", "~*", "&*", "+@all"]);
+    let (hand_out, blocked_tasks) = mpsc::channel();
+    let caller = std::thread::current().id();
+    let builder = Redlock::builder().nodes(cluster.urls()).keep_alive().credentials_provider(move |_| {
+        let hand_out = hand_out.clone();
+        async move {
+            if std::thread::current().id() != caller {
+                let (unblock, unblocked) = mpsc::channel::<()>();
+                let _ = tokio::spawn(async move { hand_out.send(unblock).map(|()| unblocked.recv()) }).await;
+            }
+            Ok::<_, String>(Credentials::new("app", "token"))
+        }
+    });
+    let callers_runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let redlock = callers_runtime.block_on(connected(builder));
+    let guard = callers_runtime.block_on(clients::held_on_all(&redlock, "k"));
+
+    cluster[0].command(&["CLIENT", "KILL", "USER", "app"]);
+    let _unblock = blocked_tasks.recv_timeout(SOON).expect("the provider is called");
+
+    let beyond_any_earlier_ttl = Instant::now() + ms(10_000);
+    eventually_blocking(SOON, "the lock is renewed", || {
+        Instant::now() + guard.remaining() > beyond_any_earlier_ttl && guard.is_valid()
+    });
 }
 
 /// A provider that is slower than a stalled connection, or than a whole attempt, is called once and not dropped.
