@@ -48,8 +48,10 @@ fn defaults_work_on_new_servers_and_after_a_reconnect() {
     eventually("any client counts the servers", || cluster.iter().all(|server| uptime(server) >= Some(13)));
 
     let scratch = Scratch::new();
+    // On a busy machine, several commands in a row outlast the TTL.
+    let extend = "extend --parts p";
     for line in
-        ["acquire job --parts p", "status job", "list", "extend --parts p", "release --parts p", "nodes"]
+        ["acquire job --parts p", extend, "status job", extend, "list", extend, "release --parts p", "nodes"]
     {
         let mut command = cli_with(&cluster.urls(), &line.split(' ').collect::<Vec<_>>());
         command.current_dir(scratch.dir());

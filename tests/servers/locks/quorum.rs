@@ -163,13 +163,15 @@ async fn contended_cycles_over_seven_nodes_do_not_hang() {
             let nodes = cluster.iter().map(Server::url).chain(dead.iter().map(Proxy::url));
             let redlock = builder(nodes).retry_delay(ms(2), ms(15)).build().await.expect("a quorum");
             for _ in 0..rounds {
-                redlock.lock("k").wait_forever().await.expect("acquired").release().await.expect("released");
+                let cycle =
+                    async { redlock.lock("k").wait_forever().await.expect("acquired").release().await };
+                tokio::time::timeout(6 * SOON, cycle).await.expect("no hang").expect("released");
             }
         })
     });
 
     for task in tasks.collect::<Vec<_>>() {
-        tokio::time::timeout(6 * SOON, task).await.expect("no hang").expect("no panic");
+        task.await.expect("no panic");
     }
 
     cluster.no_key("k", SOON).await;

@@ -106,6 +106,12 @@ async fn errors_name_missing_permissions() {
     let Err(AcquireError::NoQuorum { report, .. }) = &refused else { panic!("{refused:?}") };
     assert!(report.to_string().contains("NOPERM"), "{report}");
 
+    // A count of all SETs would include those of handshakes and probes.
+    cluster.command(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
+    cluster.command(&["CONFIG", "SET", "slowlog-max-len", "10000"]);
+    cluster[0].command(&["SET", "control", "x"]);
+    assert!(has_logged_set(&cluster[0], "control"));
+
     // A user who cannot release or extend a lock gets none. See no_scripts.rs for users who may run no scripts.
     for (right, others) in
         [("DEL", &["-delifeq", "-delex"][..]), ("PEXPIRE", &[]), ("GET", &["-delifeq", "-delex"])]
@@ -115,7 +121,7 @@ async fn errors_name_missing_permissions() {
         rules.extend(others.iter().filter(|rule| knows(&cluster[0], rule)));
         user(&cluster, &rules);
         let redlock = builder(cluster.urls_as("app", "s3cret")).build().await.expect("nodes");
-        let before: Vec<_> = cluster.iter().map(clients::sets).collect();
+        cluster.command(&["SLOWLOG", "RESET"]);
         match redlock.try_acquire("k").await {
             Ok(mut guard) if cluster[0].version().at_least((8, 4), (8, 1)) => {
                 guard.extend(TTL).await.expect("extended");
@@ -123,12 +129,22 @@ async fn errors_name_missing_permissions() {
             }
             Err(AcquireError::NoQuorum { report, .. }) => {
                 assert!(report.to_string().contains(&format!("allow {right}")), "{report}");
-                assert_eq!(cluster.iter().map(clients::sets).collect::<Vec<_>>(), before, "nothing was set");
+                assert!(!cluster.iter().any(|server| has_logged_set(server, "k")), "nothing was set");
             }
             other => panic!("without {right}: {other:?}"),
         }
         cluster.no_key("k", SOON).await;
     }
+}
+
+/// Whether the server's slow log has a SET of this key.
+fn has_logged_set(server: &Server, key: &str) -> bool {
+    let set = ["SET", key].map(|word| Value::BulkString(word.into()));
+    let log = server.command(&["SLOWLOG", "GET", "10000"]);
+    let entries = log.as_sequence().expect("a list").iter();
+    entries
+        .filter_map(|entry| entry.as_sequence()?.get(3)?.as_sequence())
+        .any(|words| words.starts_with(&set))
 }
 
 /// Releasing a lock needs no access to its queue. A user without the commands of sorted sets and hashes frees
@@ -383,7 +399,9 @@ const EVERYTHING: [&str; 11] =
 async fn watched(cluster: &ServerSet, user: &str, prefix: &str) -> (bool, bool) {
     let urls: Vec<_> = cluster.iter().map(|server| server.url_with(Some(user), Some("secret"), 0)).collect();
     let builder = redquorum::Redlock::builder().nodes(urls).prefix(prefix).without_wait_queue();
-    let _redlock = builder.reply_timeout(ms(2_000)).connect_timeout(SOON).build().await.expect("nodes");
+    // A regular probe would find the deletion too.
+    let builder = builder.probe_interval(clients::NEVER);
+    let _redlock = connected(builder.reply_timeout(ms(2_000)).connect_timeout(SOON)).await;
     let marker = format!("{prefix}redquorum:node");
     let marked = || cluster.iter().all(|server| server.exists(&marker));
     let within = |limit| async move {
@@ -391,7 +409,6 @@ async fn watched(cluster: &ServerSet, user: &str, prefix: &str) -> (bool, bool) 
         while !marked() && poller.again().await {}
         marked()
     };
-    // The next regular probe is five seconds away.
     let told = within(ms(3_000)).await && {
         cluster.command(&["DEL", &marker]);
         within(ms(2_500)).await
