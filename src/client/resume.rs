@@ -20,7 +20,11 @@ impl LockGuard {
     /// Converts the guard into [`LockParts`] without releasing the lock, so that another process can resume it. Renewal
     /// stops.
     ///
-    /// Waits up to one reply timeout for outstanding replies, or two if the lock was taken from a queue. If some are
+    /// If a node lacks the key, for example after a race, this first writes the key there, so that the parts survive the
+    /// failure of another node. That usually takes two round trips. Beside a hung node it can take about half a second, or
+    /// the reply timeout if that is longer.
+    ///
+    /// It waits up to one reply timeout for outstanding replies, or two if the lock was taken from a queue. If some are
     /// still missing, only this machine can resume the lock, and only on Linux ([`LockParts::is_portable`]).
     ///
     /// To keep a lock until its TTL ends, take the parts and drop them.
@@ -49,7 +53,9 @@ impl LockGuard {
             return Err(Lost::Released);
         }
         driver.prepare_transfer().await;
-        let parts = LockParts::of(driver.lease(), &epoch).ok_or(Lost::Expired)?;
+        let Some(parts) = LockParts::of(driver.lease(), &epoch) else {
+            return Err(driver.lease().end().map_or(Lost::Expired, Lost::of));
+        };
         driver.transfer();
         Ok(parts)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use crate::support::*;
-use harness::{Server, ServerSet};
+use harness::{Mode, Proxy, Server, ServerSet};
 
 /// The steps of a pipeline: separate processes that share a parts file.
 struct Steps {
@@ -185,4 +185,28 @@ fn a_damaged_parts_file_error_explains_that_the_lock_expires() {
             assert!(code(&output) == 78 && err(&output).contains("end of its TTL"), "{length}: {output:?}");
         }
     }
+}
+
+/// Each process has a quorum of near nodes before it is connected to the distant one.
+#[test]
+fn acquire_and_extend_leave_the_key_on_a_distant_node() {
+    let steps = Steps::new();
+    let distant = Proxy::start(&steps.cluster[2]);
+    distant.replies(Mode::Delay(Duration::from_millis(70)));
+    let urls = [steps.cluster[0].url(), steps.cluster[1].url(), distant.url()];
+    // The timeout also bounds the wait for that connection, which a busy machine delays.
+    let common = ["--reply-timeout", "10s", "--parts", &steps.file()];
+    let step = |args: &[&str]| {
+        let output = run_to_end(cli_with(&urls, &[args, &common].concat()));
+        assert_eq!(code(&output), 0, "{output:?}");
+    };
+
+    step(&["acquire", "--ttl", "1m", "job"]);
+    assert!(steps.cluster[2].exists("job"), "after acquire");
+    steps.cluster[2].command(&["DEL", "job"]);
+    step(&["extend"]);
+    assert!(steps.cluster[2].exists("job"), "after extend");
+
+    steps.cluster[0].kill9();
+    step(&["extend"]);
 }

@@ -40,6 +40,18 @@ pub enum Lost {
     Released,
 }
 
+impl Lost {
+    pub(crate) fn of(end: End) -> Self {
+        match end {
+            End::Released | End::NotAcquired | End::Transferred => Self::Released,
+            End::Expired => Self::Expired,
+            End::Lost => Self::Forgotten,
+            End::TakenOver => Self::TakenOver,
+            End::MaxHoldReached => Self::MaxHoldReached,
+        }
+    }
+}
+
 impl fmt::Display for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -76,13 +88,7 @@ impl HolderView {
                 let is_last = validity.until() >= lease.limit();
                 *self = Self::Until(validity, if is_last { Lost::MaxHoldReached } else { Lost::Expired });
             }
-            (None, Some(end)) => self.end(match end {
-                End::Released | End::NotAcquired | End::Transferred => Lost::Released,
-                End::Expired => Lost::Expired,
-                End::Lost => Lost::Forgotten,
-                End::TakenOver => Lost::TakenOver,
-                End::MaxHoldReached => Lost::MaxHoldReached,
-            }),
+            (None, Some(end)) => self.end(Lost::of(end)),
             (None, None) => {}
         }
     }

@@ -71,6 +71,8 @@ pub struct Renewal {
     explicit: Option<Explicit>,
     /// Whether the lease is renewed automatically. If not, it is only checked after a node has lost data.
     renews: bool,
+    /// Whether the first extension comes early if a node has refused the acquire.
+    heals_early: bool,
     /// Set after a node may have lost the key. The lease is then checked until a round that started at this time or
     /// later is confirmed.
     check_from: Option<Instant>,
@@ -101,14 +103,26 @@ impl Renewal {
     /// shorter TTL. `random` is a uniform number for the jitter.
     pub fn new(lease: &Lease, ttl: Ttl, random: u32) -> Self {
         let first = Schedule::new(lease.longest_ttl().min(ttl), lease.round().started(), random);
-        Self { schedule: Schedule { ttl, ..first }, explicit: None, renews: true, check_from: None }
+        Self {
+            schedule: Schedule { ttl, ..first },
+            explicit: None,
+            renews: true,
+            heals_early: true,
+            check_from: None,
+        }
+    }
+
+    /// Starts renewing a key whose request still needs other keys. It is not healed early: the request would have to await
+    /// that extension, and no work relies on the key yet.
+    pub fn within_request(lease: &Lease, random: u32) -> Self {
+        Self { heals_early: false, ..Self::new(lease, lease.longest_ttl(), random) }
     }
 
     /// The state for a lease without automatic renewal. It needs no action until [`Renewal::handle_data_loss`]
     /// schedules a check.
     pub fn checks_only(lease_ttl: Ttl) -> Self {
         let schedule = Schedule { ttl: lease_ttl, due: Instant::default(), random: 0 };
-        Self { schedule, explicit: None, renews: false, check_from: None }
+        Self { schedule, explicit: None, renews: false, heals_early: false, check_from: None }
     }
 
     /// Records that a node may have lost the key before `seen`. The lease is then checked until a quorum confirms a
@@ -128,7 +142,22 @@ impl Renewal {
     }
 
     fn renewal_due(&self, lease: &Lease) -> Instant {
-        self.paced_due(lease).max(lease.awaits_replies_until().unwrap_or_default())
+        let due = self.paced_due(lease).min(self.first_heal_due(lease));
+        due.max(lease.awaits_replies_until().unwrap_or_default())
+    }
+
+    /// When to heal the nodes that have refused the acquire; [`Instant::FAR_FUTURE`] if there are none.
+    ///
+    /// The pause lets the rivals undo their attempts. It counts from the grant, so that a short hold sends nothing more,
+    /// however distant the nodes are.
+    fn first_heal_due(&self, lease: &Lease) -> Instant {
+        match lease.granted_in_part_at() {
+            Some(granted) if self.heals_early => {
+                let pause = MAX_DISPLACED_INTERVAL;
+                granted.after(pause - share(pause / 2, self.schedule.random))
+            }
+            _ => Instant::FAR_FUTURE,
+        }
     }
 
     /// The scheduled time, or an earlier one while the lease is displaced.
@@ -174,8 +203,8 @@ impl Renewal {
                     Due::Extension(self.renewal_due(lease).min(validity.until()))
                 }
                 // The lease cannot be renewed beyond `max_hold`. Schedule one more extension at its deadline, which
-                // finds the lease expired and releases it.
-                None if self.renews => Due::Extension(validity.until()),
+                // finds the lease expired and releases it. Before that, a check may have to heal it.
+                None if self.renews => Due::Extension(self.first_heal_due(lease).min(validity.until())),
                 None => Due::Nothing,
             },
         }

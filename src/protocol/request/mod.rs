@@ -376,7 +376,7 @@ impl Request {
         }
         let random = host.random() as u32;
         if let Some(lease) = host.lease(index) {
-            let renewal = Renewal::new(lease, lease.longest_ttl(), random);
+            let renewal = Renewal::within_request(lease, random);
             self.parts[index] = Part::Held { renewal, extending: false };
         }
     }

@@ -13,6 +13,7 @@ use super::*;
 for_each_primitive!(
     a_loss_leaves_the_keys_until_the_guard_is_dropped
     a_renewed_lock_on_a_bare_quorum_survives_one_of_its_nodes
+    a_renewed_lock_on_a_bare_quorum_soon_survives_an_empty_restart
     a_lock_that_a_rival_without_restart_delay_has_won_is_lost
     a_lock_on_a_bare_quorum_is_extended_and_released_without_one_of_its_nodes
     a_renewed_lock_survives_reboots_in_quick_succession
@@ -69,6 +70,17 @@ async fn a_renewed_lock_on_a_bare_quorum_survives_one_of_its_nodes<G: Guard>(mak
         assert!(guard.is_valid(), "{}", guard.lost().await);
         guard.release().await.unwrap();
     }
+}
+
+async fn a_renewed_lock_on_a_bare_quorum_soon_survives_an_empty_restart<G: Guard>(make: Make<G>) {
+    let (cluster, [redlock]) = start_delayed(5).await;
+    let guard = on_a_bare_quorum(&cluster, make(&redlock).keep_alive()).await;
+    sleep(ms(210)).await;
+
+    cluster.node(0).wipe();
+    sleep(3 * TTL).await;
+
+    assert!(guard.is_valid(), "{}", guard.lost().await);
 }
 
 /// Other libraries have no restart delay, so the node that lost the key gives them a majority at once.

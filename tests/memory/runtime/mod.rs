@@ -9,6 +9,7 @@ mod checks;
 mod closing;
 mod drops;
 mod fencing;
+mod healing;
 mod histories;
 mod inline_wakers;
 mod loss;

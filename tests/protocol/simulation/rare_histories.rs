@@ -4,9 +4,16 @@ use super::checks::invariants::Invariant;
 use super::engine::trace::Trace;
 use super::engine::world::World;
 
+/// These histories were found with holders that heal only when they extend. Any further command would alter them.
+fn world(seed: u64, trace: Trace) -> World {
+    let mut world = World::new(seed, None, trace);
+    world.plan.heals_early = false;
+    world
+}
+
 /// A change to the code can alter a seed's history, so these steps must still occur.
 fn assert_passes(seed: u64, steps: &[&str]) {
-    let mut world = World::new(seed, None, Trace::new(true));
+    let mut world = world(seed, Trace::new(true));
 
     assert_eq!(world.run(), None);
     let mut lines = world.trace.lines().iter();
@@ -84,7 +91,7 @@ fn a_waiter_returns_to_the_best_node_after_failovers_to_earlier_clocks() {
 #[test]
 fn waiters_that_keep_waking_each_other_still_get_the_lock() {
     for seed in [118_844_791_315_972, 21_646_575_146_193] {
-        let violation = World::new(seed, None, Trace::default()).run();
+        let violation = world(seed, Trace::default()).run();
 
         assert_eq!(violation.map(|it| it.invariant), Some(Invariant::SplitQueuesStayQuiet), "seed {seed}");
     }

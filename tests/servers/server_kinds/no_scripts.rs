@@ -271,3 +271,42 @@ async fn a_resent_extension_does_not_shorten_a_later_one() {
     let on_server = server.pttl("k").expect("a TTL");
     assert!(on_server >= guard.remaining(), "{on_server:?} for {guard:?}");
 }
+
+/// A check asks only for the remaining validity. As a `SET IFEQ` that arrives after the resume, it would shorten the key's TTL.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_sends_nothing_that_could_shorten_the_resumed_lock() {
+    let Some(program) = server_where(has_set_ifeq) else {
+        return harness::skip("needs Redis 8.4 or Valkey 8.1");
+    };
+    transfer_with_late_requests(&servers(&program, Refused::Renamed), async |_| {}).await;
+
+    let cluster = servers(&program, Refused::Forbidden);
+    let forbid_scripts = async |giver: &Redlock| {
+        let mut other = clients::held_on_all(giver, "other").await;
+        cluster.command(&["ACL", "SETUSER", "default", "-eval", "-evalsha"]);
+        other.extend(clients::TTL).await.expect("extended");
+        let has_noticed = || giver.nodes().iter().all(|node| node.scripts == Some(Scripts::Replaced));
+        eventually(SOON, "the open connections have lost their scripts", has_noticed).await;
+    };
+    transfer_with_late_requests(&cluster, forbid_scripts).await;
+}
+
+async fn transfer_with_late_requests(cluster: &ServerSet, prepare: impl AsyncFnOnce(&Redlock)) {
+    let proxies = cluster.proxies();
+    let giver = connected(builder(proxies.iter().map(harness::Proxy::url))).await;
+    prepare(&giver).await;
+    let receiver = connected(builder(cluster.urls())).await;
+    cluster[2].command(&["SET", "k", "rival"]);
+    let guard = giver.acquire("k").await.expect("free on a quorum");
+    proxies[0].requests(harness::Mode::Hold);
+
+    let parts = guard.into_parts().await.expect("held");
+    let resumed = receiver.resume(parts).ttl(2 * clients::TTL).await.expect("resumed");
+    proxies[0].pass();
+    // This needs the first node, which executes the giver's commands in order.
+    cluster[2].command(&["SET", "later", "rival"]);
+    let _later = giver.lock("later").wait(SOON).await.expect("free on a quorum");
+
+    let on_server = cluster[0].pttl("k").expect("a TTL");
+    assert!(on_server >= resumed.remaining(), "{on_server:?} for {resumed:?}");
+}

@@ -182,12 +182,17 @@ impl Health {
         self.publish_refusal();
     }
 
-    /// Publishes whether a lack of scripts rules out all locks. An open connection can lose that permission.
+    /// Publishes a lack of scripts, and whether it rules out all locks. An open connection can lose that permission.
     pub(crate) fn handle_script_refusal(&mut self, capabilities: Capabilities) {
         let refusal = capabilities.refuses_all_locks();
         if self.script_refusal != refusal {
             self.script_refusal = refusal;
             self.publish_refusal();
+        }
+        let scripts = script_use(capabilities);
+        if self.server_info.scripts.is_some_and(|known| known != scripts) {
+            self.server_info.scripts = Some(scripts);
+            self.publish(None);
         }
     }
 

@@ -47,7 +47,7 @@ impl Lease {
         let started = self.round.started();
         let timeouts = self.params.timeouts;
         let mut wait = validity.remaining(started) / 2;
-        if self.may_heal_with(self.round.with_key()) {
+        if !self.round.denied().is_empty() && self.may_heal_with(self.round.with_key()) {
             // Healing begins only after the round, and the holder's queue entry lapses unless a heal renews it.
             wait = wait.min(timeouts.longest());
         }

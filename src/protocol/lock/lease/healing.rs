@@ -10,9 +10,9 @@
 //! A renewed lock survives if, throughout the last half of its validity, some majority is reachable and may vote, has no
 //! other client's key, and has the holder's key on at least one node.
 
-use super::{HOLDER_SCORE, Lease, QueueNodes};
+use super::{HOLDER_SCORE, Lease, Purpose, QueueNodes};
 use crate::protocol::lock::fencing::Fence;
-use crate::protocol::lock::message::{Holder, HolderValue, Operation, Reply};
+use crate::protocol::lock::message::{Holder, HolderValue, NotSent, Operation, Reply};
 use crate::protocol::lock::round::Verdict;
 use crate::protocol::lock::{Instant, NodeId, NodeSet};
 
@@ -34,6 +34,31 @@ impl Lease {
     /// reservation or a failing attempt, which is soon gone.
     pub fn displaced_at(&self) -> Option<Instant> {
         self.healing.displaced_at
+    }
+
+    /// When the lock was granted, if a node refused it and no extension has followed. Only an extension can heal that node.
+    pub fn granted_in_part_at(&self) -> Option<Instant> {
+        (!self.refusing_nodes().is_empty()).then(|| self.round.started().after(self.queue.round_trip))
+    }
+
+    /// The nodes that have refused the acquire, until the next round begins.
+    pub(super) fn refusing_nodes(&self) -> NodeSet {
+        match self.request {
+            Purpose::Acquire(_) => {
+                let held_back =
+                    self.retry_budget.as_ref().map_or(NodeSet::EMPTY, |budget| budget.held_back());
+                self.round.denied() | (held_back & self.round.pending())
+            }
+            Purpose::Raise(_) => {
+                // See `weigh_raise`.
+                let has_only_reserved = |node: &NodeId| {
+                    let reply = self.round.vote(*node).and_then(|vote| vote.reply);
+                    matches!(reply, Some(Reply::NotSent(NotSent::NeverWritten)))
+                };
+                self.round.denied() | self.round.failed().filter(has_only_reserved).collect()
+            }
+            _ => NodeSet::EMPTY,
+        }
     }
 
     /// Declares that another extension will soon follow the one just started, if that finds the lease displaced.
@@ -64,13 +89,15 @@ impl Lease {
     /// Until when the next extension must wait, because it would discard replies that a heal needs.
     ///
     /// A near node's denial and a node that is down fail a round before the distant nodes have replied. If every retry came
-    /// before their replies, the lease would never heal.
+    /// before their replies, the lease would never heal. Those nodes may hang instead, so half of the validity is left for retries.
     pub fn awaits_replies_until(&self) -> Option<Instant> {
         let with_key = self.round.with_key();
         let needs_replies = !self.round.denied().is_empty()
             && !self.may_heal_with(with_key)
             && self.may_heal_with(with_key | self.round.pending());
-        needs_replies.then(|| self.round.started().after(self.params.timeouts.longest()))
+        let started = self.round.started();
+        let wait = self.params.timeouts.longest().min(self.validity()?.remaining(started) / 2);
+        needs_replies.then(|| started.after(wait))
     }
 
     /// The next heal to send.

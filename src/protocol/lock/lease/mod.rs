@@ -21,6 +21,7 @@ mod retry_budget;
 #[cfg(test)]
 mod tests;
 mod transfer;
+mod transfer_healing;
 
 use std::fmt;
 use std::time::Duration;
@@ -29,6 +30,7 @@ use self::queue_duties::QueueDuties;
 pub use self::queue_duties::{
     HOLDER_SCORE, MIN_RESERVATION, QUEUE_TTL, QueueNodes, Reservation, reservation_ttl,
 };
+pub use self::transfer_healing::{Connections, TransferHealing};
 use crate::protocol::lock::answer::{Answer, DeferrableGrants};
 use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::fencing::{Carry, Fence, Fencing};

@@ -82,6 +82,11 @@ impl RetryBudget {
         None
     }
 
+    /// The nodes whose refusal is held back.
+    pub(super) fn held_back(&self) -> NodeSet {
+        self.quorum.all().filter(|node| self.nodes[node.index()].refused.is_some()).collect()
+    }
+
     /// The next node whose retry is due.
     pub(super) fn poll_again(&mut self, now: Instant) -> Option<NodeId> {
         if self.until <= now {

@@ -6,6 +6,7 @@ use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::message::{Holder, HolderValue, Uncounted, Unknown};
 
 mod fenced;
+mod healing;
 mod joint;
 mod reader;
 mod reserved;

@@ -306,6 +306,8 @@ counters! {
     ReleaseConfirmedByRepetition,
     /// A revoked holder deleted its tombstone.
     TombstoneCleared,
+    /// A holder checked its lease before a transfer, to heal it.
+    CheckedForTransfer,
     /// A holder removed its queue entry before a transfer.
     LeftQueueForTransfer,
     /// A portable lock was resumed.

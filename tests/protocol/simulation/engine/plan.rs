@@ -49,6 +49,8 @@ pub struct Plan {
     pub calm: bool,
     /// Whether it is a history of `workload/minority.rs`.
     pub only_a_minority_fails: bool,
+    /// Whether holders heal soon after a refusal, and before a transfer. Clients before 0.1.8 do neither.
+    pub heals_early: bool,
     /// The most attempts that a client has in flight, in a history of `workload/overload.rs`.
     pub attempt_limit: Option<u32>,
     /// Per mille of clients that use the queue, and of their acquires that wait at all.
@@ -145,6 +147,7 @@ impl Plan {
             operations: draw.between(150, 350),
             calm: false,
             only_a_minority_fails: false,
+            heals_early: true,
             attempt_limit: None,
             in_queue: draw.pick(&[0, 0, 500, 900, 1_000]),
             waits: draw.pick(&[1_000, 900, 600]),

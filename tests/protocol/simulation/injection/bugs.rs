@@ -102,6 +102,8 @@ bugs! {
     CancelKeepsTurn => PassesAreUsed,
     /// Only a confirmed extension heals.
     HealsOnlyIfConfirmed => RenewedLockSurvives,
+    /// The nodes that refused a lock are healed only by its first regular renewal.
+    RaceWinnerHealsLate => RenewedLockSurvives,
     /// A lock that is lost before its deadline is released at once.
     LossReleasesKeys => ShownDeadlineHolds,
     /// A released lease is extended once more.
@@ -303,7 +305,7 @@ impl Bug {
     }
 
     pub fn is_about_a_minority(self) -> bool {
-        matches!(self, Self::HealsOnlyIfConfirmed | Self::LossReleasesKeys)
+        matches!(self, Self::HealsOnlyIfConfirmed | Self::RaceWinnerHealsLate | Self::LossReleasesKeys)
     }
 
     pub fn is_about_overload(self) -> bool {

@@ -1,5 +1,5 @@
 //! Histories in which only a minority of the nodes fails at a time, while holders renew on schedule and rivals keep
-//! trying. No renewed lock may be lost there, unless it is on a bare quorum and one of those nodes loses its data.
+//! trying. No renewed lock may be lost there, unless a node of its bare quorum loses its data before the holder could heal it.
 //!
 //! Faults begin at least a TTL apart, and each only once the nodes of the last one vote again. So the same majority works
 //! for the last half of every validity.
@@ -10,7 +10,7 @@ use redquorum::protocol::lock::renewal::{Due, Renewal};
 use super::task::State;
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{Invariant, require};
-use crate::simulation::checks::witness::OwnerWitness;
+use crate::simulation::checks::witness::{OwnerWitness, RoundKind};
 use crate::simulation::engine::clock::MILLI;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
@@ -23,6 +23,9 @@ const RECONNECTION: u64 = 200 * MILLI;
 
 /// A new client dates a restart up to a second late.
 const UPTIME_RESOLUTION: u64 = 1_100 * MILLI;
+
+/// The longest time from a grant that a node has refused to the extension that heals it, on a slow clock.
+const FIRST_HEAL: u64 = 205 * MILLI;
 
 impl World {
     /// Makes a minority of the nodes fail, and schedules the next fault.
@@ -64,12 +67,24 @@ impl World {
     /// Notes the leases that a loss of data has just left without their key on a quorum.
     fn see_lost_quorums(&mut self) {
         for driver in 0..self.drivers.len() {
-            if self.drivers[driver].lease.end().is_none() {
+            if self.drivers[driver].lease.end().is_none() && !self.is_healing_overdue(driver) {
                 let owner = self.drivers[driver].owner;
                 let carriers = (0..self.plan.nodes).filter(|node| self.has_lock_of(owner, *node)).count();
                 self.drivers[driver].has_lost_its_quorum |= carriers <= self.plan.nodes / 2;
             }
         }
+    }
+
+    /// Whether a node refused this lock long ago, and its holder has not tried to heal it.
+    fn is_healing_overdue(&self, driver: usize) -> bool {
+        let holder = &self.drivers[driver];
+        let round = &holder.round;
+        let granted_by = round.started + self.plan.reply_timeout.as_nanos() as u64 + self.plan.latency;
+        self.plan.heals_early
+            && holder.task.is_some_and(|task| self.tasks[task].state == State::Holding(driver))
+            && round.kind == RoundKind::Acquire
+            && !holder.lease.round().held().is_empty()
+            && self.now > granted_by + FIRST_HEAL
     }
 
     /// A waiter that wins on the other nodes still has its queue entry. A reservation for that entry is no grant, and expires
@@ -92,7 +107,7 @@ impl World {
 
     /// The task renews its lock on schedule, for a few TTLs.
     pub fn hold_renewed(&mut self, task: usize, driver: usize) {
-        let random = self.draw.next() as u32;
+        let renewal = self.new_renewal(driver);
         let holder = &self.drivers[driver];
         if holder.round.granted.len() == self.plan.quorums[holder.client].fewest()
             && !holder.round.held.is_empty()
@@ -101,11 +116,7 @@ impl World {
         }
         let ttl = holder.lease.longest_ttl();
         let is_renewed = self.broken != Some(Bug::LossReleasesKeys);
-        self.tasks[task].renewal = Some(if is_renewed {
-            Renewal::new(&holder.lease, ttl, random)
-        } else {
-            Renewal::checks_only(ttl)
-        });
+        self.tasks[task].renewal = Some(if is_renewed { renewal } else { Renewal::checks_only(ttl) });
         self.tasks[task].holds_until = self.now + self.draw.below(4 * self.plan.guard());
         self.schedule_renewal(task, driver);
     }

@@ -1,7 +1,7 @@
 //! The work of users: acquire, hold, extend, release, and give up at any moment. After the last fault, each must get
 //! its lock.
 
-use redquorum::protocol::lock::lease::{Event as LeaseEvent, NotExtended, Released};
+use redquorum::protocol::lock::lease::{Event as LeaseEvent, NotExtended, Released, TransferHealing};
 use redquorum::protocol::lock::renewal::{Due, Renewal};
 use redquorum::protocol::request::{Retries, Target};
 
@@ -28,6 +28,10 @@ pub enum State {
     Releasing {
         driver: usize,
         was_valid: bool,
+    },
+    HealingForTransfer {
+        driver: usize,
+        healing: TransferHealing,
     },
     /// It waits for its writes to be answered, at most until the deadline.
     Transferring {
@@ -101,6 +105,7 @@ impl World {
             State::Acquiring => self.drop_request(task),
             State::Holding(driver) => self.act_as_holder(task, driver),
             State::Transferring { driver, deadline } => self.transfer(task, driver, deadline),
+            State::HealingForTransfer { driver, healing } => self.heal_for_transfer(task, driver, healing),
             State::Resuming(driver) => self.drop_guard(driver),
             State::RunningJob => self.job_timer(task),
             State::Releasing { driver, .. } => {
@@ -136,7 +141,7 @@ impl World {
         match (self.tasks[task].state, event) {
             (State::Acquiring, _) => self.tell_request(task, driver, Some(event)),
             (State::Resuming(_), _) => self.resume_ended(task, driver, event),
-            (State::Transferring { .. }, _) => {}
+            (State::HealingForTransfer { .. } | State::Transferring { .. }, _) => {}
             _ if self.tasks[task].others.contains(&driver) => {}
             (_, LeaseEvent::Extended(_)) => {
                 self.counters.add(Seen::Extended);
@@ -210,16 +215,25 @@ impl World {
         let renews = self.draw.chance(300) && (may_extend || self.healed);
         let extends = may_extend && (renews || self.draw.chance(250));
         let extensions = if extends { self.draw.between(1, if renews { 8 } else { 2 }) } else { 0 };
-        let (random, lease) = (self.draw.next() as u32, &self.drivers[driver].lease);
+        let renewal = self.new_renewal(driver);
         let actor = &mut self.tasks[task];
         actor.extension = None;
-        actor.renewal = renews.then(|| Renewal::new(lease, lease.longest_ttl(), random));
+        actor.renewal = renews.then_some(renewal);
         (actor.state, actor.others, actor.extensions_left) = (State::Holding(driver), leases, extensions);
         if self.plan.only_a_minority_fails && !self.healed {
             return self.hold_renewed(task, driver);
         }
         let hold = self.hold_time(task, driver);
         self.wake_after(task, hold);
+    }
+
+    pub fn new_renewal(&mut self, driver: usize) -> Renewal {
+        let (random, lease) = (self.draw.next() as u32, &self.drivers[driver].lease);
+        if self.plan.heals_early && self.broken != Some(Bug::RaceWinnerHealsLate) {
+            Renewal::new(lease, lease.longest_ttl(), random)
+        } else {
+            Renewal::within_request(lease, random)
+        }
     }
 
     /// After the verdict on an extension of a renewed lock: plans the next one, unless the holder is about to release.

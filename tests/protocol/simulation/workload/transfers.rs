@@ -1,7 +1,9 @@
 //! A holder turns its lock into parts, and a task of any client resumes it, as `into_parts` and `resume` do.
 
 use redquorum::protocol::lock::fencing::FencingToken;
-use redquorum::protocol::lock::lease::{Event as LeaseEvent, Failure, Lease, Options, Resumed};
+use redquorum::protocol::lock::lease::{
+    Connections, Event as LeaseEvent, Failure, Lease, Options, Resumed, TransferHealing,
+};
 use redquorum::protocol::lock::message::{Auxiliary, Operation, Reply};
 use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Ttl};
 use redquorum::protocol::primitives::nodes_where;
@@ -33,8 +35,39 @@ pub struct Parts {
 }
 
 impl World {
-    /// Tries to make the lease portable: removes its queue entry, and waits for the replies to its writes.
     pub fn prepare_transfer(&mut self, task: usize, driver: usize) {
+        if !self.plan.heals_early {
+            return self.make_portable(task, driver);
+        }
+        let now = self.lease_now(driver);
+        self.heal_for_transfer(task, driver, TransferHealing::new(&self.drivers[driver].lease, now));
+    }
+
+    /// Takes a step, and polls for the replies.
+    pub fn heal_for_transfer(&mut self, task: usize, driver: usize, mut healing: TransferHealing) {
+        let client = self.drivers[driver].client;
+        let is_usable = |node: &NodeId| {
+            let link = &self.links[self.link_of(client, node.index())];
+            link.connection.is_some() && !link.suspect
+        };
+        let usable = self.plan.quorums[client].all().filter(is_usable).collect();
+        let connections = Connections { usable, ..Connections::default() };
+        let now = self.lease_now(driver);
+        let lease = &mut self.drivers[driver].lease;
+        let call = lease.call();
+        let Some(due) = healing.advance(lease, connections, self.plan.reply_timeout, now) else {
+            return self.make_portable(task, driver);
+        };
+        if lease.call() != call {
+            self.counters.add(Seen::CheckedForTransfer);
+        }
+        self.tasks[task].state = State::HealingForTransfer { driver, healing };
+        self.wake_after(task, (due.since(now).as_nanos() as u64).clamp(1, self.plan.latency));
+        self.drain(driver);
+    }
+
+    /// Tries to make the lease portable: removes its queue entry, and waits for the replies to its writes.
+    fn make_portable(&mut self, task: usize, driver: usize) {
         let timeout = self.plan.reply_timeout.as_nanos() as u64;
         self.tasks[task].state = State::Transferring { driver, deadline: self.now + timeout };
         let Driver { client, ref mut lease, .. } = self.drivers[driver];
