@@ -21,6 +21,9 @@ const CALM: Nanos = 6_000 * MS;
 /// If a contended lock is not granted for this long, a node or a waiter hangs, even if no fault was injected.
 const STALL: Nanos = super::REPLY_TIMEOUT.as_nanos() as Nanos;
 
+/// The longest time from a grant that a node has refused to the extension that heals it.
+const FIRST_HEAL: Nanos = 200 * MS;
+
 /// The results of the checks.
 #[derive(Default, Debug)]
 pub struct Findings {
@@ -247,12 +250,14 @@ pub fn must_survive(faults: &[Fault], lists: Lists<'_>, at: Nanos) -> bool {
     !is_disturbed && is_quorum_without(lists, &unwell(faults, from, at))
 }
 
-/// Whether a node restarted before the first renewal of the lock that was lost `at` this time. The lock may then have been on a
-/// bare quorum (`docs/safety.md`).
+/// Whether a node restarted before the holder could heal the lock that was lost `at` this time. The lock may then have been on a
+/// bare quorum (`docs/safety.md`). A node that was away at the grant is healed only by the first renewal.
 pub fn met_early_restart(requests: &[Request], faults: &[Fault], at: Nanos) -> bool {
     let grants = requests.iter().filter(|request| request.key == "kept").map(granted);
     let Some(granted) = grants.filter(|granted| *granted <= at).max() else { return false };
-    let exposed = granted - STALL..granted + super::TTL.as_nanos() as Nanos / 3 + STALL;
+    let were_all_well = unwell(faults, granted - STALL, granted + FIRST_HEAL).is_empty();
+    let first_extension = if were_all_well { FIRST_HEAL } else { super::TTL.as_nanos() as Nanos / 3 };
+    let exposed = granted - STALL..granted + first_extension + STALL;
     faults.iter().any(|it| matches!(it.kind, Kind::Crashed | Kind::Wiped) && exposed.contains(&it.from))
 }
 

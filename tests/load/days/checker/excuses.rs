@@ -14,12 +14,14 @@ use crate::score::{Check, Conditions};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Excuse {
-    /// Before the first renewal, even one restart can end a lock (`docs/safety.md`).
+    /// Until the holder has healed the nodes that lack its key, even one restart can end a lock (`docs/safety.md`).
     DataLossOnBareQuorum,
     /// Without a majority, no lock is granted, and a held one survives only briefly (`docs/safety.md`).
     MajorityAway,
     /// A holder cannot replace a failed node while the others have foreign keys ("Locks").
     HealingBlocked,
+    /// With round trips of over half a second, a TTL of 10 s is too short to replace a failed node ("Supported conditions").
+    TtlTooShort,
     /// A try can collide with a `lock_all` or a `try_write` that then fails too ("Locks").
     Collision,
     /// A burst of over 64 requests on slow nodes can be delayed or refused ("Supported conditions").
@@ -67,7 +69,13 @@ const PAUSE_AFTER_FAULT: Duration = ms(2_500);
 /// No key that was left behind explains a longer wait for a free lock.
 pub const STUCK_AFTER: Duration = ms(30_000);
 
-/// The time until a lock's first renewal, which restores its key on the nodes that lack it.
+/// When a holder heals the nodes that have refused its acquire, counted from the grant.
+const FIRST_HEAL: Range<Duration> = ms(100)..ms(200);
+
+/// A longer round trip needs a TTL of 20 s.
+const MAX_ROUND_TRIP: Duration = ms(500);
+
+/// The time until a lock's first renewal, which restores its key on the nodes that were away at the grant.
 const FIRST_RENEWAL: Duration = ms(3_400);
 
 /// How long a round waits for a quorum, and a connection for a reply.
@@ -85,7 +93,11 @@ impl Case<'_> {
         let lacks_quorum = matches!(call.outcome, Outcome::NoQuorum(_));
         match check {
             LostLock => self.excuse_loss(call.hold()?.lost.as_ref()?.0),
-            LostParts if history.loses_data_in(&call.life()) => Some(DataLossOnBareQuorum),
+            LostParts if !history.loses_data_in(&call.life()) => None,
+            LostParts if has_outage(call.life()) => Some(MajorityAway),
+            LostParts if self.is_kept_off_a_node(&(call.ended..call.life().end)) => {
+                Some(DataLossOnBareQuorum)
+            }
             FalseRefusalOfTry | FalseRefusalOfWait | SkippedJob if self.has_collided() => Some(Collision),
             SlowFreeLock if has_outage(call.span()) => Some(MajorityAway),
             SlowFreeLock | FalseOverload if history.is_in_sudden_burst(call) => Some(SuddenBurst),
@@ -97,17 +109,45 @@ impl Case<'_> {
 
     fn excuse_loss(&self, lost: Time) -> Option<Excuse> {
         let Self { history, call, .. } = self;
-        let first_renewal = call.ended + FIRST_RENEWAL + 3 * history.round_trip_in(&call.span());
+        let has_fault =
+            history.faults_for(call.client).any(|it| overlap(&it.without_vote(), &(call.ended..lost)));
         let last_renewals = lost.saturating_sub(TTL / 2)..lost;
         if history.has_outage(call.client, &(call.started..lost)) {
             Some(MajorityAway)
-        } else if history.loses_data_in(&(call.started..first_renewal)) {
+        } else if history.loses_data_in(&(call.started..self.healed_by(lost))) {
             Some(DataLossOnBareQuorum)
         } else if self.blockades.iter().flatten().any(|blocked| overlap(blocked, &last_renewals)) {
             Some(HealingBlocked)
+        } else if has_fault && history.round_trip_in(&last_renewals) > MAX_ROUND_TRIP {
+            Some(TtlTooShort)
         } else {
             history.is_closed(call.client, lost).then_some(ClientGone)
         }
+    }
+
+    /// When the lock must have been on all nodes.
+    fn healed_by(&self, lost: Time) -> Time {
+        let Self { history, call, .. } = self;
+        let is_delayed = self.is_kept_off_a_node(&(call.ended + FIRST_HEAL.start..lost));
+        let extension = call.ended + if is_delayed { FIRST_RENEWAL } else { FIRST_HEAL.end };
+        extension + 3 * history.round_trip_in(&(call.started..extension))
+    }
+
+    /// Whether a node was away at the grant or while the holder was `healing`, or had a rival's key then.
+    fn is_kept_off_a_node(&self, healing: &Range<Time>) -> bool {
+        let Self { history, call, .. } = self;
+        let was_away = |fault: &Fault| {
+            fault.failure != Failure::DataLoss && overlap(&fault.during, &(call.started..healing.end))
+        };
+        let is_in_the_way = |key: &StoredKey| {
+            let is_of_rival = key.client.is_some_and(|client| client != call.client)
+                || key.released < healing.end
+                || key.claimed == NEVER;
+            is_of_rival
+                && overlap(&key.during, healing)
+                && call.target.names().iter().any(|name| name == key.name())
+        };
+        history.faults_for(call.client).any(was_away) || history.keys.iter().any(is_in_the_way)
     }
 
     /// Whether a try that failed had a key that the call needed, while the call ran. One of the two must take its lock in steps.
