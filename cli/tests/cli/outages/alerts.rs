@@ -10,17 +10,25 @@ use crate::support::{Scratch, err, out};
 /// The value of each series.
 pub type Scrape = BTreeMap<String, String>;
 
+/// A common scrape interval.
 pub const SCRAPE_SECONDS: usize = 15;
+/// That interval, and the default of Prometheus.
+pub const SCRAPE_INTERVALS: [usize; 2] = [SCRAPE_SECONDS, 60];
 
-#[derive(Default)]
 pub struct RuleTest {
+    scrape_seconds: usize,
     series: Vec<Value>,
     expectations: Vec<Value>,
 }
 
 impl RuleTest {
-    /// Adds a target whose scrapes count as [`SCRAPE_SECONDS`] apart, however fast they were taken.
-    pub fn add_target(&mut self, job: &str, scrapes: &[Scrape]) {
+    pub fn new(scrape_seconds: usize) -> Self {
+        Self { scrape_seconds, series: Vec::new(), expectations: Vec::new() }
+    }
+
+    /// Adds a target whose recorded metrics count as `seconds_apart`, however fast they were taken.
+    pub fn add_target(&mut self, job: &str, recorded: &[Scrape], seconds_apart: usize) {
+        let scrapes: Vec<_> = recorded.iter().step_by(self.scrape_seconds / seconds_apart).cloned().collect();
         for series in scrapes.iter().flat_map(Scrape::keys).collect::<BTreeSet<_>>() {
             let (name, labels) = series.split_once('{').unwrap_or((series, "}"));
             let values: Vec<_> =
@@ -32,6 +40,11 @@ impl RuleTest {
     /// Expects that an alert with these labels fires at this time.
     pub fn fires(&mut self, labels: &str, seconds: usize) {
         self.expect_empty(&format!("absent(ALERTS{{alertstate='firing',{labels}}})"), seconds);
+    }
+
+    /// Expects that an alert with these labels has fired by this time.
+    pub fn has_fired(&mut self, labels: &str, seconds: usize) {
+        self.expect_empty(&format!("absent_over_time(ALERTS{{alertstate='firing',{labels}}}[1h])"), seconds);
     }
 
     /// Expects that no alert with these labels fires up to this time.
@@ -48,7 +61,7 @@ impl RuleTest {
         let test = json!({
             "rule_files": [harness::top().join("deploy/prometheus/alerts.yml")],
             "evaluation_interval": "5s",
-            "tests": [{ "interval": format!("{SCRAPE_SECONDS}s"), "input_series": self.series, "promql_expr_test": self.expectations }],
+            "tests": [{ "interval": format!("{}s", self.scrape_seconds), "input_series": self.series, "promql_expr_test": self.expectations }],
         });
         let scratch = Scratch::new();
         let file = scratch.path("test.yml");

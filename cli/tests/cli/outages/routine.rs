@@ -5,7 +5,7 @@ use std::time::Duration;
 use harness::{Group, ServerSet};
 use redquorum::{Redlock, RedlockBuilder};
 
-use super::alerts::{RuleTest, SCRAPE_SECONDS, Scrape};
+use super::alerts::{RuleTest, SCRAPE_INTERVALS, SCRAPE_SECONDS, Scrape};
 use super::service::Service;
 use crate::doctor::diagnose;
 
@@ -44,13 +44,14 @@ impl Recording {
     fn assert_nothing_critical(mut self) {
         // Alerts on rates can fire after the event.
         self.fast_forward(120);
-        let mut rules = RuleTest::default();
-        for offset in (0..SCRAPE_SECONDS).step_by(5) {
-            let scrapes: Vec<_> = self.scrapes[offset..].iter().step_by(SCRAPE_SECONDS).cloned().collect();
-            rules.add_target(&format!("offset-{offset}"), &scrapes);
+        for interval in SCRAPE_INTERVALS {
+            let mut rules = RuleTest::new(interval);
+            for offset in (0..interval).step_by(5) {
+                rules.add_target(&format!("offset-{offset}"), &self.scrapes[offset..], 1);
+            }
+            rules.never_fires("severity='critical'", self.scrapes.len());
+            rules.run();
         }
-        rules.never_fires("severity='critical'", self.scrapes.len());
-        rules.run();
     }
 }
 

@@ -6,13 +6,15 @@ use std::time::Duration;
 use harness::{Poller, ServerSet, Sharded};
 use redquorum::{AcquireError, Redlock};
 
-use super::alerts::{RuleTest, SCRAPE_SECONDS, Scrape};
+use super::alerts::{RuleTest, SCRAPE_INTERVALS, SCRAPE_SECONDS, Scrape};
 use super::service::Service;
 use crate::doctor::diagnose;
 use crate::support::*;
 
 /// For how long an outage is recorded, on the clock of the alerts.
 const RECORDED_SECONDS: usize = 300;
+/// For how long the client is idle before that.
+const IDLE_SECONDS: usize = 120;
 
 /// What shows an outage to a client that is already connected.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,6 +38,7 @@ pub struct Outage {
 struct Deployment {
     urls: Vec<String>,
     service: Service,
+    before_outage: Scrape,
 }
 
 pub struct Witnesses {
@@ -54,22 +57,32 @@ impl Witnesses {
     }
 
     pub fn assert_outage(&self, outage: &Outage) {
-        let mut rules = RuleTest::default();
-        thread::scope(|scope| {
+        let (alone, of_three) = thread::scope(|scope| {
             let of_three = scope.spawn(|| self.of_three.assert_outage(outage));
-            rules.add_target("alone", &self.alone.assert_outage(outage));
-            rules.add_target("of_three", &of_three.join().expect("reported as one of three"));
+            (self.alone.assert_outage(outage), of_three.join().expect("reported as one of three"))
         });
-        if outage.sign == Sign::EachRequest {
-            rules.fires("job='alone',severity='critical'", 180);
-        } else {
-            // Of two minutes, this leaves 10 s for the client to notice, and 15 s for the first scrape.
-            // The alert must not depend on failed requests, since callers may give up first.
-            rules.fires("job='alone',severity='critical',outcome=''", 95);
+        let end = IDLE_SECONDS + RECORDED_SECONDS;
+        for interval in SCRAPE_INTERVALS {
+            let mut rules = RuleTest::new(interval);
+            rules.add_target("alone", &alone, SCRAPE_SECONDS);
+            rules.add_target("of_three", &of_three, SCRAPE_SECONDS);
+            if outage.sign == Sign::EachRequest {
+                rules.fires("job='alone',severity='critical'", IDLE_SECONDS + 180);
+            } else {
+                // At 15 s, this leaves 10 s of two minutes for the client to notice, and 15 s for the first scrape.
+                // The alert must not depend on failed requests, since callers may give up first.
+                rules.fires("job='alone',severity='critical',outcome=''", IDLE_SECONDS + interval + 80);
+            }
+            let warning = "job='of_three',alertname=~'RedquorumNode(Down|NotVoting)'";
+            if interval == SCRAPE_SECONDS {
+                rules.fires(warning, end);
+            } else {
+                // Rare scrapes can show a node that keeps reconnecting as down and as not voting in turn.
+                rules.has_fired(warning, end);
+            }
+            rules.never_fires("job='of_three',severity='critical'", end);
+            rules.run();
         }
-        rules.fires("job='of_three',alertname=~'RedquorumNode(Down|NotVoting)'", RECORDED_SECONDS);
-        rules.never_fires("job='of_three',severity='critical'", RECORDED_SECONDS);
-        rules.run();
     }
 
     /// The same clients must work again.
@@ -83,13 +96,14 @@ impl Witnesses {
 impl Deployment {
     fn start(urls: Vec<String>) -> Self {
         let builder = Redlock::builder().nodes(urls.clone()).prefix(Sharded::PREFIX).allow_other_lists();
-        let deployment = Self { urls, service: Service::start(builder) };
+        let mut deployment = Self { urls, service: Service::start(builder), before_outage: Scrape::new() };
         deployment.until_all_vote();
+        deployment.before_outage = deployment.service.scrape();
         deployment
     }
 
     fn until_all_vote(&self) {
-        let Self { urls, service } = self;
+        let Self { urls, service, .. } = self;
         self.until("all vote", || {
             service.votes() == urls.len() && service.redlock.has_quorum() && service.request().is_ok()
         });
@@ -112,9 +126,9 @@ impl Deployment {
         (code, report)
     }
 
-    /// Returns the metrics from the moment at which the client has noticed the outage.
+    /// Returns the metrics of the idle time, and then those from the moment at which the client has noticed the outage.
     fn assert_outage(&self, outage: &Outage) -> Vec<Scrape> {
-        let Self { urls, service } = self;
+        let Self { urls, service, .. } = self;
         let has_quorum = urls.len() > 1;
         if outage.sign != Sign::EachRequest {
             self.until("the client notices", || {
@@ -132,7 +146,7 @@ impl Deployment {
             });
         }
 
-        let mut scrapes = Vec::new();
+        let mut scrapes = vec![self.before_outage.clone(); IDLE_SECONDS / SCRAPE_SECONDS];
         for _ in 0..=RECORDED_SECONDS / SCRAPE_SECONDS {
             let result = service.request();
             if !has_quorum {
