@@ -4,8 +4,8 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
 
 use crate::Server;
@@ -15,6 +15,10 @@ use crate::Server;
 pub enum Quirk {
     /// The command is unknown.
     Lacks(&'static str),
+    /// Each command that has one of these words, as its name or as an argument, gets this error reply.
+    Rejects(&'static [&'static str], &'static str),
+    /// Every command gets this error reply.
+    RejectsAll(&'static str),
     /// `INFO` omits the fields that begin with this.
     Omits(&'static str),
     /// `INFO` reports this value for this field.
@@ -40,6 +44,7 @@ pub struct StandIn {
     /// The server behind the proxy.
     pub server: Server,
     port: u16,
+    profile: Arc<Mutex<&'static [Quirk]>>,
     stopped: Arc<AtomicBool>,
 }
 
@@ -50,12 +55,20 @@ impl StandIn {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("listen");
         let port = listener.local_addr().expect("an address").port();
         let (upstream, stop) = (server.port(), stopped.clone());
+        let profile = Arc::new(Mutex::new(profile));
+        let shared = profile.clone();
         thread::spawn(move || {
             for client in listener.incoming().flatten().take_while(|_| !stop.load(Ordering::SeqCst)) {
-                thread::spawn(move || relay(&client, upstream, profile));
+                let profile = shared.clone();
+                thread::spawn(move || relay(&client, upstream, &profile));
             }
         });
-        Self { server, port, stopped }
+        Self { server, port, profile, stopped }
+    }
+
+    /// Changes how commands are rewritten, on open connections too.
+    pub fn set_profile(&self, profile: &'static [Quirk]) {
+        *self.profile.lock().expect("no panic") = profile;
     }
 
     /// The address for clients.
@@ -72,18 +85,19 @@ impl Drop for StandIn {
     }
 }
 
-fn relay(client: &TcpStream, upstream: u16, profile: &[Quirk]) -> io::Result<()> {
+fn relay(client: &TcpStream, upstream: u16, profile: &Mutex<&[Quirk]>) -> io::Result<()> {
+    let profile = || *profile.lock().expect("no panic");
     let server = &TcpStream::connect((Ipv4Addr::LOCALHOST, upstream))?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     thread::scope(|scope| {
         scope.spawn(|| {
-            let _ = relay_replies(server, client, profile.contains(&Quirk::MessagesAsArrays));
+            let _ = relay_replies(server, client, profile().contains(&Quirk::MessagesAsArrays));
             client.shutdown(Shutdown::Both)
         });
         let (mut requests, mut server) = (BufReader::new(client), server);
         while let Some(mut command) = read_command(&mut requests) {
-            rewrite(&mut command, profile);
+            rewrite(&mut command, profile());
             server.write_all(&redis::Cmd::new().arg(command).get_packed_command())?;
         }
         server.shutdown(Shutdown::Both)
@@ -124,10 +138,17 @@ const INTEGER_TIME: &str =
 
 fn rewrite(command: &mut Vec<String>, profile: &[Quirk]) {
     let eval = |code: String| vec!["EVAL".into(), code, "0".into()];
+    let reject = |error: &str| eval(format!("return redis.error_reply([[{error}]])"));
     let (name, mut edits) = (command[0].to_uppercase(), String::new());
     for quirk in profile {
         match (*quirk, name.as_str()) {
             (Quirk::Lacks(lacked), name) if lacked == name => command[0].push('_'),
+            (Quirk::Rejects(words, error), _)
+                if command.iter().any(|word| words.contains(&word.as_str())) =>
+            {
+                *command = reject(error);
+            }
+            (Quirk::RejectsAll(error), _) => *command = reject(error),
             (Quirk::Omits(field), "INFO") => edits += &format!(r":gsub('\n{field}[^\n]*', '')"),
             (Quirk::Reports(field, value), "INFO") => {
                 edits += &format!(r":gsub('\n{field}:[^\r]*', '\n{field}:{value}')");
@@ -138,7 +159,7 @@ fn rewrite(command: &mut Vec<String>, profile: &[Quirk]) {
                 command.iter_mut().for_each(|word| *word = word.replace("'TIME'", "'TIME_'"));
             }
             (Quirk::ScriptsNeedKeys, "EVAL" | "EVALSHA") if command[2] == "0" => {
-                *command = eval("return redis.error_reply('ERR scripts need a key')".into());
+                *command = reject("ERR scripts need a key");
             }
             (Quirk::IntegerTime, "TIME") => *command = eval(format!("return {INTEGER_TIME}")),
             (Quirk::IntegerTime, "EVAL" | "SCRIPT") => {

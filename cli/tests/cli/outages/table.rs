@@ -7,7 +7,7 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use harness::{Group, Network, Proxy, Server, ServerBuilder, Sharded, server_where, skip};
+use harness::{Group, Network, Proxy, Quirk, Server, ServerBuilder, Sharded, StandIn, server_where, skip};
 use redquorum::Redlock;
 
 use super::service::Service;
@@ -174,6 +174,24 @@ fn full_memory() {
         "CONFIG SET maxmemory 0",
         outage(Probe, "is full", "memory-full", "memory"),
     );
+}
+
+/// A row for a hosted server that replies with an error which the client does not know.
+fn by_quota(profile: &'static [Quirk], outage: Outage) {
+    let hosted = StandIn::start(&[]);
+    row(hosted.url(), || hosted.set_profile(profile), || hosted.set_profile(&[]), outage);
+}
+
+#[test]
+fn exhausted_request_quota() {
+    let outage = outage(Probe, "no quorum", "refuses-locks", "max requests");
+    by_quota(&[Quirk::RejectsAll("ERR max requests limit exceeded")], outage);
+}
+
+#[test]
+fn exhausted_storage_quota() {
+    let outage = outage(FirstRequest, "no quorum", "refuses-locks", "capacity");
+    by_quota(&[Quirk::Rejects(&["SET", "HINCRBY"], "ERR capacity exceeded")], outage);
 }
 
 #[test]

@@ -356,6 +356,9 @@ impl<'a> Pipeline<'a> {
         }
         self.wants_probe |=
             matches!(error.code.as_str(), "READONLY" | "MASTERDOWN" | "MOVED" | "CLUSTERDOWN");
+        if operation.creates() {
+            self.settings.node_table.set_locks_fail(self.settings.node, true);
+        }
         let may_stop_all_locks =
             error.fault().stops_all_writes() || (form.only_creates() && error.lacks("SET"));
         self.wants_probe |=
@@ -367,11 +370,12 @@ impl<'a> Pipeline<'a> {
         let Settings { node, node_table, .. } = self.settings;
         if let Some(operation) = call.operation() {
             self.set_batching.handle_reply(operation, &reply);
-            // A grant suggests that a replica has been promoted, or that a full node has room again.
-            self.wants_probe |= operation.creates()
-                && reply.is_granted()
-                && (node_table.last_eligibility(*node) == Eligibility::Replica
-                    || node_table.refuses_writes(*node));
+            if operation.creates() && reply.is_granted() {
+                node_table.set_locks_fail(*node, false);
+                // A grant suggests that a replica has been promoted, or that a full node has room again.
+                self.wants_probe |= node_table.last_eligibility(*node) == Eligibility::Replica
+                    || node_table.refuses_writes(*node);
+            }
             tracing::trace!(%node, operation = operation.name(), %reply, "answered");
         }
         let hand_over = call.next(&reply, at);

@@ -100,7 +100,8 @@ impl Health {
 
     /// Chooses the commands for the next probe.
     pub(crate) fn plan(&self, settings: &Settings, whole: bool, tracked: bool) -> Plan {
-        let needs_trial = !self.is_replica() && (!self.is_counting || self.write_refusal.is_some());
+        let may_refuse = self.write_refusal.is_some() || self.node_table.locks_fail(self.node);
+        let needs_trial = !self.is_replica() && (!self.is_counting || may_refuse);
         Plan {
             prefix: settings.marker_prefix().cloned(),
             whole,
@@ -175,9 +176,10 @@ impl Health {
 
     /// Publishes whether the server refuses writes. Call it after the probe that shows the server's role.
     pub(crate) fn handle_writes(&mut self, writes: &Writes, address: &Address) {
+        let locks_fail = self.node_table.locks_fail(self.node);
         // A replica's role says it all.
         self.write_refusal =
-            writes.refusal(self.write_refusal.take(), address).filter(|_| !self.is_replica());
+            writes.refusal(self.write_refusal.take(), locks_fail, address).filter(|_| !self.is_replica());
         self.log.writes(self.write_refusal.as_ref(), self.clock.now());
         self.publish_refusal();
     }

@@ -226,7 +226,7 @@ impl<'a> Prober<'a> {
                 }
                 // The server is not ready or has gone. Keep the last known state; requests will
                 // surface the error.
-                self.health.handle_writes(&Writes::of_error(&error), address);
+                self.health.handle_writes(&Writes::of_failed_probe(&error), address);
                 let why = server_error::describe(&error, address);
                 tracing::debug!(node = %self.settings.node, %why, "probe failed");
                 None

@@ -19,20 +19,27 @@ pub(crate) enum Writes {
     /// The trial has found nothing that stops all locks.
     Accepted,
     Refused(RedisError),
+    /// The trial got an error of unknown scope. A quota may be used up, or a proxy may object to the trial alone. So this
+    /// is a refusal only while locks fail too.
+    Inconclusive(RedisError),
 }
 
 impl Writes {
     /// Reads the reply to a [`trial`]. A forbidden key is no refusal, because an ACL may allow only the locks' names.
     pub(super) fn of_trial(response: Option<&Response>) -> Self {
-        let stops_locks = |fault: NodeFault| {
-            fault.stops_all_writes()
-                || matches!(fault, NodeFault::UnknownCommand | NodeFault::Denied(Denial::Command))
-        };
-        match response {
-            None => Self::Unknown,
-            Some(Err(error)) if stops_locks(NodeFault::of_error(error)) => Self::Refused(error.clone()),
-            Some(_) => Self::Accepted,
+        let Some(response) = response else { return Self::Unknown };
+        let Err(error) = response else { return Self::Accepted };
+        match NodeFault::of_error(error) {
+            NodeFault::Denied(Denial::Key) => Self::Accepted,
+            NodeFault::UnknownCommand | NodeFault::Denied(Denial::Command) => Self::Refused(error.clone()),
+            fault if fault.stops_all_writes() => Self::Refused(error.clone()),
+            _ => Self::Inconclusive(error.clone()),
         }
+    }
+
+    /// Reads the error that has ended a probe. Probes do without forbidden commands, so any error reply is a refusal.
+    pub(super) fn of_failed_probe(error: &RedisError) -> Self {
+        if error.code().is_some() { Self::Refused(error.clone()) } else { Self::Unknown }
     }
 
     /// Reads the error of any other command. Its success would not show that `SET` can create a key.
@@ -45,11 +52,17 @@ impl Writes {
     }
 
     /// The server's reason for refusing writes, given the `earlier` one.
-    pub(super) fn refusal(&self, earlier: Option<ServerMessage>, address: &Address) -> Option<ServerMessage> {
+    pub(super) fn refusal(
+        &self,
+        earlier: Option<ServerMessage>,
+        locks_fail: bool,
+        address: &Address,
+    ) -> Option<ServerMessage> {
         match self {
             Self::Unknown => earlier,
             Self::Accepted => None,
-            Self::Refused(error) => Some(server_error::describe(error, address)),
+            Self::Inconclusive(_) if !locks_fail => None,
+            Self::Refused(error) | Self::Inconclusive(error) => Some(server_error::describe(error, address)),
         }
     }
 }
