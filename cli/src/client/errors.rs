@@ -19,7 +19,7 @@ impl From<BuildError> for Failure {
         match error {
             BuildError::NotConnected { .. } => {
                 Self::new(NO_QUORUM, "no_quorum", what).next(match is_login_refused(&error) {
-                    true => "check the user and the password in the addresses, or in the password file",
+                    true => "correct the login in the addresses, or in the password file",
                     false => CHECK_NODES,
                 })
             }

@@ -138,10 +138,7 @@ impl Endpoint {
 
     /// Masks the password in text from the server and makes it safe to print.
     pub fn sanitize(&self, text: &str) -> String {
-        match self.info.redis_settings().password() {
-            Some(password) if !password.is_empty() => sanitize(&text.replace(password, "***")),
-            _ => sanitize(text),
-        }
+        sanitize(&ServerMessage::redact(text, self.info.redis_settings().password()))
     }
 }
 

@@ -215,9 +215,26 @@ fn a_wrong_password_fails_without_waiting() {
         assert!(running.ends_within(TIMEOUT));
         let output = running.end();
         assert!(
-            code(&output) == 69 && err(&output).contains("check the user and the password"),
+            code(&output) == 69 && err(&output).matches("check the user and the password").count() == 1,
             "{output:?}"
         );
+    }
+}
+
+#[test]
+fn the_echoed_start_of_a_long_password_is_not_printed() {
+    use harness::{Quirk, StandIn};
+
+    const LACKS_LOGIN: &[Quirk] = &[Quirk::Lacks("AUTH"), Quirk::Lacks("HELLO")];
+    const OWN_WORDS: &[Quirk] = &[Quirk::Rejects(&["AUTH"], "ERR cannot run [S3ntinelS3ntinelS3nt...] here")];
+    for (profile, quoted) in [(LACKS_LOGIN, "unknown"), (OWN_WORDS, "[***")] {
+        let server = StandIn::start(profile);
+        let urls = [server.url().replace("//", &format!("//:{}@", "S3ntinel".repeat(40)))];
+        for args in [&["doctor"][..], &["--json", "doctor"], &["nodes"]] {
+            let output = run_to_end(cli_with(&urls, args));
+            let text = out(&output) + &err(&output);
+            assert!(text.contains(quoted) && !text.contains("S3nt"), "{args:?}: {text}");
+        }
     }
 }
 

@@ -8,9 +8,10 @@ use redis::{ConnectionAddr, ConnectionInfo, ProtocolVersion};
 use super::sanitize::shown;
 use crate::node::topology::{Endpoint, Topology};
 pub(crate) use crate::node::url::AddressError;
+use crate::protocol::lock::message::ServerMessage;
 
 /// The placeholder that replaces a password in output.
-const REDACTED: &str = "***";
+pub(super) const REDACTED: &str = "***";
 
 /// One server's address with its credentials, which never show in any output.
 #[derive(Clone)]
@@ -202,10 +203,7 @@ impl Address {
     /// Masks this node's password in an error message. A server that does not know `HELLO` echoes
     /// the command's arguments, including the password.
     pub(crate) fn redact(&self, message: &str) -> Arc<str> {
-        match self.info.redis_settings().password() {
-            Some(password) if !password.is_empty() => message.replace(password, REDACTED).into(),
-            _ => message.into(),
-        }
+        ServerMessage::redact(message, self.info.redis_settings().password()).into()
     }
 }
 

@@ -63,7 +63,7 @@ impl Failed {
             fault => fault,
         };
         let hint = match fault {
-            NodeFault::LoginRefused => " (authentication failed: check the user and the password)",
+            NodeFault::LoginRefused => " (authentication failed)",
             NodeFault::HangsUp => {
                 " (is a proxy not connected to its server yet? or does the port speak TLS? then the address begins with rediss://)"
             }

@@ -2,8 +2,32 @@
 
 use redis::Value;
 
-use super::address::Address;
-use crate::protocol::lock::message::{Auxiliary, Operation, Owner};
+use super::address::{Address, REDACTED};
+use crate::protocol::lock::message::{Auxiliary, Operation, Owner, ServerMessage};
+
+/// From this many characters on, the start of a password is taken for an echo. A shorter one may be a word of the
+/// server's own, and masking that would give it away.
+const MIN_ECHO_CHARS: usize = 16;
+
+impl ServerMessage {
+    /// Removes `password` from a server's text, even if the server has cut it short.
+    pub fn redact(text: &str, password: Option<&str>) -> String {
+        let Some(password) = password.filter(|password| !password.is_empty()) else { return text.to_owned() };
+        let start: String = password.chars().take(MIN_ECHO_CHARS).collect();
+        let masked = text.replace(password, REDACTED);
+        let own_words = without_arguments(&masked);
+        // Nothing tells where a shortened or escaped echo ends, so the rest of the text goes too.
+        match own_words.split_once(&start) {
+            Some((before, _)) => [before, REDACTED].concat(),
+            None => own_words.to_owned(),
+        }
+    }
+}
+
+/// Cuts off the arguments that an "unknown command" error quotes.
+pub(super) fn without_arguments(text: &str) -> &str {
+    text.split_once(", with args").map_or(text, |(own_words, _)| own_words)
+}
 
 /// Masks the node's password in the displayable strings of a reply, in case the server echoes it.
 /// Fields that the client parses are left unchanged.
@@ -60,6 +84,19 @@ mod tests {
         let shown = without_password(&inspect, reply, &address);
         let hidden = vec![bulk("a ***, ***"), Value::Array(vec![bulk("x***")]), Value::Int(1)];
         assert_eq!(shown, Value::Array(hidden));
+    }
+
+    #[test]
+    fn a_shortened_or_escaped_echo_is_masked() {
+        for (text, shown) in [
+            ("unknown command `auth`, with args beginning with: `user`, `pass", "unknown command `auth`"),
+            ("cannot run [AUTH password-ü-0123456...]", "cannot run [AUTH ***"),
+            (r"bad token 'password-ü-0123456\'789'", "bad token '***"),
+            ("password-ü-0123456'789 is wrong", "*** is wrong"),
+            ("invalid username-password pair", "invalid username-password pair"),
+        ] {
+            assert_eq!(ServerMessage::redact(text, Some("password-ü-0123456'789")), shown);
+        }
     }
 
     /// A short password may occur by chance in a number or an owner, which must stay intact. A long

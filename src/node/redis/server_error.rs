@@ -6,6 +6,7 @@ use redis::{RedisError, RedisResult, Value};
 
 use super::address::Address;
 use super::fault::UNKNOWN_COMMAND;
+use super::redact::without_arguments;
 use super::sanitize::shown;
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 
@@ -96,7 +97,7 @@ impl ServerError {
     /// Whether the server lacks the command that was sent, so that nothing was executed.
     pub(super) fn is_unknown_command(&self) -> bool {
         // The quoted arguments may contain anything, including what marks a script's error.
-        let own_words = self.detail.split(", with args").next().unwrap_or_default();
+        let own_words = without_arguments(&self.detail);
         self.code == "ERR" && own_words.contains(UNKNOWN_COMMAND) && !names_a_script(own_words)
     }
 
