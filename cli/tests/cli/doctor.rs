@@ -889,3 +889,14 @@ fn kvrocks_is_not_reported_as_an_outdated_redis() {
     assert!(!report.to_string().contains("ACL SETUSER"), "{report:#}");
     assert!(out(&run_to_end(cli_with(&urls, &["nodes"]))).contains("Kvrocks 2."));
 }
+
+/// Every new client waits for such a server, so the doctor's own restart delay says nothing of an outage.
+#[test]
+fn a_server_that_hides_its_age_is_available() {
+    for rule in ["-info", "-time"] {
+        let servers = ServerSet::start(1);
+        servers.command(&["ACL", "SETUSER", "default", rule]);
+        assert_found(&servers.urls(), &["--only", "availability"], 0, &[]);
+        assert_found(&servers.urls(), &["--only", "too-young", "--ttl", "1h"], 1, &["too-young"]);
+    }
+}

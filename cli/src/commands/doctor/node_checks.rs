@@ -695,20 +695,20 @@ fn restart_delays(survey: &Survey, how_long: impl Fn(Duration) -> String) -> Vec
     );
     let young =
         survey.distinct().filter_map(|(index, _, server)| match survey.probes.get(index)?.status.vote {
-            NodeVote::TooYoung { .. } if info(server, "uptime_in_seconds").is_none() => Some(Finding {
+            NodeVote::TooYoung { .. } if server.hides_uptime() => Some(Finding {
                 node: Some(index),
                 what: "reports no uptime, so every new connection waits out the restart delay".to_owned(),
                 fix: Fix::advice(
                     "allow INFO (ACL +info); if the service has no uptime, use a --wait longer than the TTL",
                 ),
             }),
-            NodeVote::TooYoung { .. } if server.refused.iter().any(|(command, _)| *command == "TIME") => {
-                Some(Finding {
-                    node: Some(index),
-                    what: "does not vote yet, and refuses TIME, so every new client may wait out the restart delay".to_owned(),
-                    fix: Fix::advice("allow TIME (ACL +time)"),
-                })
-            }
+            NodeVote::TooYoung { .. } if server.refuses_time() => Some(Finding {
+                node: Some(index),
+                what:
+                    "does not vote yet, and refuses TIME, so every new client may wait out the restart delay"
+                        .to_owned(),
+                fix: Fix::advice("allow TIME (ACL +time)"),
+            }),
             NodeVote::TooYoung { remaining } => {
                 let left = remaining.map_or("until a client has written its marker".to_owned(), &how_long);
                 if survey.group(index).is_some() {

@@ -124,6 +124,14 @@ impl ServerInfo {
             && self.wait_error.as_ref().is_none_or(is_denial)
     }
 
+    pub fn hides_uptime(&self) -> bool {
+        !self.info.contains_key("uptime_in_seconds")
+    }
+
+    pub fn refuses_time(&self) -> bool {
+        self.refused.iter().any(|(command, _)| *command == "TIME")
+    }
+
     /// The product's name and version. Compatible servers also report a Redis version that is not their own.
     pub fn product(&self) -> Option<(&'static str, &str)> {
         let fields =
