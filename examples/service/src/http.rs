@@ -42,8 +42,8 @@ async fn price(shop: State<Shop>, Path(product): Path<i64>) -> Result<String, Er
     Ok(shop.price(product).await? + "\n")
 }
 
+/// Ignores the nodes. Their outage would take all instances out at once, although cached prices need no lock.
 async fn ready(shop: State<Shop>) -> StatusCode {
     let connection = with_timeout(async { Ok(shop.pool.get().await?) });
-    let is_ready = shop.redlock.has_quorum() && connection.await.is_ok();
-    if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
+    if connection.await.is_ok() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
 }

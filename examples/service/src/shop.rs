@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context;
 use deadpool_postgres::{Manager, ManagerConfig, Pool, RecyclingMethod, Runtime};
 use redquorum::Redlock;
-use tokio_postgres::NoTls;
+use tokio_postgres::{Config, NoTls};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
@@ -29,7 +29,11 @@ pub struct Shop {
 
 impl Shop {
     pub async fn connect() -> anyhow::Result<Self> {
-        let database = required("DATABASE_URL")?.parse().context("DATABASE_URL is invalid")?;
+        let mut database: Config = required("DATABASE_URL")?.parse().context("DATABASE_URL is invalid")?;
+        if database.get_options().is_none() {
+            // Otherwise a statement keeps running, and keeps its connection, after a timeout or a crash.
+            database.options("-c client_connection_check_interval=1000");
+        }
         // A step that times out can return a connection that is still busy, so the pool tests each one.
         let recycling = ManagerConfig { recycling_method: RecyclingMethod::Verified };
         let pool = Pool::builder(Manager::from_config(database, NoTls, recycling))

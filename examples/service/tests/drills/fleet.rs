@@ -24,8 +24,9 @@ pub struct Fleet {
     pub nodes: ServerSet,
     pub database: Database,
     pub provider: Arc<Provider>,
+    /// For the instances that start from now on.
+    pub schedule: String,
     ports: [Port; 3],
-    schedule: String,
 }
 
 impl Fleet {
@@ -71,8 +72,10 @@ impl Fleet {
         let accounts =
             format!("INSERT INTO accounts SELECT generate_series(1, {BACKLOG}), 0 ON CONFLICT DO NOTHING");
         self.database.run(&accounts).await;
-        self.schedule =
-            (chrono::Utc::now() + Duration::from_secs(2)).format("%S %M %H %d %m * %Y").to_string();
+        let tick = chrono::Utc::now() + Duration::from_secs(2);
+        self.schedule = tick.format("%S %M %H %d %m * %Y").to_string();
+        // A drill that crosses midnight would otherwise bill two days.
+        self.database.run(&format!("UPDATE billing SET first_open_day = '{}'", tick.date_naive())).await;
     }
 
     pub async fn add_messages(&self) {

@@ -4,7 +4,9 @@
 //! Ordinary events must repeat no call. A crash, a pause or a timeout repeats only the calls that were in flight.
 
 mod audit;
+mod billing;
 mod caller;
+mod copy;
 mod database;
 mod fleet;
 mod process;
@@ -150,7 +152,35 @@ async fn all_instances_outwait_a_long_migration() {
     drop(blocker);
 
     fleet.all_print(READY).await;
-    assert_eq!(fleet.database.run("SELECT version FROM migrations ORDER BY 1").await, ["1", "2"]);
+    assert_eq!(fleet.database.run("SELECT version FROM migrations ORDER BY 1").await, ["1", "2", "3"]);
+}
+
+#[tokio::test]
+async fn orders_are_booked_while_a_successor_repeats_a_killed_index_build() {
+    let mut fleet = Fleet::new().await;
+    fleet.scale_to(1).await;
+    fleet.database.run("DROP INDEX unsent; DELETE FROM migrations WHERE version = 2").await;
+    // An open write keeps the build from ending, as a large table would.
+    let writer = fleet.database.connect().await;
+    writer.batch_execute("BEGIN; LOCK outbox IN ROW EXCLUSIVE MODE").await.expect("a lock");
+    let waiting = |statement: &str, count: usize| {
+        format!(
+            "SELECT count(*) = {count} FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query ^@ '{statement}'"
+        )
+    };
+
+    let builder = fleet.launch(1);
+    fleet.database.until(&waiting("CREATE INDEX", 1)).await;
+    builder.signal(Signal::KILL);
+    let mut successor = fleet.launch(2);
+    fleet.database.until(&waiting("DROP INDEX", 1)).await;
+    assert_eq!(ask(fleet.port(0), &order(1)).await, Some(200));
+    fleet.database.until(&waiting("CREATE INDEX", 0)).await;
+    drop(writer);
+
+    successor.prints(READY).await;
+    let is_valid = "SELECT indisvalid FROM pg_index WHERE indexrelid = 'unsent'::regclass";
+    assert_eq!(fleet.database.run(is_valid).await, ["t"]);
 }
 
 #[tokio::test]
@@ -213,16 +243,17 @@ async fn calls_that_the_provider_never_answers_free_their_locks() {
 }
 
 #[tokio::test]
-async fn without_a_majority_the_service_is_not_ready_and_charges_nothing() {
+async fn without_a_majority_only_requests_that_need_a_lock_fail() {
     let mut fleet = Fleet::new().await;
     fleet.scale_to(3).await;
-    fleet.repeat_until("GET /ready", 200).await;
+    fleet.repeat_until("GET /prices/1", 200).await;
 
     fleet.nodes.iter().take(3).for_each(harness::Server::kill9);
 
-    fleet.repeat_until("GET /ready", 503).await;
     assert_eq!(ask(fleet.port(2), &order(1)).await, Some(503));
-    assert!(fleet.provider.calls().is_empty());
+    assert_eq!(ask(fleet.port(2), "GET /ready").await, Some(200));
+    assert_eq!(ask(fleet.port(2), "GET /prices/1").await, Some(200));
+    assert_eq!(fleet.provider.calls().len(), 1, "the quote, and no charge");
 }
 
 #[tokio::test]
