@@ -73,6 +73,7 @@ macro_rules! document {
         /// [guide.md#under-overload]: crate::docs::guide#under-overload
         /// [guide.md#work-that-must-not-be-cancelled]: crate::docs::guide#work-that-must-not-be-cancelled
         /// [jobs.md]: crate::docs::jobs
+        /// [jobs.md#every-n-minutes]: crate::docs::jobs#every-n-minutes
         /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
         /// [jobs.md#minimum-hold]: crate::docs::jobs#minimum-hold
         /// [jobs.md#monitoring]: crate::docs::jobs#monitoring

@@ -108,14 +108,16 @@ impl Redlock {
     }
 
     /// Whether a majority of the nodes is connected and eligible to vote. Always `false` after [`close`](Self::close).
-    /// Sends nothing, so it suits a readiness probe. An idle client notices hung nodes only at its next probe.
-    /// Keep it out of a liveness probe, because restarting your service does not bring a node back.
+    /// Sends nothing, so it suits a status page or an alert. An idle client notices hung nodes only at its next probe.
+    ///
+    /// Keep it out of readiness and liveness probes. All instances share the nodes, so an outage would take them all out
+    /// at once, even for requests that need no lock.
     ///
     /// After an outage it becomes `true` again once enough nodes have reconnected and their restart delay has passed.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) {
-    /// let status = if redlock.has_quorum() { 200 } else { 503 };
+    /// let locks = if redlock.has_quorum() { "available" } else { "unavailable" };
     /// # }
     /// ```
     pub fn has_quorum(&self) -> bool {

@@ -69,8 +69,8 @@ pub enum OnceStart {
 impl LockRequest {
     /// A request to run a job under this lock until it has succeeded once in `period`.
     ///
-    /// Derive `period` (1 to 128 bytes) from the *scheduled* time, since clocks disagree near a boundary. The nodes
-    /// remember it for `retention`, whatever the TTL.
+    /// Name `period` (1 to 128 bytes) by what the job processes, such as its business day, so that a late start or a
+    /// changed schedule makes no new period. The nodes remember it for `retention`, whatever the TTL.
     ///
     /// ```no_run
     /// # async fn purge_sessions() -> std::io::Result<()> { Ok(()) }
