@@ -79,6 +79,7 @@ macro_rules! document {
         /// [jobs.md#monitoring]: crate::docs::jobs#monitoring
         /// [jobs.md#remote-work]: crate::docs::jobs#remote-work
         /// [keys.md]: crate::docs::keys
+        /// [limits.md#a-node-that-keeps-stalling]: crate::docs::limits#a-node-that-keeps-stalling
         /// [limits.md#a-shared-server]: crate::docs::limits#a-shared-server
         /// [limits.md#changing-nodes]: crate::docs::limits#changing-nodes
         /// [limits.md#fencing]: crate::docs::limits#fencing

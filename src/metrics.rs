@@ -51,6 +51,7 @@ mod on {
         describe_gauge!("redquorum_pending_cleanups", Unit::Count, "Deletions still being retried");
         describe_gauge!("redquorum_node_up", Unit::Count, "1 while a node is connected and in use");
         describe_gauge!("redquorum_node_votes", Unit::Count, "1 while a node can grant locks that count");
+        describe_gauge!("redquorum_node_erratic", Unit::Count, "Clients for which a node keeps stalling");
         describe_histogram!("redquorum_acquire_seconds", Unit::Seconds, "Acquire time, including waiting");
         describe_histogram!("redquorum_wait_seconds", Unit::Seconds, "Time before the successful round");
         describe_histogram!("redquorum_round_seconds", Unit::Seconds, "Duration of the successful round");
@@ -172,6 +173,16 @@ mod on {
     pub(crate) fn node_listed(node: &Arc<str>, is_listed: bool) {
         gauge!("redquorum_node_listed", "node" => node.clone()).increment(if is_listed { 1.0 } else { -1.0 });
         counter!("redquorum_node_too_young_total", "node" => node.clone()).increment(0);
+        gauge!("redquorum_node_erratic", "node" => node.clone()).increment(0.0);
+    }
+
+    /// Counts a client into those that find a node erratic, or out of them.
+    pub(crate) fn node_erratic(node: &Arc<str>, is_erratic: bool) {
+        gauge!("redquorum_node_erratic", "node" => node.clone()).increment(if is_erratic {
+            1.0
+        } else {
+            -1.0
+        });
     }
 
     /// Counts a suspected data loss, which starts the node's restart delay.
@@ -340,6 +351,9 @@ mod off {
 
     #[inline(always)]
     pub(crate) fn node_listed(_: &Arc<str>, _: bool) {}
+
+    #[inline(always)]
+    pub(crate) fn node_erratic(_: &Arc<str>, _: bool) {}
 
     #[inline(always)]
     pub(crate) fn wake_ups_dropped(_: u64) {}

@@ -15,6 +15,7 @@ use futures::task::AtomicWaker;
 
 use crate::metrics;
 use crate::protocol::load::admission::shedding::{InFlight, Traffic, poll_cost, poll_window_after};
+use crate::protocol::load::delay::stall::{Silence, StallWatch};
 use crate::protocol::load::delay::{Delay, ShortestDelay};
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::in_doubt::Cleanup;
@@ -164,6 +165,7 @@ pub(crate) struct Inbox {
     /// When the round-trip time was last sampled.
     sampled: Instant,
     shortest: ShortestDelay,
+    stall_watch: StallWatch,
 }
 
 /// An accepted call, which gets exactly one reply. Dropping it replies [`Reply::Unknown`].
@@ -219,6 +221,7 @@ pub(crate) fn node(
             connections: 0,
             sampled: Instant::default(),
             shortest: ShortestDelay::default(),
+            stall_watch: StallWatch::default(),
         },
     )
 }
@@ -387,6 +390,7 @@ impl Inbox {
     /// to all clients. `needs_polling` means that the connection receives no wake-ups.
     pub(crate) fn open(&mut self, name: NodeName, needs_polling: bool) -> ConnectionId {
         self.connections += 1;
+        self.stall_watch = StallWatch::default();
         // The handshake has measured the distance, which the ranking needs before the first call.
         if let Some(round_trip) = self.round_trip().smoothed().filter(|_| self.connections == 1) {
             self.note_delay(round_trip, Instant::default());
@@ -439,6 +443,20 @@ impl Inbox {
         latest_round_trip.set(delay.latest);
         shortest_round_trip.set(delay.shortest);
         window.store(poll_window_after(window.load(Ordering::Relaxed), delay), Ordering::Relaxed);
+        self.stall_watch.handle_reply(now);
+    }
+
+    /// Records a stall if the oldest unanswered call, which was `sent` then, shows one. Returns when to check again.
+    pub(crate) fn check_for_stall(&mut self, sent: Instant, now: Instant) -> Option<Instant> {
+        let NodeState { id, node_table, latest_round_trip, .. } = &*self.shared;
+        let latest = latest_round_trip.get()?;
+        loop {
+            match self.stall_watch.handle_silence(sent, latest, node_table.quorum_round_trip(), now) {
+                Silence::CheckAt(due) => return Some(due),
+                Silence::Stall => node_table.note_stall(*id, now),
+                Silence::FullyCounted => return None,
+            }
+        }
     }
 
     /// The node's round-trip estimate.

@@ -382,7 +382,9 @@ impl Session<'_> {
                         .is_some_and(|unanswered_for| unanswered_for >= self.timeouts().suspect_after()),
             );
 
-            let next_deadline = self.next_deadline(now);
+            let stall_check =
+                self.waiting.front().and_then(|first| self.inbox.check_for_stall(first.since, now));
+            let next_deadline = self.next_deadline(now).min(stall_check.unwrap_or(Instant::FAR_FUTURE));
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => {

@@ -36,6 +36,12 @@ impl NodeTable {
 
     pub(crate) fn note_round_trip(&self, _: NodeId, _: Duration) {}
 
+    pub(crate) fn note_stall(&self, _: NodeId, _: Instant) {}
+
+    pub(crate) fn quorum_round_trip(&self) -> Duration {
+        Duration::ZERO
+    }
+
     pub(crate) fn round_trip(&self, _: NodeId) -> RoundTrip {
         RoundTrip::default()
     }

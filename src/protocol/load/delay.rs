@@ -2,6 +2,11 @@
 //!
 //! Admission, shedding, the pacer and the ranking of queue nodes all ask [`Delay`] for a verdict. With a threshold of its own,
 //! a mechanism would disagree with the others in some range. Timeouts are no part of this: see [`Timeouts`](crate::protocol::lock::Timeouts).
+//!
+//! A node that is quick most of the time has no telling delay. [`stall`] and [`erratic`] judge it by its silences.
+
+pub mod erratic;
+pub mod stall;
 
 use std::time::Duration;
 

@@ -5,7 +5,8 @@
 //! starve the others. So a client that avoids nodes puts a tag for them into its owners. For a key on which it sees an
 //! owner with another tag or none, it falls back to the plain ranking, on which all clients and releases agree.
 //!
-//! A queue moves 3 to 10 s after its node has turned slow. Until then, each hand-over waits for that node.
+//! A queue moves 3 to 10 s after its node has turned slow, or once that node has stalled several times. Until then, each
+//! hand-over waits for that node.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -41,7 +42,8 @@ impl SlowNodes {
         self.nodes
     }
 
-    /// Takes the nodes that are now [distant](crate::protocol::load::delay::Delay::is_distant).
+    /// Takes the nodes that are now [distant](crate::protocol::load::delay::Delay::is_distant) or
+    /// [erratic](crate::protocol::load::delay::erratic).
     pub fn set(&mut self, nodes: NodeSet, name: impl Fn(NodeId) -> Option<NodeName>) {
         let hash = nodes.filter_map(name).fold(0, |hash, name| hash ^ name.to_bits());
         self.nodes = nodes;

@@ -7,6 +7,7 @@
 //! | `refusals` | which nodes refuse all writes, and why |
 //! | `clocks` | the nodes' clocks, and pauses of the client's own |
 //! | `groups` | the primary, replicas and confirmation of a replicated group |
+//! | `stalls` | when the nodes have stalled, and which of them are erratic |
 //! | `first_use` | whether any client has used these nodes before |
 
 mod clocks;
@@ -15,6 +16,7 @@ mod first_use;
 mod groups;
 mod refusals;
 mod server_info;
+mod stalls;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use smallvec::SmallVec;
 use tokio::sync::{Notify, watch};
 
 use self::clocks::Clocks;
@@ -31,7 +34,8 @@ pub(crate) use self::groups::{GroupInfo, Replica};
 use self::refusals::Refusal;
 use self::server_info::NodeRecord;
 pub(crate) use self::server_info::{Remembered, ScriptUse, ServerInfo};
-use crate::protocol::lock::{NodeId, Quorum, RoundTrip};
+use self::stalls::Stalls;
+use crate::protocol::lock::{NodeId, NodeSet, Quorum, RoundTrip};
 use crate::protocol::nodes::restart::FirstUse;
 
 /// The shared state of one set of nodes. `change_nodes` creates a new table.
@@ -49,6 +53,7 @@ pub(crate) struct NodeTable {
     clocks: Clocks,
     first_use: watch::Sender<FirstUse>,
     round_trips: Box<[AtomicU64]>,
+    stalls: Stalls,
     has_had_volatile_job: AtomicBool,
 }
 
@@ -85,6 +90,7 @@ impl NodeTable {
             clocks,
             first_use: watch::Sender::new(FirstUse::new(quorum)),
             round_trips: each(quorum),
+            stalls: Stalls::new(quorum),
             has_had_volatile_job: AtomicBool::new(false),
         })
     }
@@ -102,6 +108,13 @@ impl NodeTable {
         if let Some(bits) = self.round_trips.get(node.index()) {
             bits.store(self.round_trip(node).with_sample(sample).to_bits(), Ordering::Relaxed);
         }
+    }
+
+    /// The smoothed round trip of the quickest quorum; zero until a quorum has replied.
+    pub(crate) fn quorum_round_trip(&self) -> Duration {
+        let known = self.quorum.all().filter_map(|node| Some((self.round_trip(node).smoothed()?, node)));
+        let mut round_trips: SmallVec<[_; 8]> = known.collect();
+        self.quorum.reached_at_in_place(NodeSet::EMPTY, &mut round_trips).unwrap_or_default()
     }
 
     pub(crate) fn round_trip(&self, node: NodeId) -> RoundTrip {

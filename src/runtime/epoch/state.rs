@@ -141,13 +141,16 @@ impl Epoch {
         })
     }
 
-    /// Finds the nodes that are much slower than a quorum, for [`Epoch::ranks`].
+    /// Finds the nodes that are distant or erratic, for [`Epoch::ranks`].
     pub(crate) fn update_slow_nodes(&self) {
         let earlier = self.contended_keys.slow_nodes.nodes();
         let is_distant = |node: &NodeId| {
             self.delay(*node).is_some_and(|it| it.is_distant(earlier.contains(*node), || self.quorum_delay()))
         };
-        let slow = self.quorum.all().filter(is_distant).filter(|node| self.is_usable(*node));
+        // An erratic node is often suspect or reconnecting. It stays slow meanwhile, or the clients' tags would keep changing.
+        let is_slow =
+            |node: &NodeId| self.node_table.is_erratic(*node) || (is_distant(node) && self.is_usable(*node));
+        let slow = self.quorum.all().filter(is_slow);
         self.contended_keys.slow_nodes.update(slow.collect(), |node| self.nodes.get(node.index())?.name());
     }
 

@@ -3,6 +3,7 @@
 //! This folder knows how the runtime's parts are wired together. It must not know when a client changes its nodes.
 
 mod data_loss;
+mod erratic_nodes;
 mod janitor;
 mod last_releases;
 pub(crate) mod start;

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::data_loss;
+use super::erratic_nodes;
 use super::janitor;
 use super::last_releases::LastReleases;
 use super::waiter_timers;
@@ -72,7 +73,8 @@ pub(crate) struct ClientSettings {
     pub(crate) has_warned_of_data: Arc<AtomicBool>,
 }
 
-/// Starts one task per node, the janitor, the renewal task, the watch for data loss and the timers of waiters and backlogs.
+/// Starts one task per node, the janitor, the renewal task, the watches for data loss and for erratic nodes, and the timers of
+/// waiters and backlogs.
 pub(crate) fn start(
     nodes: Vec<Address>,
     node_table: Arc<NodeTable>,
@@ -165,6 +167,7 @@ pub(crate) fn start(
     let watching =
         data_loss::run(nodes.clone(), node_table.clone(), renewer.clone(), clock.clone(), shutdown.clone());
     tasks.add(watching);
+    tasks.add(erratic_nodes::run(nodes.clone(), node_table.clone(), clock.clone(), stop_waiting.clone()));
     let open_work = OpenWork {
         leases: AtomicUsize::new(0),
         held,

@@ -8,6 +8,7 @@ mod cancel;
 mod checks;
 mod closing;
 mod drops;
+mod erratic_nodes;
 mod fencing;
 mod healing;
 mod histories;

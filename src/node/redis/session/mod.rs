@@ -33,6 +33,7 @@ use super::probe::schedule::{Finding, Prober};
 use super::server_error;
 use super::settings::Settings;
 use crate::node::Inbox;
+use crate::protocol::load::delay::stall::OVERDUE_MARGIN;
 use crate::protocol::lock::message::{ConnectionId, NodeFault, Operation, ServerMessage};
 use crate::protocol::nodes::rank::NodeName;
 
@@ -112,6 +113,8 @@ pub(super) struct Session<'a> {
     /// Whether the client's node lists have been recorded, which happens with the first lock.
     has_announced: bool,
     tick: Pin<Box<Sleep>>,
+    /// Replies do not reset this timer, so it costs a busy connection nothing for each call.
+    stall_check: Pin<Box<Sleep>>,
     /// Until when a dropped client may finish its accepted calls.
     linger: Option<TokioInstant>,
 }
@@ -161,6 +164,7 @@ impl<'a> Session<'a> {
             long_values,
             has_announced: false,
             tick: Box::pin(tokio::time::sleep_until(now)),
+            stall_check: Box::pin(tokio::time::sleep_until(now)),
             linger: None,
         }
     }
@@ -190,6 +194,7 @@ impl<'a> Session<'a> {
         self.link.connected.io.poll(cx);
         self.deliver_replies(cx)?;
         self.check_connection(cx)?;
+        self.check_for_stall(cx);
         while self.tick.as_mut().poll(cx).is_ready() {
             self.on_tick(cx)?;
         }
@@ -298,6 +303,17 @@ impl<'a> Session<'a> {
             _ => self.link.connected.io.has_ended(),
         };
         if has_ended { Err(Ended::Closed("closed by the server".into())) } else { Ok(()) }
+    }
+
+    fn check_for_stall(&mut self, cx: &mut Context<'_>) {
+        let Some(sent) = self.pipeline.waiting_since() else { return };
+        while self.stall_check.as_mut().poll(cx).is_ready() {
+            let waited = self.unblocked(sent).elapsed();
+            let now = self.settings.clock.now();
+            let Some(due) = self.inbox.check_for_stall(now.before(waited), now) else { return };
+            // After a quick reply, the next call can be overdue before `due`.
+            self.stall_check.as_mut().reset(TokioInstant::now() + due.since(now).min(OVERDUE_MARGIN));
+        }
     }
 
     /// The earliest time at which the server could execute a command that was `sent`, given that

@@ -1,0 +1,54 @@
+//! The nodes' stalls, and which nodes they make [erratic](crate::protocol::load::delay::erratic).
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tokio::sync::Notify;
+
+use super::{NodeTable, lock};
+use crate::protocol::load::delay::erratic::ErraticNodes;
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
+
+#[derive(Debug)]
+pub(super) struct Stalls {
+    record: Mutex<ErraticNodes>,
+    noted: Notify,
+    /// The last verdict on each node, which every request reads.
+    is_erratic: Box<[AtomicBool]>,
+}
+
+impl Stalls {
+    pub(super) fn new(quorum: Quorum) -> Self {
+        Self {
+            record: Mutex::new(ErraticNodes::new(quorum)),
+            noted: Notify::new(),
+            is_erratic: (0..quorum.node_count()).map(|_| AtomicBool::new(false)).collect(),
+        }
+    }
+}
+
+impl NodeTable {
+    pub(crate) fn note_stall(&self, node: NodeId, now: Instant) {
+        lock(&self.stalls.record).handle_stall(node, now);
+        self.stalls.noted.notify_one();
+    }
+
+    /// Waits for a stall that was noted since the last such wait.
+    pub(crate) async fn stall_noted(&self) {
+        self.stalls.noted.notified().await;
+    }
+
+    /// Updates [`NodeTable::is_erratic`], and returns when that is due again.
+    pub(crate) fn judge_stalls(&self, usable: NodeSet, now: Instant) -> Option<Instant> {
+        let mut record = lock(&self.stalls.record);
+        let erratic = record.judge(usable, now);
+        for (index, is_erratic) in self.stalls.is_erratic.iter().enumerate() {
+            is_erratic.store(erratic.contains(NodeId::new(index)), Ordering::Relaxed);
+        }
+        record.poll_timeout(now)
+    }
+
+    pub(crate) fn is_erratic(&self, node: NodeId) -> bool {
+        self.stalls.is_erratic.get(node.index()).is_some_and(|it| it.load(Ordering::Relaxed))
+    }
+}
