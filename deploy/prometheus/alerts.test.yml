@@ -48,6 +48,27 @@ tests:
       - {series: 'redquorum_pending_cleanups', values: 3x59 0x19}
     promql_expr_test: *outage
 
+  - name: a node that keeps stalling alerts, a short spell does not
+    interval: 1m
+    input_series:
+      - {series: 'redquorum_node_erratic{node="sick", instance="busy"}', values: 0x1 1x5 0x3}
+      - {series: 'redquorum_node_erratic{node="sick", instance="quiet"}', values: 0x11}
+      - {series: 'redquorum_node_erratic{node="brief", instance="busy"}', values: 0x3 1x1 0x5}
+    promql_expr_test: &erratic
+      - expr: count by (alertname, node, severity) (max_over_time(ALERTS{alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RedquorumNodeErratic", node="sick", severity="warning"}', value: 1}
+      - expr: ALERTS
+        eval_time: 9m
+        exp_samples: []
+  - interval: 15s
+    input_series:
+      - {series: 'redquorum_node_erratic{node="sick", instance="busy"}', values: 0x7 1x23 0x15}
+      - {series: 'redquorum_node_erratic{node="sick", instance="quiet"}', values: 0x47}
+      - {series: 'redquorum_node_erratic{node="brief", instance="busy"}', values: 0x15 1x7 0x23}
+    promql_expr_test: *erratic
+
   - name: lasting overload alerts, a burst or an outage does not
     interval: 1m
     input_series:

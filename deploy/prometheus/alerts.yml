@@ -39,6 +39,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Node {{ $labels.node }} is reachable but does not vote, as when it is full. Run redquorum doctor.
+      # The gauge stays up for a minute after the stalls end, so `for` lets a short spell pass.
+      - alert: RedquorumNodeErratic
+        expr: sum by (job, node) (redquorum_node_erratic) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node }} keeps stalling while the others do not. Check its network, CPU and disk.
       # For nodes that seem to vote, but are too slow or forbid the keys. Raise `for` with that of RedquorumMajorityDown.
       - alert: RedquorumNoQuorum
         expr: |
