@@ -100,7 +100,7 @@ need_test_programs() {
     scripts/servers.sh matrix >/dev/null || true
     REDQUORUM_VALKEY=${REDQUORUM_VALKEY:-$(scripts/servers.sh valkey)} && export REDQUORUM_VALKEY
     REDQUORUM_KVROCKS=${REDQUORUM_KVROCKS:-$(scripts/servers.sh kvrocks)} && export REDQUORUM_KVROCKS
-    for entry in fish ip:iproute2 lua5.4 man:man-db pkg-config redis-cli:redis-tools tmux valgrind zsh; do
+    for entry in fish ip:iproute2 lua5.4 man:man-db nft:nftables pkg-config redis-cli:redis-tools tmux valgrind zsh; do
         command -v "${entry%:*}" >/dev/null || missing+=("${entry#*:}")
     done
     pkg-config --exists openssl 2>/dev/null || missing+=(libssl-dev)

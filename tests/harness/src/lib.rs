@@ -36,7 +36,7 @@ pub use isolation::alone;
 pub use kvrocks::Kvrocks;
 pub use log_capture::LogCapture;
 pub use matrix::server_where;
-pub use network::Network;
+pub use network::{Network, PacketLoss};
 pub use polling::{Poller, ends, eventually, eventually_blocking};
 pub use port::Port;
 pub use proxy::{Flow, Mode, Proxy, Traffic};

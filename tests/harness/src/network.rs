@@ -1,11 +1,12 @@
-//! A private network for one test, in which hosts get new addresses or drop packets. Needs Linux, `unshare` and `ip`.
+//! A private network for one test, in which hosts get new addresses or drop packets. Needs Linux, `unshare` and `ip`,
+//! and `nft` for random loss.
 
 use std::collections::BTreeMap;
 use std::env;
 use std::fs::File;
 use std::net::Ipv4Addr;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
@@ -45,23 +46,52 @@ impl Network {
     /// Runs the calling test again inside new namespaces. That run gets the network, and this one `None` once it has passed.
     #[track_caller]
     pub fn enter() -> Option<Self> {
-        if let Some(hosts_file) = env::var_os(INSIDE) {
-            return Some(Self { hosts_file: hosts_file.into(), state: Mutex::default() });
+        if let Some(network) = Self::current() {
+            return Some(network);
         }
         let name = std::thread::current().name().expect("a test's thread has its name").to_owned();
         let hosts_file = tempfile::NamedTempFile::new().expect("a file");
-        let mut unshare = Command::new("unshare");
-        unshare.args(["--map-root-user", "--mount", "--net", "sh", "-c", SET_UP]).arg(hosts_file.path());
-        unshare.arg(env::current_exe().expect("this program")).env(INSIDE, hosts_file.path());
-        // Without it, the C library may return only a name's first line.
-        unshare.env("RESOLV_MULTI", "on");
-        match rerun(&mut unshare, &name) {
+        match rerun(&mut this_program_inside(hosts_file.path()), &name) {
             Ok(output) if String::from_utf8_lossy(&output.stdout).contains("running ") => {
                 assert_passed(&output, &name);
             }
             refused => crate::skip(&format!("needs a network namespace: {refused:?}")),
         }
         None
+    }
+
+    /// The same for a whole program. The outer run exits when the inner one has succeeded.
+    pub fn enter_as_program() -> Result<Self, String> {
+        if let Some(network) = Self::current() {
+            return Ok(network);
+        }
+        let hosts_file = tempfile::NamedTempFile::new().expect("a file");
+        let status = this_program_inside(hosts_file.path()).args(env::args_os().skip(1)).status();
+        drop(hosts_file);
+        match status {
+            Ok(status) if status.success() => std::process::exit(0),
+            Ok(status) => Err(format!("failed in its network namespace, with {status}")),
+            Err(error) => Err(format!("needs `unshare`: {error}")),
+        }
+    }
+
+    fn current() -> Option<Self> {
+        Some(Self { hosts_file: env::var_os(INSIDE)?.into(), state: Mutex::default() })
+    }
+
+    /// Drops this share of the TCP packets to and from a port, at random, until the result is dropped.
+    pub fn lose_packets(&self, port: u16, percent: u32) -> Result<PacketLoss, String> {
+        let table = format!("inet loss{port}");
+        // On output, the kernel would tell the sender, which then needs no timeout to send again.
+        nft(&format!(
+            "add table {table}; add chain {table} arrival {{ type filter hook input priority 0; }}"
+        ))?;
+        for side in ["dport", "sport"] {
+            nft(&format!(
+                "add rule {table} arrival tcp {side} {port} numgen random mod 100 lt {percent} drop"
+            ))?;
+        }
+        Ok(PacketLoss { table })
     }
 
     /// Makes `name` resolve to these addresses.
@@ -91,6 +121,35 @@ impl Network {
         let address = self.state.lock().expect("no panic").names[name][0];
         change_local_route("delete", address);
     }
+}
+
+/// See [`Network::lose_packets`].
+#[must_use]
+pub struct PacketLoss {
+    table: String,
+}
+
+impl Drop for PacketLoss {
+    fn drop(&mut self) {
+        nft(&format!("delete table {}", self.table)).expect("end the packet loss");
+    }
+}
+
+fn nft(commands: &str) -> Result<(), String> {
+    match Command::new("nft").arg(commands).output() {
+        Ok(output) if output.status.success() => Ok(()),
+        Ok(output) => Err(format!("needs nftables: {}", String::from_utf8_lossy(&output.stderr))),
+        Err(error) => Err(format!("needs `nft` from nftables: {error}")),
+    }
+}
+
+fn this_program_inside(hosts_file: &Path) -> Command {
+    let mut unshare = Command::new("unshare");
+    unshare.args(["--map-root-user", "--mount", "--net", "sh", "-c", SET_UP]).arg(hosts_file);
+    unshare.arg(env::current_exe().expect("this program")).env(INSIDE, hosts_file);
+    // Without it, the C library may return only a name's first line.
+    unshare.env("RESOLV_MULTI", "on");
+    unshare
 }
 
 fn change_local_route(verb: &str, address: Ipv4Addr) {

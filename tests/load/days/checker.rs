@@ -59,7 +59,20 @@ pub fn check(history: &History) -> Vec<Verdict> {
     locks.values().for_each(|lock| lock.check_leftovers(history, &mut verdicts));
     keys::check_closes(history, &mut verdicts);
     keys::check_inspections(history, &mut verdicts);
+    check_queue_nodes(history, &mut verdicts);
     verdicts.all
+}
+
+/// Each stall of its queue's node would leave a lock idle.
+fn check_queue_nodes(history: &History, verdicts: &mut Verdicts) {
+    let Some(moved_by) = history.queues_moved_by else { return };
+    for fault in &history.faults {
+        let span = moved_by..fault.during.end;
+        for poll in history.polls.iter().filter(|poll| span.contains(&poll.at)) {
+            let finding = require(!fault.nodes.contains(&poll.node), || format!("{poll:?} in {fault:?}"));
+            verdicts.add(Check::QueueOnSickNode, &span, finding, || None);
+        }
+    }
 }
 
 fn require(holds: bool, otherwise: impl FnOnce() -> String) -> Finding {

@@ -35,6 +35,8 @@ impl History {
         let faults = || self.faults.iter().filter(|fault| overlap(&fault.during, &recently));
         if faults().any(|fault| self.is_majority(fault.nodes.len())) {
             Conditions::Outage
+        } else if faults().any(|fault| matches!(fault.failure, Failure::Stalls(_))) {
+            Conditions::Stalls
         } else if faults().next().is_some() {
             Conditions::Minority
         } else if self.kill.as_ref().is_some_and(|kill| recently.contains(&kill.at)) {

@@ -111,6 +111,16 @@ pub enum Failure {
     DataLoss,
     Hang,
     LostReplies,
+    /// The node hangs for a moment, again and again.
+    Stalls(Stalls),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stalls {
+    /// The node runs for 10 ms in 100.
+    Throttling,
+    /// Each client's connection stalls at times of its own.
+    PacketLoss,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -148,6 +158,7 @@ pub struct StoredKey {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Poll {
     pub key: String,
+    pub node: usize,
     pub client: usize,
     pub at: Time,
 }
@@ -189,6 +200,8 @@ pub struct History {
     /// When round trips took longer, and by how much at most.
     pub slow_spell: Option<(Range<Time>, Duration)>,
     pub faults: Vec<Fault>,
+    /// If all clients are busy enough to notice stalls: the time from which no queue may be on a node that keeps stalling.
+    pub queues_moved_by: Option<Time>,
     pub kill: Option<Kill>,
     pub closes: Vec<Close>,
     pub inspections: Vec<Inspection>,

@@ -2,6 +2,7 @@
 
 mod faults;
 mod services;
+mod sick;
 mod unequal;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,8 @@ pub struct Plan {
     pub ttls: BTreeMap<usize, Duration>,
     pub slow_spell: Option<SlowSpell>,
     pub faults: Vec<Fault>,
+    /// See [`History::queues_moved_by`](crate::history::History::queues_moved_by).
+    pub queues_moved_by: Option<Time>,
     pub kill: Option<Kill>,
     pub closes: Vec<Close>,
     pub callers: Vec<Caller>,
@@ -126,6 +129,8 @@ impl Plan {
         let mut plan;
         if seed % 20 == 1 {
             plan = draw.unequal_clients(seed);
+        } else if seed % 100 == 2 {
+            plan = draw.busy_fleet_with_sick_nodes(seed);
         } else {
             plan = if draw.chance(0.5) { Self::basic(seed) } else { draw.services(seed) };
             draw.enrich(&mut plan);
@@ -135,6 +140,9 @@ impl Plan {
             if request.ending == Ending::Drop && draw.chance(0.5) {
                 request.ending = Ending::Background;
             }
+        }
+        if seed % 20 == 15 {
+            draw.sicken(&mut plan);
         }
         plan
     }

@@ -2,6 +2,7 @@
 
 mod calls;
 mod journal;
+mod stalls;
 
 use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -64,6 +65,7 @@ async fn play(plan: Plan) -> History {
         equidistant: (0..clients.len()).filter(is_equidistant).collect(),
         slow_spell: plan.slow_spell.clone().map(|spell| (spell.during, 2 * spell.extra)),
         faults: plan.faults.clone(),
+        queues_moved_by: plan.queues_moved_by,
         kill: plan.kill.clone(),
         closes: plan.closes.clone(),
         ..History::default()
@@ -90,6 +92,10 @@ async fn play(plan: Plan) -> History {
         events.spawn(day.clone().slow_down(spell, routes, plan.seed));
     }
     for fault in plan.faults {
+        if let Failure::Stalls(stalls) = fault.failure {
+            events.spawn(day.clone().stall(fault, stalls, routes_of.clone()));
+            continue;
+        }
         let nodes = fault.client.map_or(cluster.nodes(), |client| &routes_of[client]).to_vec();
         tasks.push((fault.client, events.spawn(day.clone().inject(fault, nodes))));
     }
@@ -210,6 +216,7 @@ impl Day {
                 Failure::Crash | Failure::DataLoss => node.crash(),
                 Failure::Hang => node.hang(),
                 Failure::LostReplies => node.lose_replies(),
+                Failure::Stalls(_) => unreachable!("`Day::stall` injects these"),
             }
         }
         sleep_until(self.began + fault.during.end).await;

@@ -1,9 +1,10 @@
-//! Nodes that restart, lose data, become replicas or refuse commands.
+//! Nodes that restart, lose data or packets, become replicas or refuse commands.
 
 mod data_loss;
 mod different_ttls;
 mod full_nodes;
 mod minority;
+mod packet_loss;
 mod replicas;
 mod restart_delay;
 mod servers;

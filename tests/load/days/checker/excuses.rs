@@ -246,8 +246,8 @@ impl Case<'_> {
         let timeouts = match history.conditions_in(&call.span()) {
             Conditions::Outage => 2 * QUORUM_TIMEOUT + SECOND,
             // Only a silent node may have the record of a job.
-            Conditions::Minority if call.form == Form::Job => 2 * QUORUM_TIMEOUT,
-            Conditions::Minority => SECOND,
+            Conditions::Minority | Conditions::Stalls if call.form == Form::Job => 2 * QUORUM_TIMEOUT,
+            Conditions::Minority | Conditions::Stalls => SECOND,
             _ => REPLY_TIMEOUT,
         };
         LAST_ATTEMPT_ROUND_TRIPS * history.round_trip_in(&call.span()) + timeouts

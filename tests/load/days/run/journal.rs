@@ -46,6 +46,7 @@ impl Journal {
             self.last_polls.insert((node, owner), now);
             self.polls.push(Poll {
                 key: String::from_utf8_lossy(key.as_bytes()).into_owned(),
+                node,
                 client,
                 at: now,
             });
