@@ -15,11 +15,8 @@ impl Rslock {
     /// Its pauses between attempts, and with them as many attempts as it takes; or what it does by itself: three attempts,
     /// with pauses up to 200 ms.
     pub fn connect(urls: &[String], pauses_ms: Option<u64>) -> Self {
-        let mut manager = rslock::LockManager::new(urls.iter().map(String::as_str).collect());
-        if let Some(pause) = pauses_ms {
-            manager.set_retry(u32::MAX, Duration::from_millis(pause));
-        }
-        Self(manager)
+        let client = Self(rslock::LockManager::new(urls.iter().map(String::as_str).collect()));
+        if let Some(pause) = pauses_ms { client.with_endless_retries(pause) } else { client }
     }
 
     /// With its default retries, and with `TCP_NODELAY` as redquorum sets it. Without that option, a request may wait for the
@@ -32,6 +29,12 @@ impl Rslock {
             clients.push(Client::open(info.set_tcp_settings(tcp))?);
         }
         Ok(Self(rslock::LockManager::from_clients(clients)))
+    }
+
+    /// As many attempts as it takes, with random pauses up to this length.
+    pub fn with_endless_retries(mut self, pause_ms: u64) -> Self {
+        self.0.set_retry(u32::MAX, Duration::from_millis(pause_ms));
+        self
     }
 
     /// One attempt for each acquire.

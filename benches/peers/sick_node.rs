@@ -1,0 +1,207 @@
+//! The wait for contended keys while one node is dead or half works, beside rslock (`make bench-sick-node`).
+//!
+//! Free keys would hide such a fault, since they need only a quorum. Contended ones also need the node that keeps their queue.
+
+use std::error::Error;
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use comparison::rslock::Rslock;
+use harness::{Network, Server, ServerSet};
+use redquorum_bench::goal::Goal;
+use redquorum_bench::locker::Locker;
+use redquorum_bench::measure::runtime;
+use redquorum_bench::ours::{How, Ours};
+use redquorum_bench::page::publish;
+use redquorum_bench::settings::{Settings, step};
+use redquorum_bench::table::{Table, time};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+const CLIENTS: usize = 4;
+const KEYS: usize = 10;
+const CALLS_PER_SECOND: f64 = 10.0 * KEYS as f64;
+const WORK: Duration = Duration::from_millis(20);
+const RSLOCK_PAUSE_MS: u64 = 20;
+
+type Fallible<T> = Result<T, Box<dyn Error>>;
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Dead,
+    LosesPackets { percent: u32 },
+    Throttled,
+}
+
+impl Fault {
+    fn name(self) -> String {
+        match self {
+            Self::Dead => "is dead".to_owned(),
+            Self::LosesPackets { percent } => format!("loses {percent} % of its packets"),
+            Self::Throttled => "runs for 10 ms in 100".to_owned(),
+        }
+    }
+}
+
+struct Bench {
+    network: Network,
+    /// For how long after the fault calls do not count.
+    settling: Duration,
+    measured: Duration,
+    /// When a caller gives up.
+    limit: Duration,
+}
+
+fn main() -> ExitCode {
+    redquorum_bench::ended("sick-node", run().map_err(|error| error.to_string()))
+}
+
+fn run() -> Fallible<()> {
+    let settings = Settings::read(std::env::args().skip(1).filter(|argument| argument != "--bench"))?;
+    let network = Network::enter_as_program()?;
+    println!("sick-node, on {}", redquorum_bench::nodes::version()?);
+    let unit = if settings.quick { Duration::from_millis(300) } else { Duration::from_secs(10) };
+    let bench = Bench { network, settling: unit, measured: 3 * unit, limit: unit };
+    let mut table =
+        Table::new(["wait p99, if one node", "nodes", "redquorum", "rslock", "redquorum ÷ dead", "goal"]);
+    for nodes in [3, 5] {
+        let mut beside_dead = f64::NAN;
+        let loses = |percent| Fault::LosesPackets { percent };
+        for fault in [Fault::Dead, loses(10), loses(30), Fault::Throttled] {
+            step(&format!("one of {nodes} nodes {}", fault.name()));
+            let ours =
+                bench.measure(nodes, fault, async |urls| Ok(Ours::connect(urls, How::Plain).await?))?;
+            let rslock = bench.measure(nodes, fault, async |urls| {
+                Ok(Rslock::connect_with_nodelay(urls)?.with_endless_retries(RSLOCK_PAUSE_MS))
+            })?;
+            let mut row = vec![fault.name(), nodes.to_string(), bench.cell(ours), bench.cell(rslock)];
+            if let Fault::Dead = fault {
+                beside_dead = ours;
+                row.extend([String::new(), String::new()]);
+            } else {
+                let ratio = ours / beside_dead;
+                row.extend([format!("{ratio:.2}"), Goal::AtMost(2.0).judge(&[ratio])]);
+            }
+            table.push(row);
+        }
+    }
+    Ok(publish("sick-node", &table)?)
+}
+
+impl Bench {
+    fn cell(&self, micros: f64) -> String {
+        if micros.is_finite() { time(micros) } else { format!("over {} s", self.limit.as_secs_f64()) }
+    }
+
+    /// The p99 wait in microseconds, of clients that have connected before the fault.
+    fn measure<L: Locker>(
+        &self,
+        nodes: usize,
+        fault: Fault,
+        connect: impl AsyncFn(&[String]) -> Fallible<L>,
+    ) -> Fallible<f64> {
+        let servers = ServerSet::start(nodes);
+        let runtime = runtime("multi-thread");
+        let keys = runtime.block_on(keys_that_cover(&servers))?;
+        let mut clients = Vec::new();
+        for _ in 0..CLIENTS {
+            let client = runtime.block_on(connect(&servers.urls()))?;
+            let held = runtime.block_on(client.acquire("bench:first")).ok_or("no lock on healthy nodes")?;
+            runtime.block_on(client.release(held));
+            clients.push(client);
+        }
+        let sick = &servers[0];
+        let p99 = || runtime.block_on(self.p99(&clients, &keys));
+        match fault {
+            Fault::Dead => {
+                sick.kill9();
+                p99()
+            }
+            Fault::LosesPackets { percent } => {
+                let _loss = self.network.lose_packets(sick.port(), percent)?;
+                p99()
+            }
+            Fault::Throttled => while_throttled(sick, p99),
+        }
+    }
+
+    /// A call that fails or gives up has an infinite wait. Once those decide the result, the run ends.
+    async fn p99<L: Locker>(&self, clients: &[L], keys: &[String]) -> Fallible<f64> {
+        let count = (CALLS_PER_SECOND * self.measured.as_secs_f64()) as usize;
+        let mut due = Instant::now();
+        let counts_from = due + self.settling;
+        let mut calls = JoinSet::new();
+        let mut waits = Vec::new();
+        let mut failures = 0;
+        while waits.len() + calls.len() < count {
+            due += Duration::from_secs_f64(-(1.0 - rand::random::<f64>()).ln() / CALLS_PER_SECOND);
+            sleep_until(due).await;
+            let client = clients[rand::random_range(0..clients.len())].clone();
+            let call = call(client, keys[rand::random_range(0..keys.len())].clone(), self.limit);
+            if due < counts_from {
+                tokio::spawn(call);
+            } else {
+                calls.spawn(call);
+            }
+            while let Some(wait) = calls.try_join_next().transpose()? {
+                failures += usize::from(wait.is_infinite());
+                waits.push(wait);
+            }
+            if failures > count / 100 {
+                return Ok(f64::INFINITY);
+            }
+        }
+        waits.extend(calls.join_all().await);
+        waits.sort_by(f64::total_cmp);
+        Ok(waits[count - 1 - count / 100])
+    }
+}
+
+/// Works under the lock, and returns its wait in microseconds.
+async fn call(client: impl Locker, key: String, limit: Duration) -> f64 {
+    let began = Instant::now();
+    let Ok(Some(held)) = timeout(limit, client.acquire(&key)).await else { return f64::INFINITY };
+    let waited = began.elapsed();
+    sleep(WORK).await;
+    client.release(held).await;
+    waited.as_secs_f64() * 1e6
+}
+
+/// Keys whose queues are on each server in turn. Otherwise the servers' random markers would decide how much the fault matters.
+async fn keys_that_cover(servers: &ServerSet) -> Fallible<Vec<String>> {
+    let redlock = redquorum::Redlock::builder().nodes(servers.urls()).build().await?;
+    let mut keys = Vec::new();
+    for key in (0..1_000).map(|number| format!("bench:sick:{number}")) {
+        let held = redlock.acquire(&key).await?;
+        let waiter = tokio::spawn(redlock.lock(&key).into_future());
+        while redlock.inspect(&key).await?.waiting() == 0 && !waiter.is_finished() {}
+        if servers[keys.len() % servers.len()].exists(&format!("{{{key}}}:redquorum:line")) {
+            keys.push(key);
+        }
+        held.release().await?;
+        waiter.await??.release().await?;
+        if keys.len() == KEYS {
+            return Ok(keys);
+        }
+    }
+    Err("one of the servers keeps no queues".into())
+}
+
+fn while_throttled<T>(server: &Server, work: impl FnOnce() -> T) -> T {
+    let is_over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Relaxed) {
+                server.freeze();
+                thread::sleep(Duration::from_millis(90));
+                server.thaw();
+                thread::sleep(Duration::from_millis(10));
+            }
+        });
+        let result = work();
+        is_over.store(true, Relaxed);
+        result
+    })
+}
