@@ -118,10 +118,10 @@ impl Case<'_> {
             Some(DataLossOnBareQuorum)
         } else if self.blockades.iter().flatten().any(|blocked| overlap(blocked, &last_renewals)) {
             Some(HealingBlocked)
-        } else if has_fault && history.round_trip_in(&last_renewals) > MAX_ROUND_TRIP {
-            Some(TtlTooShort)
+        } else if history.is_closed(call.client, lost) {
+            Some(ClientGone)
         } else {
-            history.is_closed(call.client, lost).then_some(ClientGone)
+            (has_fault && history.round_trip_in(&last_renewals) > MAX_ROUND_TRIP).then_some(TtlTooShort)
         }
     }
 
