@@ -12,7 +12,7 @@ use redquorum::{OnceGuard, OnceStart};
 use crate::error::Error;
 use crate::shop::{Shop, with_timeout};
 
-/// How long `redquorum status` shows a day's run.
+/// How long the nodes remember a finished day. Until then, even a restored database does not have it billed again.
 const RETENTION: Duration = Duration::from_secs(40 * 86_400);
 
 const OPEN_DAYS: &str = "
@@ -32,7 +32,9 @@ impl Shop {
         let last = schedule.after(&now).next_back();
         for tick in last.into_iter().chain(schedule.after(&last.unwrap_or(now))) {
             let due = tokio::time::sleep((tick - Utc::now()).to_std().unwrap_or_default());
-            self.shutdown.run_until_cancelled(due).await;
+            if self.shutdown.run_until_cancelled(due).await.is_none() {
+                return;
+            }
             let day = tick.date_naive().to_string();
             while let Err(error) = self.bill_open_days(&day).await {
                 error.log("the billing job");
@@ -57,9 +59,9 @@ impl Shop {
         let job = self.redlock.lock("billing").once_per(day, RETENTION).wait_forever();
         if let OnceStart::Due(guard) = self.unless_shutting_down(job.begin()).await?? {
             self.send_unsent(day, &guard).await?;
-            with_timeout(async { Ok(self.pool.get().await?.execute(CLOSE_DAY, &[&day]).await?) }).await?;
             guard.mark_done().await;
         }
+        with_timeout(async { Ok(self.pool.get().await?.execute(CLOSE_DAY, &[&day]).await?) }).await?;
         Ok(())
     }
 

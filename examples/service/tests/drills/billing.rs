@@ -66,3 +66,31 @@ async fn the_days_of_a_downtime_are_billed_once_although_a_deploy_interrupts_tha
 
     fleet.assert_billed_through(4);
 }
+
+#[tokio::test]
+async fn a_shutdown_does_not_work_through_the_coming_ticks() {
+    let mut fleet = half_billed().await;
+    fleet.bill_by("0 0 3 1 1 * 2024,2025", 1).await;
+    // No tick finds an open day, as for the rest of a day that is billed.
+    fleet.database.run("UPDATE billing SET first_open_day = '2100-01-01'").await;
+    fleet.schedule = "* * * * * *".into();
+    fleet.scale_to(1).await;
+    fleet.all_print("are billed").await;
+
+    fleet.terminate().await;
+
+    fleet.await_exits().await;
+    fleet.assert_billed_through(1);
+}
+
+#[tokio::test]
+async fn a_day_that_a_restored_database_has_forgotten_is_closed_without_new_invoices() {
+    let mut fleet = half_billed().await;
+    fleet.bill_by("0 0 3 1 1 * 2024,2025", 1).await;
+    fleet.database.run("DELETE FROM invoices; UPDATE billing SET first_open_day = '2025-01-01'").await;
+
+    fleet.bill_by("0 0 3 1 1 * 2024,2025", 1).await;
+
+    fleet.database.until("SELECT first_open_day = '2025-01-02' FROM billing").await;
+    fleet.assert_billed_through(1);
+}
