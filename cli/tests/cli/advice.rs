@@ -141,7 +141,7 @@ fn a_restart_delay_that_a_forbidden_clock_causes_names_it() {
     let cluster = ServerSet::start(1);
     cluster.command(&["ACL", "SETUSER", "default", "-time"]);
 
-    let line = ["doctor", "--only", "availability", "--restart-delay", "1h", "--nodes", &cluster[0].url()];
+    let line = ["doctor", "--only", "too-young", "--restart-delay", "1h", "--nodes", &cluster[0].url()];
     let output = run_to_end(cli_without_nodes(&line));
     assert!(out(&output).contains("+time"), "{output:?}");
 }
