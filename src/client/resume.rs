@@ -21,8 +21,7 @@ impl LockGuard {
     /// stops.
     ///
     /// If a node lacks the key, for example after a race, this first writes the key there, so that the parts survive the
-    /// failure of another node. That usually takes two round trips. Beside a hung node it can take about half a second, or
-    /// the reply timeout if that is longer.
+    /// failure of another node. That usually takes two round trips. Beside a hung node it can take about half a second.
     ///
     /// It waits up to one reply timeout for outstanding replies, or two if the lock was taken from a queue. If some are
     /// still missing, only this machine can resume the lock, and only on Linux ([`LockParts::is_portable`]).

@@ -194,7 +194,7 @@ fn acquire_and_extend_leave_the_key_on_a_distant_node() {
     let distant = Proxy::start(&steps.cluster[2]);
     distant.replies(Mode::Delay(Duration::from_millis(70)));
     let urls = [steps.cluster[0].url(), steps.cluster[1].url(), distant.url()];
-    // The timeout also bounds the wait for that connection, which a busy machine delays.
+    // The wait for that node's connection is fixed, so `.config/nextest.toml` gives this test the machine.
     let common = ["--reply-timeout", "10s", "--parts", &steps.file()];
     let step = |args: &[&str]| {
         let output = run_to_end(cli_with(&urls, &[args, &common].concat()));

@@ -10,8 +10,8 @@ use super::Lease;
 use crate::protocol::lock::message::{NotSent, Reply};
 use crate::protocol::lock::{Instant, NodeSet};
 
-/// How long to wait for a node's first connection, unless the reply timeout is longer. A short-lived process gets its lock from
-/// the near nodes while it is still connecting to a distant one.
+/// How long to wait for a node's first connection. A short-lived process gets its lock from the near nodes while it is still
+/// connecting to a distant one. A hung node looks the same, so this does not grow with the timeouts.
 const CONNECTION_WAIT: Duration = Duration::from_millis(400);
 
 /// The pause before each check for a node that has another value. A rival's failing attempt is gone by the last one.
@@ -84,7 +84,7 @@ impl TransferHealing {
         let next = self
             .finish_round(lease, reply_timeout, now)
             .or_else(|| self.check(lease, connections, now))
-            .or_else(|| self.await_connections(connections, reply_timeout, now))?;
+            .or_else(|| self.await_connections(connections, now))?;
         Some(next.min(self.deadline))
     }
 
@@ -135,13 +135,8 @@ impl TransferHealing {
         Some(now)
     }
 
-    fn await_connections(
-        &self,
-        connections: Connections,
-        reply_timeout: Duration,
-        now: Instant,
-    ) -> Option<Instant> {
-        let due = self.started.after(CONNECTION_WAIT.max(reply_timeout));
+    fn await_connections(&self, connections: Connections, now: Instant) -> Option<Instant> {
+        let due = self.started.after(CONNECTION_WAIT);
         (!connections.connecting.is_empty() && now < due).then_some(due)
     }
 }
