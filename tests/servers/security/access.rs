@@ -401,7 +401,8 @@ async fn watched(cluster: &ServerSet, user: &str, prefix: &str) -> (bool, bool) 
     let builder = redquorum::Redlock::builder().nodes(urls).prefix(prefix).without_wait_queue();
     // A regular probe would find the deletion too.
     let builder = builder.probe_interval(clients::NEVER);
-    let _redlock = connected(builder.reply_timeout(ms(2_000)).connect_timeout(SOON)).await;
+    let redlock = builder.reply_timeout(ms(2_000)).connect_timeout(SOON).build().await.expect("nodes");
+    clients::all_connected(&redlock).await;
     let marker = format!("{prefix}redquorum:node");
     let marked = || cluster.iter().all(|server| server.exists(&marker));
     let within = |limit| async move {
