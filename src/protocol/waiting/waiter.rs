@@ -352,6 +352,7 @@ impl Waiter {
         match accepted {
             Ok(connection) if call >= self.polls.first_of_owner => {
                 self.own.doubt.polled(connection, now, self.settings.hand_over, QUEUE_TTL);
+                self.update_unsent_release();
             }
             Ok(_) => {}
             Err(reason) => self.handle_reply(call, ConnectionId::default(), Reply::NotSent(reason), now),

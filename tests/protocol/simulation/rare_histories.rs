@@ -4,21 +4,23 @@ use super::checks::invariants::Invariant;
 use super::engine::trace::Trace;
 use super::engine::world::World;
 
-/// These histories were found with holders that heal only when they extend. Any further command would alter them.
+/// Most of these histories were found with holders that heal only when they extend. Any further command would alter them.
 fn world(seed: u64, trace: Trace) -> World {
     let mut world = World::new(seed, None, trace);
     world.plan.heals_early = false;
     world
 }
 
-/// A change to the code can alter a seed's history, so these steps must still occur.
 fn assert_passes(seed: u64, steps: &[&str]) {
-    let mut world = world(seed, Trace::new(true));
+    assert_world_passes(world(seed, Trace::new(true)), steps);
+}
 
+/// A change to the code can alter a seed's history, so these steps must still occur.
+fn assert_world_passes(mut world: World, steps: &[&str]) {
     assert_eq!(world.run(), None);
     let mut lines = world.trace.lines().iter();
     for step in steps {
-        assert!(lines.any(|line| line.contains(step)), "seed {seed} has lost its situation: {step}");
+        assert!(lines.any(|line| line.contains(step)), "the history has lost its situation: {step}");
     }
 }
 
@@ -95,4 +97,16 @@ fn waiters_that_keep_waking_each_other_still_get_the_lock() {
 
         assert_eq!(violation.map(|it| it.invariant), Some(Invariant::SplitQueuesStayQuiet), "seed {seed}");
     }
+}
+
+#[test]
+fn a_cleanup_outlasts_a_poll_that_was_sent_together_with_its_release() {
+    let steps = ["#11: queue o24", "#11: hand over o24", "hand over o24: Absent", "executes queue o24"];
+    assert_world_passes(World::new(216_883_159_110_835, None, Trace::new(true)), &steps);
+}
+
+#[test]
+fn a_correction_of_the_clock_is_no_wait_for_the_pacer() {
+    let steps = ["w301 (task 1) is o1486", "c0: the clock stood still"];
+    assert_world_passes(World::new(274_025_191_022_332, None, Trace::new(true)), &steps);
 }

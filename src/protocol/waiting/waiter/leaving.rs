@@ -2,7 +2,7 @@
 //! released there.
 
 use super::state::{Entry, Pacing, Poll, State, Want};
-use super::{Waiter, WaiterSettings};
+use super::{ToSend, Waiter, WaiterSettings};
 use crate::protocol::lock::in_doubt::Cleanup;
 use crate::protocol::lock::message::{Auxiliary, Operation};
 
@@ -75,6 +75,15 @@ impl Waiter {
         let cleanup = self.cleanup(entry);
         let operation = cleanup.operation();
         self.push(operation, Some(cleanup));
+    }
+
+    /// One batch of signals can make the waiter poll and then leave. The release must know of that poll, which a dead
+    /// connection could deliver after it (rule 4).
+    pub(super) fn update_unsent_release(&mut self) {
+        let is_own = |send: &ToSend| send.cleanup.as_ref().is_some_and(|it| it.owner == self.own.owner);
+        if let Some(index) = self.sends.iter().position(is_own) {
+            self.sends[index].cleanup = Some(self.cleanup(self.own));
+        }
     }
 
     fn cleanup(&self, Entry { owner, doubt }: Entry) -> Cleanup {

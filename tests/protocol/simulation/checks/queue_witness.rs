@@ -457,7 +457,9 @@ impl World {
         let client = self.waiters[waiter].client;
         let polled_from = self.tasks[self.waiters[waiter].task].polled_from;
         let resumed = self.clients[client].clock.at(self.clients[client].paused_until.max(polled_from));
-        let waited = self.client_now(client).since(since.max(resumed));
+        // A correction of the clock is no time that the waiter has spent.
+        let since = since.max(resumed).max(self.clients[client].clock_advanced);
+        let waited = self.client_now(client).since(since);
         let finding = queue_invariants::turn_comes(waiter, waited);
         self.demand(Invariant::TurnComes, finding);
     }
