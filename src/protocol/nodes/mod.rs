@@ -6,3 +6,4 @@ pub mod rank;
 pub mod reconnect;
 pub mod restart;
 pub mod set_batching;
+pub mod unknown_errors;

@@ -12,7 +12,6 @@ pub(super) struct Refusal {
     /// Whether there is a `reason`. It is read for every grant.
     is_set: AtomicBool,
     reason: Mutex<Option<ServerMessage>>,
-    locks_fail: AtomicBool,
 }
 
 impl NodeTable {
@@ -29,16 +28,6 @@ impl NodeTable {
 
     pub(crate) fn refuses_writes(&self, node: NodeId) -> bool {
         self.refusals.get(node.index()).is_some_and(|refusal| refusal.is_set.load(Ordering::Relaxed))
-    }
-
-    pub(crate) fn set_locks_fail(&self, node: NodeId, locks_fail: bool) {
-        let Some(refusal) = self.refusals.get(node.index()) else { return };
-        refusal.locks_fail.store(locks_fail, Ordering::Relaxed);
-    }
-
-    /// Whether the node has replied to an acquire with an error, and has granted none since.
-    pub(crate) fn locks_fail(&self, node: NodeId) -> bool {
-        self.refusals.get(node.index()).is_some_and(|refusal| refusal.locks_fail.load(Ordering::Relaxed))
     }
 
     /// Whether the node, if connected, can grant a lock that counts, as far as the last probe shows.

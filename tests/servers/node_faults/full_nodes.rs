@@ -1,7 +1,7 @@
 //! A node that refuses all writes, as when its memory or disk is full, is reported as not voting.
 
 use clients::{SOON, TTL, builder, connected, held_on_all, ms};
-use harness::{LogCapture, Quirk, ServerSet, StandIn, eventually};
+use harness::{LogCapture, ServerSet, eventually};
 
 /// Such a client keeps no probe counter, and so has no write of its own to go by.
 #[tokio::test]
@@ -42,44 +42,4 @@ async fn the_extensions_of_a_full_node_still_count() {
     servers.command(&["CONFIG", "SET", "maxmemory", "0"]);
     let _new = redlock.try_acquire("new").await.expect("its grant counts at once");
     eventually(SOON, "it votes", || redlock.has_quorum()).await;
-}
-
-#[tokio::test]
-async fn an_unknown_error_ends_the_vote_and_is_logged_although_callers_give_up() {
-    const QUOTA: &str = "ERR max requests limit exceeded";
-    for is_fenced in [false, true] {
-        let hosted = StandIn::start(&[]);
-        let (logs, _listening) = LogCapture::start();
-        let redlock =
-            connected(builder([hosted.url()]).probe_interval(ms(200)).without_restart_delay()).await;
-        let request = || if is_fenced { redlock.lock("k").fenced() } else { redlock.lock("k") };
-
-        hosted.set_profile(&[Quirk::RejectsAll(QUOTA)]);
-        tokio::select! {
-            result = request().wait_forever().into_future() => panic!("{result:?}"),
-            _ = eventually(SOON, "it is noticed", || !redlock.has_quorum()) => {}
-        }
-        let logs = logs.text();
-        assert!(logs.lines().any(|line| line.contains("WARN") && line.contains(QUOTA)), "{logs}");
-
-        hosted.set_profile(&[]);
-        eventually(SOON, "it votes again", || redlock.has_quorum()).await;
-        drop(request().await.expect("granted"));
-    }
-}
-
-#[tokio::test]
-async fn a_node_that_rejects_only_the_trial_write_keeps_its_vote() {
-    const STRICT: &[Quirk] = &[Quirk::Rejects(&["XX"], "ERR each key needs a TTL")];
-    let hosted = StandIn::start(STRICT);
-    let redlock = connected(builder([hosted.url()]).probe_interval(ms(200)).without_restart_delay()).await;
-    assert!(redlock.has_quorum());
-
-    hosted.set_profile(&[Quirk::Rejects(&["SET"], "ERR capacity exceeded")]);
-    redlock.try_acquire("refused").await.expect_err("full");
-    eventually(SOON, "it is noticed", || !redlock.has_quorum()).await;
-
-    hosted.set_profile(STRICT);
-    let _held = redlock.try_acquire("granted").await.expect("granted");
-    eventually(SOON, "it votes again", || redlock.has_quorum()).await;
 }

@@ -8,3 +8,4 @@ mod packet_loss;
 mod replicas;
 mod restart_delay;
 mod servers;
+mod unknown_errors;

@@ -27,6 +27,7 @@ use super::address::Address;
 use super::command::batch::Batch;
 use super::command::{self, Capabilities, Form};
 use super::probe::lists;
+use super::probe::writes::LockReplies;
 use super::query::command;
 use super::redact;
 use super::server_error::{self, ServerError};
@@ -75,6 +76,8 @@ pub(super) struct Pipeline<'a> {
     pub(super) late: &'a mut LateExtensions,
     /// Set when a reply suggests that the server's role has changed, or that it has begun or ceased to refuse writes.
     pub(super) wants_probe: bool,
+    /// What acquires have shown since the session last took this.
+    pub(super) lock_replies: LockReplies,
     /// Set if `SET … NX GET` on the existing marker key did not return its value. A nil reply to that command is then no
     /// proof of a grant.
     distrusts_set_get: bool,
@@ -100,6 +103,7 @@ impl<'a> Pipeline<'a> {
             capabilities,
             late,
             wants_probe: false,
+            lock_replies: LockReplies::default(),
             distrusts_set_get: false,
             wire,
             pending,
@@ -356,9 +360,6 @@ impl<'a> Pipeline<'a> {
         }
         self.wants_probe |=
             matches!(error.code.as_str(), "READONLY" | "MASTERDOWN" | "MOVED" | "CLUSTERDOWN");
-        if operation.creates() {
-            self.settings.node_table.set_locks_fail(self.settings.node, true);
-        }
         let may_stop_all_locks =
             error.fault().stops_all_writes() || (form.only_creates() && error.lacks("SET"));
         self.wants_probe |=
@@ -370,8 +371,8 @@ impl<'a> Pipeline<'a> {
         let Settings { node, node_table, .. } = self.settings;
         if let Some(operation) = call.operation() {
             self.set_batching.handle_reply(operation, &reply);
+            self.lock_replies.handle_reply(operation, &reply);
             if operation.creates() && reply.is_granted() {
-                node_table.set_locks_fail(*node, false);
                 // A grant suggests that a replica has been promoted, or that a full node has room again.
                 self.wants_probe |= node_table.last_eligibility(*node) == Eligibility::Replica
                     || node_table.refuses_writes(*node);

@@ -4,20 +4,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use redis::RedisError;
+
 use super::canary::Canary;
 use super::counter::Count;
 use super::info::Info;
 use super::log::Log;
 use super::marker::{self, SET_MARKER};
 use super::reading::{MarkerValue, Plan, Probe};
-use super::writes::Writes;
+use super::writes::{LockReplies, Writes};
 use crate::clock::Clock;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::Capabilities;
 use crate::node::redis::permissions::script_use;
+use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::node::topology::Topology;
-use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::group::Confirmation;
 use crate::protocol::nodes::rank::NodeName;
@@ -26,6 +29,7 @@ use crate::protocol::nodes::restart::{
     Eligibility, Evidence, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Role, Run,
     UPTIME_ROUNDING,
 };
+use crate::protocol::nodes::unknown_errors::UnknownErrors;
 use crate::registry::{ListsInUse, NodeTable, Remembered, ScriptUse, ServerInfo};
 
 /// What the probes have found out about one node. It persists across reconnections.
@@ -44,8 +48,9 @@ pub(crate) struct Health {
     /// may turn out to be a pause of the client's clock.
     unlogged_jump: bool,
     demotion: Demotion,
-    /// Whether the last increment of the probe counter succeeded. The next one then makes a trial write unnecessary.
+    /// Whether the last probe incremented the probe counter. The next increment then makes a trial write unnecessary.
     is_counting: bool,
+    unknown_errors: UnknownErrors,
     /// The server's error, while it refuses writes.
     write_refusal: Option<ServerMessage>,
     /// Why the client sets no locks here, if it could not release them.
@@ -78,6 +83,7 @@ impl Health {
             unlogged_jump: false,
             demotion: Demotion::default(),
             is_counting: false,
+            unknown_errors: UnknownErrors::default(),
             write_refusal: None,
             script_refusal: None,
             is_demoted: false,
@@ -100,8 +106,7 @@ impl Health {
 
     /// Chooses the commands for the next probe.
     pub(crate) fn plan(&self, settings: &Settings, whole: bool, tracked: bool) -> Plan {
-        let may_refuse = self.write_refusal.is_some() || self.node_table.locks_fail(self.node);
-        let needs_trial = !self.is_replica() && (!self.is_counting || may_refuse);
+        let needs_trial = !self.is_replica() && (!self.is_counting || self.write_refusal.is_some());
         Plan {
             prefix: settings.marker_prefix().cloned(),
             whole,
@@ -166,7 +171,9 @@ impl Health {
     pub(crate) fn handle_count(&mut self, count: &Count) {
         let cause = count.count.and_then(|number| self.memory.handle_count(number, count.received));
         self.is_counting = count.count.is_some();
-        if count.count.is_none() {
+        if self.is_counting {
+            self.unknown_errors.handle_accepted_write();
+        } else {
             self.memory.handle_refused_count();
         }
         self.publish(cause);
@@ -176,12 +183,52 @@ impl Health {
 
     /// Publishes whether the server refuses writes. Call it after the probe that shows the server's role.
     pub(crate) fn handle_writes(&mut self, writes: &Writes, address: &Address) {
-        let locks_fail = self.node_table.locks_fail(self.node);
+        let refusal = match writes {
+            Writes::Unknown => self.write_refusal.take(),
+            Writes::Accepted => {
+                self.unknown_errors.handle_accepted_write();
+                None
+            }
+            Writes::Refused(error) => Some(server_error::describe(error, address)),
+            // The counter is a real write, so it outweighs the trial.
+            Writes::Inconclusive(_) if self.is_counting => None,
+            Writes::Inconclusive(error) => {
+                let why = server_error::describe(error, address);
+                self.unknown_errors.handle_probe_error(&why);
+                self.unknown_errors.is_refusal().then_some(why)
+            }
+        };
         // A replica's role says it all.
-        self.write_refusal =
-            writes.refusal(self.write_refusal.take(), locks_fail, address).filter(|_| !self.is_replica());
+        self.write_refusal = refusal.filter(|_| !self.is_replica());
         self.log.writes(self.write_refusal.as_ref(), self.clock.now());
         self.publish_refusal();
+    }
+
+    /// Publishes what the error that has ended a probe shows of the server.
+    pub(crate) fn handle_failed_probe(&mut self, error: &RedisError, address: &Address) {
+        let is_reply = error.code().is_some();
+        if !is_reply {
+            return;
+        }
+        self.is_counting = false;
+        // Whatever the error means, no grant counts once the last good probe is out of date.
+        let writes = if NodeFault::of_error(error).stops_all_writes() || self.is_out_of_date() {
+            Writes::Refused(error.clone())
+        } else {
+            Writes::Inconclusive(error.clone())
+        };
+        self.handle_writes(&writes, address);
+    }
+
+    /// The next probe publishes any change that these replies cause.
+    pub(crate) fn handle_lock_replies(&mut self, replies: &LockReplies) {
+        if replies.has_grant {
+            self.unknown_errors.handle_grant();
+        }
+        if let Some(error) = &replies.error {
+            self.unknown_errors.handle_lock_error();
+            self.log.lock_error(error, self.clock.now());
+        }
     }
 
     /// Publishes a lack of scripts, and whether it rules out all locks. An open connection can lose that permission.

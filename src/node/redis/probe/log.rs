@@ -37,6 +37,8 @@ pub(crate) struct Log {
     refuses_writes: bool,
     /// When the node was last seen to refuse writes.
     last_refusal: Option<Instant>,
+    /// When an acquire last got an unknown error.
+    last_lock_error: Option<Instant>,
     /// Whether the server is known to lack a command that the `confirm` option needs.
     pub(crate) lacks_confirm: bool,
     /// Whether a warning has said that the node is not connected.
@@ -60,6 +62,7 @@ impl Log {
             warned_of_replicas,
             refuses_writes: false,
             last_refusal: None,
+            last_lock_error: None,
             lacks_confirm: false,
             is_in_outage: false,
         }
@@ -160,6 +163,15 @@ impl Log {
         self.refuses_writes = refusal.is_some();
         if self.refuses_writes {
             self.last_refusal = Some(now);
+        }
+    }
+
+    /// Quotes an acquire's unknown error, once for each episode. A caller that gives up its wait never sees it.
+    pub(super) fn lock_error(&mut self, why: &ServerMessage, now: Instant) {
+        let is_recent = self.last_lock_error.is_some_and(|last| now.since(last) < REFUSAL_EPISODE_GAP);
+        self.last_lock_error = Some(now);
+        if !is_recent && !self.refuses_writes {
+            tracing::warn!(node = %self.node, address = %self.address, %why, "this node replied to an acquire with an error");
         }
     }
 

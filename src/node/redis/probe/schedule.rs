@@ -15,7 +15,7 @@ use super::counter::{self, Count};
 use super::health::Health;
 use super::old_connections::{self, OldConnections};
 use super::reading::{self, Probe};
-use super::writes::Writes;
+use super::writes::LockReplies;
 use super::{lists, marker};
 use crate::node::redis::address::Address;
 use crate::node::redis::command::Capabilities;
@@ -140,6 +140,10 @@ impl<'a> Prober<'a> {
         self.probe_soon();
     }
 
+    pub(crate) fn handle_lock_replies(&mut self, replies: &LockReplies) {
+        self.health.handle_lock_replies(replies);
+    }
+
     /// Call this before sending requests. If the last probe is too old for the node's votes to count, it starts a new
     /// probe ahead of those requests.
     pub(crate) fn before_requests(&mut self) {
@@ -226,7 +230,7 @@ impl<'a> Prober<'a> {
                 }
                 // The server is not ready or has gone. Keep the last known state; requests will
                 // surface the error.
-                self.health.handle_writes(&Writes::of_failed_probe(&error), address);
+                self.health.handle_failed_probe(&error, address);
                 let why = server_error::describe(&error, address);
                 tracing::debug!(node = %self.settings.node, %why, "probe failed");
                 None

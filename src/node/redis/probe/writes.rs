@@ -5,10 +5,9 @@
 
 use redis::{Cmd, RedisError};
 
-use crate::node::redis::address::Address;
+use crate::node::redis::names;
 use crate::node::redis::query::{Response, command};
-use crate::node::redis::{names, server_error};
-use crate::protocol::lock::message::{Denial, NodeFault, ServerMessage};
+use crate::protocol::lock::message::{Denial, NodeFault, Operation, Reply, ServerMessage, Unknown};
 
 /// What the reply to a write shows of the server.
 #[derive(Clone, Debug, Default)]
@@ -19,8 +18,7 @@ pub(crate) enum Writes {
     /// The trial has found nothing that stops all locks.
     Accepted,
     Refused(RedisError),
-    /// The trial got an error of unknown scope. A quota may be used up, or a proxy may object to the trial alone. So this
-    /// is a refusal only while locks fail too.
+    /// An error of unknown scope, which [`crate::protocol::nodes::unknown_errors`] judges.
     Inconclusive(RedisError),
 }
 
@@ -37,11 +35,6 @@ impl Writes {
         }
     }
 
-    /// Reads the error that has ended a probe. Probes do without forbidden commands, so any error reply is a refusal.
-    pub(super) fn of_failed_probe(error: &RedisError) -> Self {
-        if error.code().is_some() { Self::Refused(error.clone()) } else { Self::Unknown }
-    }
-
     /// Reads the error of any other command. Its success would not show that `SET` can create a key.
     pub(super) fn of_error(error: &RedisError) -> Self {
         if NodeFault::of_error(error).stops_all_writes() {
@@ -50,19 +43,29 @@ impl Writes {
             Self::Unknown
         }
     }
+}
 
-    /// The server's reason for refusing writes, given the `earlier` one.
-    pub(super) fn refusal(
-        &self,
-        earlier: Option<ServerMessage>,
-        locks_fail: bool,
-        address: &Address,
-    ) -> Option<ServerMessage> {
-        match self {
-            Self::Unknown => earlier,
-            Self::Accepted => None,
-            Self::Inconclusive(_) if !locks_fail => None,
-            Self::Refused(error) | Self::Inconclusive(error) => Some(server_error::describe(error, address)),
+/// What the replies to some acquires show of the server.
+#[derive(Debug, Default)]
+pub(crate) struct LockReplies {
+    pub(super) has_grant: bool,
+    /// The latest unknown error, unless a grant has followed it.
+    pub(super) error: Option<ServerMessage>,
+}
+
+impl LockReplies {
+    pub(crate) fn handle_reply(&mut self, operation: &Operation, reply: &Reply) {
+        if !operation.creates() {
+            return;
+        }
+        if reply.is_granted() {
+            *self = Self { has_grant: true, error: None };
+        } else if let Reply::Unknown(Unknown::Error(error)) = reply {
+            // A script wraps known errors too.
+            let is_known = error.fault().stops_all_writes() || matches!(error.fault(), NodeFault::Denied(_));
+            if !is_known {
+                self.error = Some(error.clone());
+            }
         }
     }
 }

@@ -280,6 +280,7 @@ impl<'a> Session<'a> {
                 Ended::GivenUp("replies are out of sync with requests; reconnecting".into())
             })?;
         }
+        self.prober.handle_lock_replies(&std::mem::take(&mut self.pipeline.lock_replies));
         if std::mem::take(&mut self.pipeline.wants_probe) {
             self.prober.try_write_soon();
         }
