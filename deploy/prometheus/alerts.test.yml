@@ -161,6 +161,26 @@ tests:
       - {series: 'redquorum_node_answers_total{job="some", outcome="granted"}', values: 0+1x36}
     promql_expr_test: *forbidden
 
+  - name: unknown errors of acquires alert, unless other locks are granted
+    interval: 1m
+    input_series:
+      - {series: 'redquorum_node_answers_total{job="all", outcome="unknown", operation="set"}', values: 0+4x9}
+      - {series: 'redquorum_node_answers_total{job="some", outcome="unknown", operation="set"}', values: 0+4x9}
+      - {series: 'redquorum_node_answers_total{job="some", outcome="granted"}', values: 0+4x9}
+      - {series: 'redquorum_node_answers_total{job="standby", outcome="unknown", operation="queue"}', values: 0+4x9}
+    promql_expr_test: &unknown
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RedquorumNodeNotVoting", job="all"}', value: 1}
+  - interval: 15s
+    input_series:
+      - {series: 'redquorum_node_answers_total{job="all", outcome="unknown", operation="set"}', values: 0+1x36}
+      - {series: 'redquorum_node_answers_total{job="some", outcome="unknown", operation="set"}', values: 0+1x36}
+      - {series: 'redquorum_node_answers_total{job="some", outcome="granted"}', values: 0+1x36}
+      - {series: 'redquorum_node_answers_total{job="standby", outcome="unknown", operation="queue"}', values: 0+1x36}
+    promql_expr_test: *unknown
+
   - name: a failover of just over a minute does not alert
     interval: 1m
     input_series:

@@ -25,14 +25,15 @@ groups:
         annotations:
           summary: Client {{ $labels.instance }} gets no locks, because too few of its nodes vote. Run redquorum doctor.
       # Keep `for` above your restart delay. A client reconnects to some such nodes again and again, so `node_up` has gaps.
-      # The second term finds refusals that only requests reveal, as by an ACL's key patterns.
+      # The second term finds refusals that only requests reveal, as by an ACL's key patterns or a limit on keys.
       - alert: RedquorumNodeNotVoting
         expr: |
           count by (job, node) (
             redquorum_node_votes == 0 and max_over_time(redquorum_node_up[2m]) == 1 unless redquorum_node_listed == 0
           )
           or count by (job, node) (
-            redquorum_node_answers_total{outcome="refused"} > redquorum_node_answers_total offset 70s
+            (redquorum_node_answers_total{outcome="refused"} or redquorum_node_answers_total{outcome="unknown", operation=~"set|fenced set|claim"})
+            > redquorum_node_answers_total offset 70s
             unless on (job, instance, node) redquorum_node_answers_total{outcome=~"granted|held"} > redquorum_node_answers_total offset 70s
           )
         for: 3m

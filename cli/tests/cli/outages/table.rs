@@ -195,6 +195,12 @@ fn exhausted_storage_quota() {
 }
 
 #[test]
+fn exhausted_key_quota() {
+    let outage = outage(EachRequest, "no quorum", "refuses-locks", "too many keys");
+    by_quota(&[Quirk::Rejects(&["SET"], "ERR too many keys")], outage);
+}
+
+#[test]
 fn failed_disk() {
     let server = Server::start();
     let begin = || {
