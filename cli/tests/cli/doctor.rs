@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::doctor_fixes::pasted;
 use crate::support::*;
-use harness::{Mode, Server, ServerBuilder, ServerSet};
+use harness::{Mode, Quirk, Server, ServerBuilder, ServerSet, StandIn};
 
 /// A server configured as `docs/operations.md` recommends.
 pub fn good() -> ServerBuilder {
@@ -898,5 +898,14 @@ fn a_server_that_hides_its_age_is_available() {
         servers.command(&["ACL", "SETUSER", "default", rule]);
         assert_found(&servers.urls(), &["--only", "availability"], 0, &[]);
         assert_found(&servers.urls(), &["--only", "too-young", "--ttl", "1h"], 1, &["too-young"]);
+    }
+}
+
+#[test]
+fn a_proxy_that_hides_the_age_in_its_own_words_is_available() {
+    const ERROR: &str = "ERR not in your plan";
+    for profile in [&[Quirk::Rejects(&["INFO"], ERROR)], &[Quirk::Rejects(&["TIME"], ERROR)]] {
+        let hosted = StandIn::start(profile);
+        assert_found(&[hosted.url()], &["--only", "availability"], 0, &[]);
     }
 }

@@ -702,7 +702,7 @@ fn restart_delays(survey: &Survey, how_long: impl Fn(Duration) -> String) -> Vec
                     "allow INFO (ACL +info); if the service has no uptime, use a --wait longer than the TTL",
                 ),
             }),
-            NodeVote::TooYoung { .. } if server.refuses_time() => Some(Finding {
+            NodeVote::TooYoung { .. } if server.refuses_time => Some(Finding {
                 node: Some(index),
                 what:
                     "does not vote yet, and refuses TIME, so every new client may wait out the restart delay"

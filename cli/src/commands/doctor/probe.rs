@@ -87,6 +87,8 @@ pub struct ServerInfo {
     /// The distinct run IDs seen over all connections.
     pub run_ids: Vec<String>,
     pub clock: Option<Clock>,
+    /// Whether an ACL, the server or a proxy withholds `TIME`, in any wording.
+    pub refuses_time: bool,
     pub administrator: Administrator,
     /// Name and host of each connected redquorum client. `None` if `CLIENT LIST` is denied or incomplete.
     pub clients: Option<Vec<(String, String)>>,
@@ -126,10 +128,6 @@ impl ServerInfo {
 
     pub fn hides_uptime(&self) -> bool {
         !self.info.contains_key("uptime_in_seconds")
-    }
-
-    pub fn refuses_time(&self) -> bool {
-        self.refused.iter().any(|(command, _)| *command == "TIME")
     }
 
     /// The product's name and version. Compatible servers also report a Redis version that is not their own.
@@ -222,6 +220,8 @@ async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Result
         server.pauses_writes = error.is_timeout();
         connection = usable_connection(endpoint, config).await?;
     }
+    let time = query::<Value>(&mut connection, &["TIME"]).await;
+    server.refuses_time = time.is_err_and(|error| matches!(error.code(), Some("ERR" | "NOPERM")));
     let wait = query::<Value>(&mut connection, &["WAIT", "0", "1"]).await;
     server.wait_error = wait.err().map(|error| endpoint.redacted(&error));
     server.hides_replica_connections =
