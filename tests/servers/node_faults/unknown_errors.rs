@@ -1,8 +1,14 @@
 //! An error reply that the client does not know ends a node's vote only if the node gives it no locks.
 
+use std::time::{Duration, Instant};
+
 use clients::{SOON, builder, connected, ms, settled};
 use harness::{LogCapture, Quirk, StandIn, eventually};
 use redquorum::{Redlock, RedlockBuilder};
+
+/// For how long locks must fail before a vote ends.
+const FAILING: Duration = Duration::from_secs(6);
+const NOTICED: Duration = FAILING.saturating_add(SOON);
 
 /// A proxy that blocks the trial write and one lock, with the same error.
 const FILTER: &[Quirk] = &[Quirk::Rejects(&["XX", "blocked"], "ERR not allowed")];
@@ -28,6 +34,22 @@ async fn assert_keeps_vote(redlock: &Redlock, hosted: &StandIn) {
     .await;
 }
 
+async fn ask_until_vote_ends(redlock: &Redlock) {
+    tokio::select! {
+        result = redlock.lock("refused").wait_forever().into_future() => panic!("{result:?}"),
+        _ = eventually(NOTICED, "it is noticed", || !redlock.has_quorum()) => {}
+    }
+}
+
+/// Lets locks fail for longer than a quota takes to be noticed.
+async fn ask_in_vain(redlock: &Redlock, key: &str) {
+    let began = Instant::now();
+    while began.elapsed() < FAILING + ms(1_000) {
+        redlock.try_acquire(key).await.expect_err("blocked");
+        tokio::time::sleep(ms(100)).await;
+    }
+}
+
 #[tokio::test]
 async fn an_unknown_error_ends_the_vote_and_is_logged_although_callers_give_up() {
     const QUOTA: &str = "ERR max requests limit exceeded";
@@ -40,7 +62,7 @@ async fn an_unknown_error_ends_the_vote_and_is_logged_although_callers_give_up()
         hosted.set_profile(&[Quirk::RejectsAll(QUOTA)]);
         tokio::select! {
             result = request().wait_forever().into_future() => panic!("{result:?}"),
-            _ = eventually(SOON, "it is noticed", || !redlock.has_quorum()) => {}
+            _ = eventually(NOTICED, "it is noticed", || !redlock.has_quorum()) => {}
         }
         let logs = logs.text();
         assert!(logs.lines().any(|line| line.contains("WARN") && line.contains(QUOTA)), "{logs}");
@@ -59,8 +81,7 @@ async fn a_node_that_rejects_only_the_trial_write_keeps_its_vote() {
     assert!(redlock.has_quorum());
 
     hosted.set_profile(&[Quirk::Rejects(&["SET"], "ERR capacity exceeded")]);
-    redlock.try_acquire("refused").await.expect_err("full");
-    eventually(SOON, "it is noticed", || !redlock.has_quorum()).await;
+    ask_until_vote_ends(&redlock).await;
 
     hosted.set_profile(STRICT);
     let _held = redlock.try_acquire("granted").await.expect("granted");
@@ -74,7 +95,7 @@ async fn a_blocked_lock_leaves_the_vote_to_a_node_that_accepts_the_probe_counter
         let redlock = connected(with_delay(&hosted)).await;
 
         hosted.set_profile(FILTER);
-        redlock.try_acquire("blocked").await.expect_err("blocked");
+        ask_in_vain(&redlock, "blocked").await;
 
         assert_keeps_vote(&redlock, &hosted).await;
     }
@@ -85,8 +106,8 @@ async fn a_blocked_lock_leaves_the_vote_to_a_node_that_has_granted_another() {
     let hosted = StandIn::start(FILTER);
     let redlock = connected(without_delay(&hosted)).await;
 
-    let _held = redlock.try_acquire("allowed").await.expect("granted");
-    redlock.try_acquire("blocked").await.expect_err("blocked");
+    drop(redlock.try_acquire("allowed").await.expect("granted"));
+    ask_in_vain(&redlock, "blocked").await;
 
     assert_keeps_vote(&redlock, &hosted).await;
 }
@@ -98,7 +119,7 @@ async fn a_key_that_an_acl_forbids_is_no_sign_of_a_quota() {
     // `connected` would take a lock.
     let redlock = settled(without_delay(&hosted)).await;
 
-    redlock.try_acquire("forbidden").await.expect_err("forbidden");
+    ask_in_vain(&redlock, "forbidden").await;
 
     assert_keeps_vote(&redlock, &hosted).await;
 }
@@ -120,12 +141,11 @@ async fn failed_probes_leave_the_vote_to_a_node_whose_grants_count() {
 async fn a_quota_is_noticed_behind_a_proxy_that_blocks_the_trial_write() {
     let hosted = StandIn::start(FILTER);
     let redlock = connected(with_delay(&hosted)).await;
-    let _held = redlock.try_acquire("allowed").await.expect("granted");
+    drop(redlock.try_acquire("allowed").await.expect("granted"));
     assert_keeps_vote(&redlock, &hosted).await;
 
     hosted.set_profile(&[Quirk::Rejects(&["SET", "HINCRBY"], "ERR capacity exceeded")]);
-    redlock.try_acquire("refused").await.expect_err("full");
-    eventually(SOON, "it is noticed", || !redlock.has_quorum()).await;
+    ask_until_vote_ends(&redlock).await;
 
     hosted.set_profile(FILTER);
     eventually(SOON, "it votes again, without a request", || redlock.has_quorum()).await;
@@ -150,4 +170,33 @@ async fn an_error_that_only_locks_get_is_logged_once() {
         1,
         "{logs}"
     );
+}
+
+#[tokio::test]
+async fn one_blocked_lock_ends_no_vote_even_if_no_write_has_worked_since() {
+    let hosted = StandIn::start(&[]);
+    let redlock = connected(without_delay(&hosted)).await;
+
+    hosted.set_profile(FILTER);
+    redlock.try_acquire("blocked").await.expect_err("blocked");
+
+    assert_keeps_vote(&redlock, &hosted).await;
+}
+
+/// To a new connection, this looks like a server without scripts.
+#[tokio::test]
+async fn a_new_client_quotes_a_quota_that_stops_scripts_too() {
+    const QUOTA: &str = "ERR capacity exceeded";
+    let hosted = StandIn::start(&[Quirk::Rejects(&["SET", "HINCRBY", "EVAL", "EVALSHA"], QUOTA)]);
+    let (logs, _listening) = LogCapture::start();
+    let redlock = settled(builder([hosted.url()]).without_restart_delay()).await;
+
+    let error = redlock.try_acquire("k").await.expect_err("full");
+
+    assert!(format!("{error:#}").contains(QUOTA), "{error:#}");
+    assert_eq!(redlock.nodes()[0].refusal.as_deref(), Some(QUOTA));
+    let logs = logs.text();
+    assert!(logs.lines().any(|line| line.contains("WARN") && line.contains(QUOTA)), "{logs}");
+    hosted.set_profile(&[]);
+    eventually(SOON, "it votes", || redlock.has_quorum()).await;
 }

@@ -166,6 +166,8 @@ pub(super) async fn run(
         capabilities = Capabilities { set_get, ..permissions.capabilities(by_version) };
     }
     health.handle_capabilities(capabilities);
+    // What the trial's error means also depends on the counter and the scripts.
+    health.handle_writes(&probe.writes, address);
     Ok(Negotiated {
         capabilities,
         defers_checks,

@@ -191,7 +191,11 @@ impl<'a> Pipeline<'a> {
     fn send(&mut self, mut call: Call) {
         let Some(operation) = call.operation() else { return };
         match (self.capabilities.refuses(operation), command::form(operation, self.capabilities)) {
-            (Some(why), _) => self.finish(&mut call, Reply::Forbidden(why), self.settings.clock.now()),
+            (Some(why), _) => self.finish(
+                &mut call,
+                Reply::Forbidden(self.with_write_refusal(why)),
+                self.settings.clock.now(),
+            ),
             (None, Form::Digest) => {
                 // A release that checks for waiters is a script anyway. The hand-over script costs no more if
                 // nobody waits, and otherwise saves the waiter a round trip.
@@ -200,6 +204,15 @@ impl<'a> Pipeline<'a> {
             }
             (None, form) => self.send_as(call, form),
         }
+    }
+
+    /// Adds the server's own words to the client's reason for not sending, since a quota can look like a lack of scripts.
+    fn with_write_refusal(&self, why: ServerMessage) -> ServerMessage {
+        let Some(refusal) = self.settings.node_table.refusal(self.settings.node) else { return why };
+        if self.capabilities.refuses_all_locks().as_ref() == Some(&refusal) {
+            return why;
+        }
+        ServerMessage::new(why.fault(), format!("{refusal}; {why}"))
     }
 
     fn send_as(&mut self, mut call: Call, form: Form) {

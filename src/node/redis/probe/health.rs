@@ -195,7 +195,10 @@ impl Health {
             Writes::Inconclusive(error) => {
                 let why = server_error::describe(error, address);
                 self.unknown_errors.handle_probe_error(&why);
-                self.unknown_errors.is_refusal().then_some(why)
+                // If scripts are refused too, the client sends no lock that could fail.
+                let is_refusal =
+                    self.script_refusal.is_some() || self.unknown_errors.is_refusal(self.clock.now());
+                is_refusal.then_some(why)
             }
         };
         // A replica's role says it all.
@@ -226,8 +229,9 @@ impl Health {
             self.unknown_errors.handle_grant();
         }
         if let Some(error) = &replies.error {
-            self.unknown_errors.handle_lock_error();
-            self.log.lock_error(error, self.clock.now());
+            let now = self.clock.now();
+            self.unknown_errors.handle_lock_error(now);
+            self.log.lock_error(error, now);
         }
     }
 
