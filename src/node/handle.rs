@@ -15,7 +15,7 @@ use futures::task::AtomicWaker;
 
 use crate::metrics;
 use crate::protocol::load::admission::shedding::{InFlight, Traffic, poll_cost, poll_window_after};
-use crate::protocol::load::delay::stall::{Silence, StallWatch};
+use crate::protocol::load::delay::stall::{StallCheck, StallWatch};
 use crate::protocol::load::delay::{Delay, ShortestDelay};
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::in_doubt::Cleanup;
@@ -452,9 +452,9 @@ impl Inbox {
         let latest = latest_round_trip.get()?;
         loop {
             match self.stall_watch.handle_silence(sent, latest, node_table.quorum_round_trip(), now) {
-                Silence::CheckAt(due) => return Some(due),
-                Silence::Stall => node_table.note_stall(*id, now),
-                Silence::FullyCounted => return None,
+                StallCheck::RepeatAt(due) => return Some(due),
+                StallCheck::Stall => node_table.note_stall(*id, now),
+                StallCheck::FullyCounted => return None,
             }
         }
     }
@@ -640,8 +640,8 @@ impl Call {
             self.shared.contended_keys.released(key, self.shared.id, as_hint(request.call, &reply));
             self.shared.contended_keys.possible_waiters().released(key, self.shared.id, &reply, at);
         }
-        if let Some(mut slow_nodes) = self.shared.contended_keys.slow_nodes.any() {
-            slow_nodes.handle_reply(request.operation.key(), &reply, at);
+        if let Some(mut avoided_nodes) = self.shared.contended_keys.avoided_nodes.any() {
+            avoided_nodes.handle_reply(request.operation.key(), &reply, at);
         }
         let node = self.shared.id;
         let connection = self.connection;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::slow_nodes::SlowNodes;
+use super::avoided_nodes::AvoidedNodes;
 use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::{Key, Reply};
 use crate::protocol::waiting::contended_keys;
@@ -17,7 +17,7 @@ pub(crate) struct ContendedKeys {
     attempts: Box<[AtomicU32]>,
     keys: Mutex<contended_keys::ContendedKeys>,
     possible_waiters: Mutex<PossibleWaiters>,
-    pub(crate) slow_nodes: SlowNodes,
+    pub(crate) avoided_nodes: AvoidedNodes,
 }
 
 impl Default for ContendedKeys {
@@ -28,7 +28,7 @@ impl Default for ContendedKeys {
             attempts,
             keys: Mutex::default(),
             possible_waiters: Mutex::default(),
-            slow_nodes: SlowNodes::default(),
+            avoided_nodes: AvoidedNodes::default(),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! | Type | Content |
 //! | --- | --- |
 //! | [`NodeTable`] | Each node's server info and vote eligibility |
-//! | [`ContendedKeys`] | Recently contended keys, and the nodes that are too slow for their queues |
+//! | [`ContendedKeys`] | Recently contended keys, and the nodes that their queues avoid |
 //! | [`Backlog`] | The attempts in flight, and the requests that wait to make one |
 //! | [`Wakeups`] | The client's waiters, and the routing of wake-ups to them |
 //! | [`CleanupChannel`] | Unsettled releases on their way to the janitor |
@@ -12,13 +12,13 @@
 //!
 //! These types add synchronization to the state machines of [`protocol`](crate::protocol), which make the decisions.
 
+mod avoided_nodes;
 mod backlog;
 mod cleanups;
 mod contended_keys;
 mod lists_in_use;
 mod mailbox;
 mod node_table;
-mod slow_nodes;
 mod wakeups;
 
 pub(crate) use backlog::Backlog;

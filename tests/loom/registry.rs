@@ -5,14 +5,14 @@ use std::time::Duration;
 use crate::protocol::lock::{Instant, NodeId, RoundTrip};
 use crate::protocol::nodes::restart::Eligibility;
 
+#[path = "../../src/registry/avoided_nodes.rs"]
+mod avoided_nodes;
 #[path = "../../src/registry/cleanups.rs"]
 mod cleanups;
 #[path = "../../src/registry/contended_keys.rs"]
 mod contended_keys;
 #[path = "../../src/registry/mailbox.rs"]
 mod mailbox;
-#[path = "../../src/registry/slow_nodes.rs"]
-mod slow_nodes;
 #[path = "../../src/registry/wakeups.rs"]
 mod wakeups;
 

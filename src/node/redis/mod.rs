@@ -85,7 +85,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                     tokio::time::sleep_until(attempt + pause).await;
                 }
                 attempt = TokioInstant::now();
-                connector.connect(&settings, &mut history.health).boxed().await
+                connector.connect(&settings, &mut history.findings).boxed().await
             });
             tokio::select! {
                 biased;
@@ -127,7 +127,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
         if backoff.handle_failure(failure, is_logged, is_new, settings.clock.now()) {
             tracing::warn!(%node, %address, trouble = %reason, "not connected, trying again");
             logged = Some(reason.clone());
-            history.health.log.is_in_outage = true;
+            history.findings.log.is_in_outage = true;
         }
         last = Some(reason);
         pause = backoff.pause(if calls_wait { 0 } else { rand::random() });

@@ -108,10 +108,10 @@ impl Ranks {
         self
     }
 
-    /// Returns the ranking with the `slow` nodes last. They stay in it, because other clients may queue there.
-    pub fn avoiding(mut self, slow: NodeSet) -> Self {
-        if !slow.is_empty() {
-            self.nodes[..usize::from(self.count)].sort_by_key(|node| slow.contains(*node));
+    /// Returns the ranking with the `avoided` nodes last. They stay in it, because other clients may queue there.
+    pub fn avoiding(mut self, avoided: NodeSet) -> Self {
+        if !avoided.is_empty() {
+            self.nodes[..usize::from(self.count)].sort_by_key(|node| avoided.contains(*node));
         }
         self
     }

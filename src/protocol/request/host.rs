@@ -59,8 +59,8 @@ pub trait Host: NodeStates {
     /// `None` while no quorum replies.
     fn quorum_delay(&self) -> Option<Delay>;
 
-    /// The nodes that are [much slower](crate::protocol::waiting::slow_nodes) than a quorum.
-    fn slow_nodes(&self) -> NodeSet;
+    /// The distant or erratic nodes that [queues avoid](crate::protocol::waiting::avoided_nodes).
+    fn avoided_nodes(&self) -> NodeSet;
 
     /// The nodes that may host the key's wait queue, in order of preference. `None` if the client does not use queues.
     fn ranks(&self, key: &Key) -> Option<Ranks>;

@@ -449,7 +449,7 @@ impl KeyRequest {
         if self.strategy.is_first_attempt()
             && self.strategy.would_queue(host.now().after(params.timeouts.reply))
         {
-            options.skipped = host.slow_nodes();
+            options.skipped = host.avoided_nodes();
         } else if let Some(earlier) = host.lease(self.index) {
             // A hung node costs a request one reply timeout, and not one for each immediate retry.
             options.skipped = earlier.round().timed_out();

@@ -178,9 +178,9 @@ impl Queued {
         host.cohorts(|cohorts| cohorts.handle_claim(&self.waiter, now));
         let params = spec.params(role, host);
         let mut options = spec.options(role, host);
-        // A later claim waits for all nodes, in case it needs the slow ones.
+        // A later claim waits for all nodes, in case it needs the avoided ones.
         if has_time && !self.waiter.has_failed_claim() {
-            options.skipped = host.slow_nodes();
+            options.skipped = host.avoided_nodes();
         }
         if !self.waiter.waits_for_turns() {
             options.reservation = Some(reservation);

@@ -4,6 +4,7 @@
 //! The queue only decides who tries next. The node that keeps the queue (the *queue node*) *reserves* the key for that
 //! waiter (`Reply::Reserved`), and the waiter must still claim the key on a quorum. So nothing here affects safety.
 
+pub mod avoided_nodes;
 pub mod backoff;
 pub mod cohort;
 pub mod contended_keys;
@@ -12,7 +13,6 @@ pub mod pacer;
 pub mod places;
 pub mod possible_waiters;
 pub mod signal;
-pub mod slow_nodes;
 pub mod strategy;
 pub mod waiter;
 

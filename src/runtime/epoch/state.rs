@@ -134,16 +134,16 @@ impl Epoch {
         self.config.in_queue.then(|| {
             let names: SmallVec<[_; 8]> = self.nodes.iter().map(Node::name).collect();
             let ranks = rank::rank(key.as_bytes(), &names, self.lists_in_use.for_queues());
-            match self.contended_keys.slow_nodes.any() {
-                Some(mut slow_nodes) => ranks.avoiding(slow_nodes.avoided(key, self.clock.now())),
+            match self.contended_keys.avoided_nodes.any() {
+                Some(mut avoided_nodes) => ranks.avoiding(avoided_nodes.avoided(key, self.clock.now())),
                 None => ranks,
             }
         })
     }
 
     /// Finds the nodes that are distant or erratic, for [`Epoch::ranks`].
-    pub(crate) fn update_slow_nodes(&self) {
-        let earlier = self.contended_keys.slow_nodes.nodes();
+    pub(crate) fn update_avoided_nodes(&self) {
+        let earlier = self.contended_keys.avoided_nodes.nodes();
         let is_distant = |node: &NodeId| {
             self.delay(*node).is_some_and(|it| it.is_distant(earlier.contains(*node), || self.quorum_delay()))
         };
@@ -151,7 +151,7 @@ impl Epoch {
         let is_slow =
             |node: &NodeId| self.node_table.is_erratic(*node) || (is_distant(node) && self.is_usable(*node));
         let slow = self.quorum.all().filter(is_slow);
-        self.contended_keys.slow_nodes.update(slow.collect(), |node| self.nodes.get(node.index())?.name());
+        self.contended_keys.avoided_nodes.update(slow.collect(), |node| self.nodes.get(node.index())?.name());
     }
 
     /// The queue nodes that a lease's release must notify.

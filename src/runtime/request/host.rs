@@ -87,7 +87,7 @@ struct Waiting {
 
 impl RequestHost {
     pub(crate) fn new(epoch: &Arc<Epoch>, metrics_kind: metrics::Kind) -> Self {
-        epoch.update_slow_nodes();
+        epoch.update_avoided_nodes();
         let leases = SmallVec::new();
         Self {
             epoch: epoch.clone(),
@@ -226,7 +226,7 @@ impl RequestHost {
     fn report_position(&mut self, key: &Key, position: &Position) {
         let epoch = &self.epoch;
         let now = self.now();
-        epoch.update_slow_nodes();
+        epoch.update_avoided_nodes();
         epoch.check_holder_ttl(key, position.holder.as_ref());
         if let Some(holder) = &position.holder {
             epoch.check_holder_value(key, &holder.value);
@@ -275,8 +275,8 @@ impl Host for RequestHost {
             _ if self.epoch.closing.is_cancelled() => self.stop(NotAcquired::Closed),
             Err(error) => self.stop(NotAcquired::NoRandomness(error.to_string())),
             Ok(mut bytes) => {
-                if let Some(slow_nodes) = self.epoch.contended_keys.slow_nodes.any() {
-                    slow_nodes.tag(&mut bytes);
+                if let Some(avoided_nodes) = self.epoch.contended_keys.avoided_nodes.any() {
+                    avoided_nodes.tag(&mut bytes);
                 }
                 return Some(kind.owner(bytes));
             }
@@ -310,8 +310,8 @@ impl Host for RequestHost {
         self.epoch.quorum_delay()
     }
 
-    fn slow_nodes(&self) -> NodeSet {
-        self.epoch.contended_keys.slow_nodes.nodes()
+    fn avoided_nodes(&self) -> NodeSet {
+        self.epoch.contended_keys.avoided_nodes.nodes()
     }
 
     fn ranks(&self, key: &Key) -> Option<Ranks> {

@@ -175,7 +175,7 @@ impl Host for Actor<'_> {
         None
     }
 
-    fn slow_nodes(&self) -> NodeSet {
+    fn avoided_nodes(&self) -> NodeSet {
         NodeSet::EMPTY
     }
 

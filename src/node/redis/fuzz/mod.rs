@@ -14,7 +14,7 @@ use super::command::{Capabilities, Form, NativeDelete, decode, decode_error, for
 use super::connect::bounds::ReplyLimiter;
 use super::handshake::pushes::wake_up;
 use super::probe::counter::Count;
-use super::probe::health::Health;
+use super::probe::findings::Findings;
 use super::probe::info::Info;
 use super::probe::lists::read_lists;
 use super::probe::reading::{Probe, micros, read_marker};
@@ -90,7 +90,7 @@ fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
     let delay = Some(RestartDelay::new(Ttl::unchecked(Duration::from_secs(10)), Drift::default()));
     let node_table = NodeTable::new(Quorum::of(3).expect("three nodes"));
     let clock = Clock::Tokio(tokio::time::Instant::now());
-    let mut health = Health::new(NodeId::new(0), "n".into(), node_table, delay, clock);
+    let mut findings = Findings::new(NodeId::new(0), "n".into(), node_table, delay, clock);
     let mut received = Instant::default();
     for ([text, config, time, marker], number) in probes {
         let mut info = Info::default();
@@ -111,7 +111,7 @@ fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
         let whole = number % 2 == 1;
         let probe_count = (number % 5).checked_sub(1);
         let count = (number % 7).checked_sub(1);
-        health.handle_probe(&Probe {
+        findings.handle_probe(&Probe {
             sent,
             received,
             whole,
@@ -122,7 +122,7 @@ fn check_probes(probes: impl IntoIterator<Item = ([Value; 4], u64)>) {
             lists,
             ..Probe::default()
         });
-        health.handle_count(&Count { count, received, ..Count::default() });
+        findings.handle_count(&Count { count, received, ..Count::default() });
     }
 }
 

@@ -22,7 +22,7 @@ use crate::node::redis::group::confirm::{Confirming, Kind, Refusal, Verdict};
 use crate::node::redis::names;
 use crate::node::redis::permissions::Permissions;
 use crate::node::redis::probe::canary::Canary;
-use crate::node::redis::probe::health::Health;
+use crate::node::redis::probe::findings::Findings;
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::reading::{self, Probe};
 use crate::node::redis::probe::{counter, marker, old_connections};
@@ -66,13 +66,13 @@ pub(super) async fn run(
     connection: &MultiplexedConnection,
     settings: &Settings,
     address: &Address,
-    health: &mut Health,
+    findings: &mut Findings,
     pushes: Option<&Pushes>,
     polls: Option<ServerMessage>,
 ) -> Result<Negotiated, Aborted> {
     // On the client's first connection, incrementing the probe counter can be deferred. There is no earlier value to
     // compare with, so it could not reveal a rollback.
-    let is_first = health.run_to_count().is_none() && !health.has_marker();
+    let is_first = findings.run_to_count().is_none() && !findings.has_marker();
     // Subscribe last. Some servers deliver a pub/sub message like a reply, which would misalign all replies after it.
     let subscribe = async {
         match (pushes, polls) {
@@ -83,7 +83,7 @@ pub(super) async fn run(
         }
     };
     let (greeting, subscription) =
-        join(greet(connection, settings, health, pushes.is_some()), subscribe).await;
+        join(greet(connection, settings, findings, pushes.is_some()), subscribe).await;
     let Greeting { mut probe, mut permissions, client_id, needs_scripts } = greeting?;
     let mut subscription = subscription?;
     if matches!(subscription, Subscription::Unproven(_)) {
@@ -93,16 +93,16 @@ pub(super) async fn run(
     let tracked = probe.tracked == Some(true);
     probe.info.redact(address);
     check_role(connection, settings, address, &probe.info).await?;
-    health.log.note_missing(&permissions.missing);
+    findings.log.note_missing(&permissions.missing);
     if address.topology().confirm.is_none() && !probe.info.replicas.is_empty() {
-        health.log.lacks_confirm = !supports_confirm(connection).await?;
+        findings.log.lacks_confirm = !supports_confirm(connection).await?;
     }
-    health.handle_probe(&probe);
-    health.handle_writes(&probe.writes, address);
-    health.share_lists(&mut probe, &settings.lists_in_use);
-    let needs_marker = health.needs_marker();
+    findings.handle_probe(&probe);
+    findings.handle_writes(&probe.writes, address);
+    findings.share_lists(&mut probe, &settings.lists_in_use);
+    let needs_marker = findings.needs_marker();
     if needs_marker {
-        mark(connection, settings, health, tracked).await?;
+        mark(connection, settings, findings, tracked).await?;
     }
     let mut confirmation = None;
     if let Some(acks) = address.topology().required_acks() {
@@ -116,8 +116,8 @@ pub(super) async fn run(
 
     let by_version = probe.info.capabilities();
     let sent = settings.clock.now();
-    let lacks_canary = !needs_marker && health.may_leave_canary() && probe.has_canary == Some(false);
-    let has_set_get = by_version.set_get && health.has_marker();
+    let lacks_canary = !needs_marker && findings.may_leave_canary() && probe.has_canary == Some(false);
+    let has_set_get = by_version.set_get && findings.has_marker();
     let untested = pushes.filter(|_| matches!(subscription, Subscription::Untested));
     let has_more_to_send = needs_marker || lacks_canary || needs_scripts || untested.is_some();
     let defers_checks = is_first && permissions.allow_scripts() && !has_more_to_send;
@@ -128,7 +128,9 @@ pub(super) async fn run(
         let checks = join5(
             query_some(connection, [lacks_canary.then(|| Canary::of(settings).load())]),
             OptionFuture::from(
-                health.run_to_count().map(|run| counter::increment(connection, settings, run, true).boxed()),
+                findings
+                    .run_to_count()
+                    .map(|run| counter::increment(connection, settings, run, true).boxed()),
             ),
             OptionFuture::from(has_set_get.then(|| query(connection, holder_probe(&settings.prefix)))),
             query_all(
@@ -158,16 +160,16 @@ pub(super) async fn run(
         );
         loaded?;
         checked?;
-        health.log.note_missing(&permissions.missing);
+        findings.log.note_missing(&permissions.missing);
         if let Some(count) = count.transpose()? {
-            health.handle_count(&count);
+            findings.handle_count(&count);
         }
         let set_get = matches!(set_get.transpose()?, Some(Ok(Value::BulkString(_))));
         capabilities = Capabilities { set_get, ..permissions.capabilities(by_version) };
     }
-    health.handle_capabilities(capabilities);
+    findings.handle_capabilities(capabilities);
     // What the trial's error means also depends on the counter and the scripts.
-    health.handle_writes(&probe.writes, address);
+    findings.handle_writes(&probe.writes, address);
     Ok(Negotiated {
         capabilities,
         defers_checks,
@@ -236,10 +238,10 @@ async fn check_role(
 async fn greet(
     connection: &MultiplexedConnection,
     settings: &Settings,
-    health: &Health,
+    findings: &Findings,
     resp3: bool,
 ) -> RedisResult<Greeting> {
-    let plan = health.plan(settings, true, resp3);
+    let plan = findings.plan(settings, true, resp3);
     let setup = [
         Some(command!("CLIENT", "SETNAME", &settings.client_name)),
         // `HELLO` returns the connection ID. Pass the protocol version, because some servers would otherwise switch
@@ -291,13 +293,13 @@ async fn greet(
 async fn mark(
     connection: &MultiplexedConnection,
     settings: &Settings,
-    health: &mut Health,
+    findings: &mut Findings,
     tracked: bool,
 ) -> RedisResult<()> {
     // A client without a restart delay ignores the marker's timestamp. It uses the current time, which is the safe
     // choice for other clients.
     let mut adoption = Adoption::Renew;
-    if settings.delay.is_some() && !health.has_marker() {
+    if settings.delay.is_some() && !findings.has_marker() {
         // Limit the wait for the other nodes' probes. Otherwise, with a long connect timeout, one hung node would hold
         // up this handshake.
         let limit = settings.stall_timeout().min(LONGEST_CONNECT);
@@ -306,10 +308,10 @@ async fn mark(
             tokio::time::sleep(CONCURRENT_MARKING_WAIT.min(limit / 4)).await;
         }
     }
-    let Some(age) = adoption.age(health.uptime()) else { return Ok(()) };
-    let plan = health.plan(settings, false, tracked);
+    let Some(age) = adoption.age(findings.uptime()) else { return Ok(()) };
+    let plan = findings.plan(settings, false, tracked);
     let mut marked = marker::set(connection, &settings.clock, &plan, age).boxed().await?;
-    health.handle_probe(&marked);
-    health.share_lists(&mut marked, &settings.lists_in_use);
+    findings.handle_probe(&marked);
+    findings.share_lists(&mut marked, &settings.lists_in_use);
     Ok(())
 }

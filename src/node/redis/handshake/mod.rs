@@ -23,7 +23,7 @@ use super::failure::{Aborted, Failed, HelloSupport, hello_support, is_dropped};
 use super::group::discovery::{Locator, Named, members};
 use super::group::seed::{Server, redirect};
 use super::group::watch::Discovered;
-use super::probe::health::Health;
+use super::probe::findings::Findings;
 use super::query::is_unknown_command;
 use super::settings::Settings;
 use crate::config::LONGEST_CONNECT;
@@ -87,7 +87,11 @@ impl Connector {
         Self { dialer: Dialer::for_node(address.topology()), ..Self::default() }
     }
 
-    pub(super) async fn connect(&mut self, settings: &Settings, health: &mut Health) -> Result<Link, Failed> {
+    pub(super) async fn connect(
+        &mut self,
+        settings: &Settings,
+        findings: &mut Findings,
+    ) -> Result<Link, Failed> {
         // The credentials provider reports no progress, so only the overall timeout applies to it.
         let overall = settings.connect_timeout.unwrap_or(LONGEST_CONNECT);
         let deadline = tokio::time::sleep(overall);
@@ -105,10 +109,10 @@ impl Connector {
                 Some(discovery) => {
                     let locator =
                         self.locator.get_or_insert_with(|| Arc::new(Locator::new(discovery.clone()))).clone();
-                    self.connect_to_primary(settings, &address, health, locator).boxed().await
+                    self.connect_to_primary(settings, &address, findings, locator).boxed().await
                 }
                 None => self
-                    .connect_to(settings, &address, health, &Arc::default())
+                    .connect_to(settings, &address, findings, &Arc::default())
                     .await
                     .map_err(|(failed, _)| failed),
             }
@@ -125,7 +129,7 @@ impl Connector {
         &mut self,
         settings: &Settings,
         address: &Address,
-        health: &mut Health,
+        findings: &mut Findings,
         locator: Arc<Locator>,
     ) -> Result<Link, Failed> {
         let mut named = locator.primary(settings, address).await?;
@@ -151,7 +155,7 @@ impl Connector {
             };
             let result = tokio::select! {
                 biased;
-                result = self.connect_to(settings, &server, health, &unread) => Ok(result),
+                result = self.connect_to(settings, &server, findings, &unread) => Ok(result),
                 successor = replaced => Err(successor),
             };
             match result {
@@ -219,13 +223,13 @@ impl Connector {
         &mut self,
         settings: &Settings,
         address: &Address,
-        health: &mut Health,
+        findings: &mut Findings,
         unread: &Arc<Unread>,
     ) -> Result<Link, (Failed, Option<RedisError>)> {
         let result = loop {
             let result = tokio::select! {
                 biased;
-                result = self.negotiate(settings, address, health, unread).boxed() => result,
+                result = self.negotiate(settings, address, findings, unread).boxed() => result,
                 limit = stalled(settings, unread) => return Err((self.timed_out(settings, limit), None)),
             };
             // A server that shuts down closes a connection just as a TLS port does, but it refuses the next one.
@@ -272,7 +276,7 @@ impl Connector {
         &mut self,
         settings: &Settings,
         address: &Address,
-        health: &mut Health,
+        findings: &mut Findings,
         unread: &Arc<Unread>,
     ) -> Result<Link, Aborted> {
         // The loop retries with fewer features. `hello_error` is set when it falls back to RESP2, and `polls` when the
@@ -310,7 +314,7 @@ impl Connector {
                 &connected.connection,
                 settings,
                 address,
-                health,
+                findings,
                 pushes.as_deref(),
                 polls.take(),
             )

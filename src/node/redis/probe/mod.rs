@@ -4,7 +4,7 @@
 
 pub(super) mod canary;
 pub(super) mod counter;
-pub(super) mod health;
+pub(super) mod findings;
 pub(super) mod info;
 pub(super) mod lists;
 mod log;

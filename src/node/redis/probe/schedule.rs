@@ -12,7 +12,7 @@ use tokio::time::Instant as TokioInstant;
 
 use super::canary::Canary;
 use super::counter::{self, Count};
-use super::health::Health;
+use super::findings::Findings;
 use super::old_connections::{self, OldConnections};
 use super::reading::{self, Probe};
 use super::writes::LockReplies;
@@ -72,7 +72,7 @@ struct Due {
 /// Runs the probes and housekeeping jobs of one connection.
 pub(crate) struct Prober<'a> {
     settings: &'a Settings,
-    health: &'a mut Health,
+    findings: &'a mut Findings,
     pub(crate) old_connections: &'a mut OldConnections,
     connection: MultiplexedConnection,
     tracked: bool,
@@ -94,7 +94,7 @@ pub(crate) struct Prober<'a> {
 impl<'a> Prober<'a> {
     pub(crate) fn new(
         settings: &'a Settings,
-        health: &'a mut Health,
+        findings: &'a mut Findings,
         old_connections: &'a mut OldConnections,
         connection: MultiplexedConnection,
         tracked: bool,
@@ -103,10 +103,10 @@ impl<'a> Prober<'a> {
         let clock = &settings.clock;
         let next = now + settings.connection.probe_interval;
         // The handshake, or the previous connection, may have seen the node's clock jump.
-        let probe = if health.awaits_clock() { next.min(now + CLOCK_SETTLES) } else { next };
+        let probe = if findings.awaits_clock() { next.min(now + CLOCK_SETTLES) } else { next };
         Self {
             settings,
-            health,
+            findings,
             old_connections,
             connection,
             tracked,
@@ -123,7 +123,7 @@ impl<'a> Prober<'a> {
     /// Increments the probe counter ahead of the first request, if the handshake has deferred that.
     pub(crate) fn count_first(&mut self) {
         let settings = self.settings;
-        let Some(run) = self.health.run_to_count() else { return };
+        let Some(run) = self.findings.run_to_count() else { return };
         self.begin(|connection| async move {
             Ok(Done::Counted(Some(counter::increment(&connection, settings, run, true).boxed().await?)))
         });
@@ -141,13 +141,13 @@ impl<'a> Prober<'a> {
     }
 
     pub(crate) fn handle_lock_replies(&mut self, replies: &LockReplies) {
-        self.health.handle_lock_replies(replies);
+        self.findings.handle_lock_replies(replies);
     }
 
     /// Call this before sending requests. If the last probe is too old for the node's votes to count, it starts a new
     /// probe ahead of those requests.
     pub(crate) fn before_requests(&mut self) {
-        if self.health.is_out_of_date() {
+        if self.findings.is_out_of_date() {
             // Discard a probe that began before the client was paused, because its result would be
             // stale.
             if self.settings.clock.now().since(self.last.1) > PROBE_VALIDITY {
@@ -168,7 +168,7 @@ impl<'a> Prober<'a> {
         node_table.wake_for_probes(node, cx.waker());
         let generation = node_table.probe_generation();
         if std::mem::replace(&mut self.generation, generation) != generation {
-            self.health.sync_clock();
+            self.findings.sync_clock();
             self.probe_soon();
         } else if node_table.is_doubted(node) {
             self.probe_soon();
@@ -178,7 +178,7 @@ impl<'a> Prober<'a> {
     /// Begins the most urgent job that is due.
     pub(crate) fn tick(&mut self, now: TokioInstant, capabilities: Capabilities) {
         let settings = self.settings;
-        self.health.handle_script_refusal(capabilities);
+        self.findings.handle_script_refusal(capabilities);
         // A wall-clock jump may mean that the client's clock was paused, for example in a suspended VM. Probe the
         // node's clock to find out.
         let clocks = (settings.clock.now(), settings.clock.wall_micros());
@@ -190,7 +190,7 @@ impl<'a> Prober<'a> {
         if self.job.is_some() {
             return;
         }
-        if let Some(copy) = self.health.copied_marker().filter(|_| self.due.marker <= now) {
+        if let Some(copy) = self.findings.copied_marker().filter(|_| self.due.marker <= now) {
             self.due.marker = now + MARKER_RETRY_INTERVAL;
             self.begin(|connection| async move {
                 marker::delete(&connection, &settings.prefix, &copy, capabilities.delete)
@@ -230,12 +230,12 @@ impl<'a> Prober<'a> {
                 }
                 // The server is not ready or has gone. Keep the last known state; requests will
                 // surface the error.
-                self.health.handle_failed_probe(&error, address);
+                self.findings.handle_failed_probe(&error, address);
                 let why = server_error::describe(&error, address);
                 tracing::debug!(node = %self.settings.node, %why, "probe failed");
                 None
             });
-            self.health.log.flush_missing();
+            self.findings.log.flush_missing();
             if finding.is_some() {
                 return finding;
             }
@@ -248,21 +248,21 @@ impl<'a> Prober<'a> {
         match done {
             Done::Probed(mut probe) => {
                 probe.info.redact(address);
-                self.health.handle_probe(&probe);
-                self.health.handle_writes(&probe.writes, address);
-                self.health.share_lists(&mut probe, &self.settings.lists_in_use);
-                if self.health.is_demoted
-                    || (self.health.is_replica() && self.settings.address.topology().is_group())
+                self.findings.handle_probe(&probe);
+                self.findings.handle_writes(&probe.writes, address);
+                self.findings.share_lists(&mut probe, &self.settings.lists_in_use);
+                if self.findings.is_demoted
+                    || (self.findings.is_replica() && self.settings.address.topology().is_group())
                 {
                     return Some(Finding::Reconnect("the node is a replica"));
                 }
                 self.follow_up(&probe, now);
-                return self.health.name().map(Finding::Named);
+                return self.findings.name().map(Finding::Named);
             }
             Done::Counted(count) => {
                 let count = count?;
-                self.health.handle_count(&count);
-                self.health.handle_writes(&count.writes, address);
+                self.findings.handle_count(&count);
+                self.findings.handle_writes(&count.writes, address);
             }
             // The copied marker is deleted. Probe again, which finds either no marker or one that another client has
             // just written.
@@ -286,7 +286,7 @@ impl<'a> Prober<'a> {
     /// Starts the writes that follow a probe: the marker if one is needed, and otherwise the probe counter, the node
     /// lists and the canary script.
     fn follow_up(&mut self, probe: &Probe, now: TokioInstant) {
-        if self.health.awaits_clock() {
+        if self.findings.awaits_clock() {
             self.due.probe = self.due.probe.min(now + CLOCK_SETTLES);
         }
         self.mark_if_due(now);
@@ -294,10 +294,10 @@ impl<'a> Prober<'a> {
             return;
         }
         let settings = self.settings;
-        let run = self.health.run_to_count();
+        let run = self.findings.run_to_count();
         let change = settings.lists_in_use.change(settings.node, settings.clock.now());
         let mut writes = change.map(|change| lists::write(&settings.prefix, &change)).unwrap_or_default();
-        if probe.has_canary == Some(false) && self.health.may_leave_canary() {
+        if probe.has_canary == Some(false) && self.findings.may_leave_canary() {
             writes.push(Canary::of(settings).load());
         }
         self.begin(|connection| async move {
@@ -317,8 +317,8 @@ impl<'a> Prober<'a> {
             self.due.probe = now + settings.connection.probe_interval;
             self.last = (now, settings.clock.now());
             self.is_idle = true;
-            let mut plan = self.health.plan(settings, false, self.tracked);
-            if std::mem::take(&mut self.wants_trial) && !self.health.is_replica() {
+            let mut plan = self.findings.plan(settings, false, self.tracked);
+            if std::mem::take(&mut self.wants_trial) && !self.findings.is_replica() {
                 plan.tries_write = Some(settings.prefix.clone());
             }
             self.begin(|connection| async move {
@@ -328,14 +328,14 @@ impl<'a> Prober<'a> {
     }
 
     fn mark_if_due(&mut self, now: TokioInstant) {
-        if self.job.is_some() || now < self.due.marker || !self.health.needs_marker() {
+        if self.job.is_some() || now < self.due.marker || !self.findings.needs_marker() {
             return;
         }
         let settings = self.settings;
         self.due.marker = now + MARKER_RETRY_INTERVAL;
         let adoption = settings.node_table.adopt(settings.node, false, settings.clock.now());
-        let Some(age) = adoption.age(self.health.uptime()) else { return };
-        let plan = self.health.plan(settings, false, self.tracked);
+        let Some(age) = adoption.age(self.findings.uptime()) else { return };
+        let plan = self.findings.plan(settings, false, self.tracked);
         self.begin(|connection| async move {
             Ok(Done::Probed(Box::new(marker::set(&connection, &settings.clock, &plan, age).boxed().await?)))
         });

@@ -26,7 +26,7 @@ use super::handshake::pushes::Subscription;
 use super::pipeline::late_extensions::LateExtensions;
 use super::pipeline::long_values::LongValues;
 use super::pipeline::{OutOfSync, Pipeline};
-use super::probe::health::Health;
+use super::probe::findings::Findings;
 use super::probe::lists;
 use super::probe::old_connections::OldConnections;
 use super::probe::schedule::{Finding, Prober};
@@ -74,7 +74,7 @@ impl From<Leave> for Ended {
 
 /// The node's state that persists across connections.
 pub(super) struct History {
-    pub(super) health: Health,
+    pub(super) findings: Findings,
     late: LateExtensions,
     old_connections: OldConnections,
     long_values: LongValues,
@@ -83,11 +83,11 @@ pub(super) struct History {
 impl History {
     pub(super) fn new(settings: &Settings) -> Self {
         let Settings { node, address, node_table, delay, clock, .. } = settings;
-        let mut health =
-            Health::new(*node, address.name().clone(), node_table.clone(), *delay, clock.clone());
-        health.set_topology(address.topology());
+        let mut findings =
+            Findings::new(*node, address.name().clone(), node_table.clone(), *delay, clock.clone());
+        findings.set_topology(address.topology());
         let (late, old_connections, long_values) = Default::default();
-        Self { health, late, old_connections, long_values }
+        Self { findings, late, old_connections, long_values }
     }
 }
 
@@ -126,13 +126,13 @@ impl<'a> Session<'a> {
         history: &'a mut History,
         settings: &'a Settings,
     ) -> Self {
-        let History { health, late, old_connections, long_values } = history;
+        let History { findings, late, old_connections, long_values } = history;
         let now = TokioInstant::now();
         let negotiated = &link.negotiated;
         let connection = &link.connected.connection;
         let polls = if let Subscription::Absent(why) = &negotiated.subscription { Some(why) } else { None };
-        health.log.connected(settings.node_table.server_info(settings.node).version.as_deref(), polls);
-        let name = health.name().unwrap_or_else(|| NodeName::of(settings.address.name().as_bytes()));
+        findings.log.connected(settings.node_table.server_info(settings.node).version.as_deref(), polls);
+        let name = findings.name().unwrap_or_else(|| NodeName::of(settings.address.name().as_bytes()));
         // Publish the confirmation before accepting calls, whose replies depend on it.
         let monitor = Monitor::new(settings, &link);
         let id = inbox.open(name, polls.is_some());
@@ -143,7 +143,7 @@ impl<'a> Session<'a> {
         }
         let mut pipeline = Pipeline::new(settings, connection.clone(), negotiated.capabilities, late);
         let mut prober =
-            Prober::new(settings, health, old_connections, connection.clone(), negotiated.tracked);
+            Prober::new(settings, findings, old_connections, connection.clone(), negotiated.tracked);
         if negotiated.defers_checks {
             pipeline.push_checks();
             prober.count_first();

@@ -405,7 +405,7 @@ async fn an_unresolvable_host_is_retried_with_backoff() {
     let Fixture { mut history, mut settings, .. } = Fixture::new();
     // A DNS label has at most 63 characters, so the lookup fails without a query.
     settings.address = Address::parse(&format!("redis://{}.invalid", "a".repeat(64))).unwrap();
-    let connected = Connector::default().connect(&settings, &mut history.health).await;
+    let connected = Connector::default().connect(&settings, &mut history.findings).await;
     let Err(Failed { reason: error, failure, .. }) = connected else { panic!("connected") };
     assert_eq!(failure, Failure::Refused, "{error}");
 }

@@ -21,9 +21,9 @@ pub(super) const MAX_STALLS_PER_SILENCE: usize = 3;
 
 /// What a silence amounts to so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Silence {
+pub enum StallCheck {
     /// Ask again at this time, if a reply is still outstanding.
-    CheckAt(Instant),
+    RepeatAt(Instant),
     /// Count a stall, and ask again.
     Stall,
     /// Only a reply or a new connection changes anything now.
@@ -54,31 +54,31 @@ impl StallWatch {
         latest: Duration,
         of_quorum: Duration,
         now: Instant,
-    ) -> Silence {
+    ) -> StallCheck {
         if self.counted == MAX_STALLS_PER_SILENCE {
-            return Silence::FullyCounted;
+            return StallCheck::FullyCounted;
         }
         let overdue_at = sent.max(self.last_reply).after(2 * latest.max(of_quorum) + OVERDUE_MARGIN);
         if now < overdue_at {
-            return Silence::CheckAt(overdue_at);
+            return StallCheck::RepeatAt(overdue_at);
         }
         let counts_at = *self.counts_at.get_or_insert(now.after(CONFIRMATION));
         if now < counts_at {
-            return Silence::CheckAt(counts_at);
+            return StallCheck::RepeatAt(counts_at);
         }
         self.counted += 1;
         self.counts_at = Some(now.after(RECOUNT_AFTER));
-        Silence::Stall
+        StallCheck::Stall
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Silence::*;
+    use super::StallCheck::*;
     use super::*;
     use crate::protocol::fixtures::{at, ms};
 
-    fn silence(watch: &mut StallWatch, now: u64) -> Silence {
+    fn silence(watch: &mut StallWatch, now: u64) -> StallCheck {
         watch.handle_silence(at(0), ms(1), ms(1), at(now))
     }
 
@@ -96,18 +96,18 @@ mod tests {
     #[test]
     fn a_paused_client_gets_time_to_read_its_replies() {
         let watch = &mut StallWatch::default();
-        assert_eq!(silence(watch, 500), CheckAt(at(510)));
+        assert_eq!(silence(watch, 500), RepeatAt(at(510)));
 
         watch.handle_reply(at(501));
 
-        assert_eq!(silence(watch, 510), CheckAt(at(543)));
+        assert_eq!(silence(watch, 510), RepeatAt(at(543)));
     }
 
     #[test]
     fn a_node_may_take_twice_its_own_round_trip_or_twice_a_quorums() {
         for (own, of_quorum) in [(100, 1), (1, 100)] {
             let silence = StallWatch::default().handle_silence(at(0), ms(own), ms(of_quorum), at(0));
-            assert_eq!(silence, CheckAt(at(240)));
+            assert_eq!(silence, RepeatAt(at(240)));
         }
     }
 }

@@ -102,8 +102,8 @@ pub struct Options {
     /// failed acquire is not undone on that node, so that the waiter can keep the reservation. See
     /// [`Lease::surrender`].
     pub reservation: Option<Reservation>,
-    /// Slow nodes that the acquire does not wait for once it has met a rival. Two attempts that split the fast nodes
-    /// would otherwise block the key until the slow ones reply. Only for an attempt that another will follow, or for
+    /// Nodes that the acquire does not wait for once it has met a rival. Two attempts that split the fast nodes
+    /// would otherwise block the key until these reply. Only for an attempt that another will follow, or for
     /// nodes that have just timed out.
     pub skipped: NodeSet,
     /// Makes the lease fenced, with a new token ([`Fence::Advance`]) or a resumed one ([`Fence::Carry`]). If the

@@ -146,7 +146,7 @@ impl Host for Client {
         None
     }
 
-    fn slow_nodes(&self) -> crate::protocol::lock::NodeSet {
+    fn avoided_nodes(&self) -> crate::protocol::lock::NodeSet {
         Default::default()
     }
 

@@ -102,7 +102,7 @@ impl World {
     pub fn ranks(&self, client: usize, key: &Key) -> Ranks {
         let name = |node: usize| self.links[self.link_of(client, node)].name;
         let names: Vec<Option<NodeName>> = (0..self.plan.nodes).map(name).collect();
-        rank::rank(key, &names, self.plan.quorums[client]).avoiding(self.slow_nodes(client))
+        rank::rank(key, &names, self.plan.quorums[client]).avoiding(self.avoided_nodes(client))
     }
 
     /// Whether waiters for one lock or semaphore are queued on different nodes.
@@ -114,7 +114,7 @@ impl World {
     }
 
     /// The nodes that a client takes for slow. Clients disagree, except in histories that check the order of the queue.
-    fn slow_nodes(&self, client: usize) -> NodeSet {
+    fn avoided_nodes(&self, client: usize) -> NodeSet {
         let is_slow = |node: &NodeId| self.links[self.link_of(client, node.index())].speed > SLOW_LINK;
         self.plan.quorums[client].all().filter(is_slow).filter(|_| !self.plan.calm).collect()
     }
@@ -284,8 +284,8 @@ impl Host for Actor<'_> {
         Some(Delay { latest, shortest })
     }
 
-    fn slow_nodes(&self) -> NodeSet {
-        self.world.slow_nodes(self.client)
+    fn avoided_nodes(&self) -> NodeSet {
+        self.world.avoided_nodes(self.client)
     }
 
     fn ranks(&self, key: &Key) -> Option<Ranks> {

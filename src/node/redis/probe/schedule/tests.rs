@@ -13,7 +13,7 @@ use crate::registry::NodeTable;
 /// What a prober borrows: the state of the first of three nodes, with a restart delay.
 struct Node {
     settings: Settings,
-    health: Health,
+    findings: Findings,
     old_connections: OldConnections,
 }
 
@@ -24,7 +24,7 @@ impl Node {
             delay: Some(RestartDelay::new(ttl(10_000), Default::default())),
             ..settings(address)
         };
-        Self { health: health(&settings, 0), settings, old_connections: OldConnections::default() }
+        Self { findings: findings(&settings, 0), settings, old_connections: OldConnections::default() }
     }
 
     /// A prober for a healthy primary, except for the commands that start like an entry of `replies`.
@@ -36,15 +36,15 @@ impl Node {
         })
         .await;
         (
-            Prober::new(&self.settings, &mut self.health, &mut self.old_connections, connection, false),
+            Prober::new(&self.settings, &mut self.findings, &mut self.old_connections, connection, false),
             received,
         )
     }
 }
 
-fn health(settings: &Settings, node: usize) -> Health {
+fn findings(settings: &Settings, node: usize) -> Findings {
     let Settings { node_table, delay, clock, .. } = settings;
-    Health::new(NodeId::new(node), "node".into(), node_table.clone(), *delay, clock.clone())
+    Findings::new(NodeId::new(node), "node".into(), node_table.clone(), *delay, clock.clone())
 }
 
 fn probe(run: &str, role: &str, marker: MarkerValue) -> Probe {
@@ -80,7 +80,7 @@ async fn tick_after(prober: &mut Prober<'_>, pause: Duration) -> Vec<Finding> {
 #[tokio::test(start_paused = true)]
 async fn a_deferred_first_count_is_made_up() {
     let mut node = Node::new("redis://192.0.2.1");
-    node.health.handle_probe(&probe("a", "master", marker()));
+    node.findings.handle_probe(&probe("a", "master", marker()));
     let (mut prober, received) = node.prober(&[]).await;
 
     prober.count_first();
@@ -104,7 +104,7 @@ async fn a_triggered_probe_keeps_its_distance_from_the_last() {
 async fn a_probe_in_flight_is_replaced_once_its_result_would_be_too_old() {
     for (age, expected) in [(PROBE_VALIDITY, 1), (PROBE_VALIDITY + ms(1), 2)] {
         let mut node = Node::new("redis://192.0.2.1");
-        node.health.handle_probe(&probe("a", "master", marker()));
+        node.findings.handle_probe(&probe("a", "master", marker()));
         node.settings.node_table.doubt(node.settings.node);
         let (mut prober, received) = node.prober(&[]).await;
         prober.before_requests();
@@ -123,11 +123,11 @@ async fn a_probe_in_flight_is_replaced_once_its_result_would_be_too_old() {
 async fn a_refused_write_or_deletion_of_the_marker_is_repeated_once_a_second() {
     let mut unmarked = Node::new("redis://192.0.2.1");
     unmarked
-        .health
+        .findings
         .handle_probe(&Probe { has_canary: Some(true), ..probe("a", "master", MarkerValue::Absent) });
     let mut promoted = Node::new("redis://192.0.2.1");
-    health(&promoted.settings, 1).handle_probe(&probe("b", "master", marker()));
-    ["slave", "master"].iter().for_each(|role| promoted.health.handle_probe(&probe("a", role, marker())));
+    findings(&promoted.settings, 1).handle_probe(&probe("b", "master", marker()));
+    ["slave", "master"].iter().for_each(|role| promoted.findings.handle_probe(&probe("a", role, marker())));
 
     for (mut node, command) in [(unmarked, "SET"), (promoted, "EVAL")] {
         let (mut prober, received) =

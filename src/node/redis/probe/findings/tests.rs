@@ -35,11 +35,11 @@ fn vote_eligibility_survives_a_reconfiguration() {
     for probes in [&ahead[..], &in_turn] {
         let (last, before) = probes.split_last().expect("probes");
         let earlier = NodeTable::new(Quorum::of(1).unwrap());
-        let mut health = Health::new(one, "node".into(), earlier.clone(), delay, clock.clone());
-        before.iter().for_each(|probe| health.handle_probe(probe));
+        let mut findings = Findings::new(one, "node".into(), earlier.clone(), delay, clock.clone());
+        before.iter().for_each(|probe| findings.handle_probe(probe));
         let next = earlier.next(Quorum::of(1).unwrap(), &[Some(one)]);
 
-        Health::new(one, "node".into(), next.clone(), delay, clock.clone()).handle_probe(last);
+        Findings::new(one, "node".into(), next.clone(), delay, clock.clone()).handle_probe(last);
 
         assert!(
             next.eligibility(one, at(6)).objection(at(6)).is_some(),
@@ -55,9 +55,9 @@ fn a_persistent_error_is_logged_once() {
     let (warnings, _listening) = Warnings::listen();
     let node_table = NodeTable::new(Quorum::of(3).unwrap());
     let clock = Clock::Tokio(tokio::time::Instant::now());
-    let health =
-        |index| Health::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone());
-    let mut nodes = [health(0), health(1), health(2)];
+    let findings =
+        |index| Findings::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone());
+    let mut nodes = [findings(0), findings(1), findings(2)];
     let probes = [probe("a", "master", "x"), probe("a", "master", "x"), probe("b", "slave", "y")];
     for _ in 0..3 {
         nodes.iter_mut().zip(&probes).for_each(|(node, probe)| node.handle_probe(probe));
@@ -66,7 +66,7 @@ fn a_persistent_error_is_logged_once() {
     let ttl = crate::protocol::lock::Ttl::unchecked(std::time::Duration::from_secs(10));
     let delay = Some(RestartDelay::new(ttl, Default::default()));
     let table = NodeTable::new(Quorum::of(1).unwrap());
-    let mut several = Health::new(NodeId::new(0), "node".into(), table, delay, clock.clone());
+    let mut several = Findings::new(NodeId::new(0), "node".into(), table, delay, clock.clone());
     for (second, run) in ["a", "b", "a", "b", "a", "b"].into_iter().enumerate() {
         let at = Instant::from_nanos(1_000_000_000_000).after(std::time::Duration::from_secs(second as u64));
         let mut probe = probe(run, "master", run);
@@ -84,7 +84,7 @@ fn a_persistent_error_is_logged_once() {
 #[test]
 fn a_node_without_a_marker_is_reported() {
     let (warnings, _listening) = Warnings::listen();
-    let mut health = delayed();
+    let mut findings = delayed();
     for (marker, follows_write, count) in [
         (MarkerValue::Absent, false, 0),
         (MarkerValue::Unread, false, 1),
@@ -93,7 +93,7 @@ fn a_node_without_a_marker_is_reported() {
         (MarkerValue::Found(b"x:0"[..].into()), true, 1),
         (MarkerValue::Absent, true, 2),
     ] {
-        health.handle_probe(&Probe { marker, follows_write, ..probe("a", "master", "") });
+        findings.handle_probe(&Probe { marker, follows_write, ..probe("a", "master", "") });
         assert_eq!(warnings.count("this node has no marker"), count);
     }
 }
@@ -104,10 +104,10 @@ fn a_node_without_a_marker_is_reported() {
 fn a_promoted_replica_needs_a_new_marker() {
     let node_table = NodeTable::new(Quorum::of(3).unwrap());
     let clock = Clock::Tokio(tokio::time::Instant::now());
-    let health =
-        |index| Health::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone());
-    let mut primary = health(0);
-    let mut replica = health(1);
+    let findings =
+        |index| Findings::new(NodeId::new(index), "node".into(), node_table.clone(), None, clock.clone());
+    let mut primary = findings(0);
+    let mut replica = findings(1);
     assert_eq!(primary.name(), None);
     primary.handle_probe(&probe("a", "master", "x"));
     replica.handle_probe(&probe("b", "slave", "x"));
@@ -131,10 +131,16 @@ fn a_promoted_replica_needs_a_new_marker() {
 }
 
 /// The first of the three nodes of a client with a restart delay of 10 s.
-fn delayed() -> Health {
+fn delayed() -> Findings {
     let delay = RestartDelay::new(crate::protocol::fixtures::ttl(10_000), Default::default());
     let table = NodeTable::new(Quorum::of(3).unwrap());
-    Health::new(NodeId::new(0), "node".into(), table, Some(delay), Clock::Tokio(tokio::time::Instant::now()))
+    Findings::new(
+        NodeId::new(0),
+        "node".into(),
+        table,
+        Some(delay),
+        Clock::Tokio(tokio::time::Instant::now()),
+    )
 }
 
 fn with_info(mut probe: Probe, text: &str) -> Probe {
@@ -145,14 +151,14 @@ fn with_info(mut probe: Probe, text: &str) -> Probe {
 /// Behind a proxy, the server can be replaced without a reconnection.
 #[test]
 fn a_periodic_probe_notices_another_server_process() {
-    let mut health = delayed();
-    health.handle_probe(&with_info(probe("a", "master", "x:0"), "uptime_in_seconds:500"));
-    assert_eq!((health.run_to_count(), health.uptime().as_secs()), (Some("a".into()), 500));
+    let mut findings = delayed();
+    findings.handle_probe(&with_info(probe("a", "master", "x:0"), "uptime_in_seconds:500"));
+    assert_eq!((findings.run_to_count(), findings.uptime().as_secs()), (Some("a".into()), 500));
 
     let replaced = with_info(probe("b", "master", "x:0"), "uptime_in_seconds:1");
-    health.handle_probe(&Probe { whole: false, ..replaced });
+    findings.handle_probe(&Probe { whole: false, ..replaced });
 
-    assert_eq!((health.run_to_count(), health.uptime().as_secs()), (Some("b".into()), 1));
+    assert_eq!((findings.run_to_count(), findings.uptime().as_secs()), (Some("b".into()), 1));
 }
 
 #[test]
@@ -165,12 +171,12 @@ fn a_replica_without_a_marker_is_not_reported() {
 #[test]
 fn replicas_without_confirm_are_reported_once_and_backups_never() {
     let (warnings, _listening) = Warnings::listen();
-    let mut health = delayed();
+    let mut findings = delayed();
     let replica = "slave0:ip=10.0.0.2,port=1,state=online,offset=70,lag=0";
     for (listed, count) in
         [("", 0), ("slave0:ip=10.0.0.2,port=0,state=wait_bgsave", 0), (replica, 1), (replica, 1)]
     {
-        health.handle_probe(&with_info(probe("a", "master", "x:0"), listed));
+        findings.handle_probe(&with_info(probe("a", "master", "x:0"), listed));
         assert_eq!(warnings.count("this node has replicas"), count, "{listed}");
     }
 }
@@ -178,37 +184,42 @@ fn replicas_without_confirm_are_reported_once_and_backups_never() {
 #[test]
 fn a_server_that_hides_its_replication_is_reported_once() {
     let (warnings, _listening) = Warnings::listen();
-    let mut health = delayed();
+    let mut findings = delayed();
     for _ in 0..2 {
-        health.handle_probe(&probe("a", "", "x:0"));
+        findings.handle_probe(&probe("a", "", "x:0"));
         assert_eq!(warnings.count("cannot check this node for replicas"), 1);
     }
 }
 
 #[test]
 fn only_a_step_of_the_nodes_clock_asks_for_an_early_probe() {
-    let mut health = delayed();
+    let mut findings = delayed();
     for (second, node_second, expected) in [(0, 1_000, false), (5, 1_005, false), (10, 1_070, true)] {
         let at = at(1_000_000 + 1_000 * second);
         let probe = with_info(probe("a", "master", "x:0"), &format!("uptime_in_seconds:{node_second}"));
-        health.handle_probe(&Probe { sent: at, received: at, time: Some(node_second * 1_000_000), ..probe });
-        assert_eq!(health.awaits_clock(), expected, "at {second} s");
+        findings.handle_probe(&Probe {
+            sent: at,
+            received: at,
+            time: Some(node_second * 1_000_000),
+            ..probe
+        });
+        assert_eq!(findings.awaits_clock(), expected, "at {second} s");
     }
 }
 
 #[test]
 fn an_invalidated_marker_needs_a_probe_that_was_sent_afterwards() {
-    let mut health = delayed();
-    let now = health.clock.now();
+    let mut findings = delayed();
+    let now = findings.clock.now();
     let after = |doubts| Probe { sent: now, received: now, doubts, ..probe("a", "master", "x:0") };
-    health.handle_probe(&after(0));
-    assert!(!health.is_out_of_date());
+    findings.handle_probe(&after(0));
+    assert!(!findings.is_out_of_date());
 
-    health.node_table.doubt(health.node);
+    findings.node_table.doubt(findings.node);
 
     for (doubts, expected) in [(0, true), (1, false)] {
-        health.handle_probe(&after(doubts));
-        assert_eq!(health.is_out_of_date(), expected);
+        findings.handle_probe(&after(doubts));
+        assert_eq!(findings.is_out_of_date(), expected);
     }
 }
 
@@ -221,39 +232,39 @@ fn a_promoted_replica_is_told_from_a_restarted_primary() {
         ..with_info(probe(run, "master", run), info)
     };
     for (former, uptime, expected) in [("old", 7, true), ("old", 6, false), ("other", 500, false)] {
-        let mut health = delayed();
-        health.handle_probe(&probed("a", 900_000, "master_replid:old\r\nuptime_in_seconds:800"));
+        let mut findings = delayed();
+        findings.handle_probe(&probed("a", 900_000, "master_replid:old\r\nuptime_in_seconds:800"));
         let info = format!("master_replid:new\r\nmaster_replid2:{former}\r\nuptime_in_seconds:{uptime}");
 
-        health.handle_probe(&probed("b", 905_000, &info));
+        findings.handle_probe(&probed("b", 905_000, &info));
 
-        assert_eq!(health.server_info.took_over, expected.then_some(at(905_000)), "{former} {uptime}");
+        assert_eq!(findings.server_info.took_over, expected.then_some(at(905_000)), "{former} {uptime}");
     }
 }
 
 #[test]
 fn a_full_probe_replaces_the_servers_settings_and_keeps_what_the_client_has_learnt() {
-    let mut health = delayed();
-    assert!(!health.has_marker());
-    health.handle_probe(&probe("a", "master", "x:0"));
-    health.handle_capabilities(Capabilities { no_scripts: Some("EVAL"), ..Capabilities::default() });
+    let mut findings = delayed();
+    assert!(!findings.has_marker());
+    findings.handle_probe(&probe("a", "master", "x:0"));
+    findings.handle_capabilities(Capabilities { no_scripts: Some("EVAL"), ..Capabilities::default() });
     for count in [5, 3] {
-        health.handle_count(&Count { count: Some(count), received: at(1), ..Count::default() });
+        findings.handle_count(&Count { count: Some(count), received: at(1), ..Count::default() });
     }
-    assert_eq!(health.server_info.delayed_by, Some(Evidence::WentBack));
+    assert_eq!(findings.server_info.delayed_by, Some(Evidence::WentBack));
     let mut full = with_info(
         probe("a", "master", "x:0"),
         "redis_version:7.0.1\naof_enabled:1\nmaxmemory_policy:noeviction",
     );
     full.info.fsync = Some("always".into());
 
-    health.handle_probe(&full);
+    findings.handle_probe(&full);
 
-    let info = health.node_table.server_info(health.node);
+    let info = findings.node_table.server_info(findings.node);
     let texts = [&info.version, &info.fsync, &info.eviction].map(Option::as_deref);
     assert_eq!(texts, ["Redis 7.0.1", "always", "noeviction"].map(Some));
     assert_eq!((info.append_only, info.scripts), (Some(true), Some(ScriptUse::Missing)));
-    assert!(info.delayed_by == Some(Evidence::WentBack) && health.has_marker());
+    assert!(info.delayed_by == Some(Evidence::WentBack) && findings.has_marker());
 }
 
 #[test]
@@ -265,21 +276,21 @@ fn a_periodic_probe_describes_the_server_process_only_if_it_may_have_changed() {
         ("a", "", false, true),
         ("", "a", false, false),
     ] {
-        let mut health = delayed();
-        health.handle_probe(&probe(known, "master", "x:0"));
+        let mut findings = delayed();
+        findings.handle_probe(&probe(known, "master", "x:0"));
         let probe = Probe { whole, ..with_info(probe(found, "master", "x:0"), "uptime_in_seconds:9") };
-        assert_eq!(health.reading(&probe).run.is_some(), expected, "{known} {found} {whole}");
+        assert_eq!(findings.reading(&probe).run.is_some(), expected, "{known} {found} {whole}");
     }
 }
 
 #[test]
 fn the_counted_run_is_the_last_that_a_primary_reported() {
-    let mut health = delayed();
+    let mut findings = delayed();
     for (run, role, whole, expected) in
         [("a", "master", true, Some("a")), ("", "master", false, Some("a")), ("a", "slave", false, None)]
     {
-        health.handle_probe(&Probe { whole, ..probe(run, role, "x:0") });
-        assert_eq!(health.run_to_count().as_deref(), expected);
+        findings.handle_probe(&Probe { whole, ..probe(run, role, "x:0") });
+        assert_eq!(findings.run_to_count().as_deref(), expected);
     }
 }
 
@@ -296,23 +307,24 @@ fn a_reading_has_all_evidence_of_a_rollback_or_promotion() {
 #[test]
 fn a_canary_without_a_marker_shows_that_a_server_is_not_new() {
     for (has_canary, age) in [(false, ms(500)), (true, Duration::ZERO)] {
-        let mut health = Health { node_table: NodeTable::new(Quorum::of(1).unwrap()), ..delayed() };
+        let mut findings = Findings { node_table: NodeTable::new(Quorum::of(1).unwrap()), ..delayed() };
         let probe = probe("a", "master", "");
-        health.handle_probe(&Probe { marker: MarkerValue::Absent, has_canary: Some(has_canary), ..probe });
-        assert_eq!(health.node_table.adopt(health.node, false, at(0)).age(ms(500)), Some(age));
+        findings.handle_probe(&Probe { marker: MarkerValue::Absent, has_canary: Some(has_canary), ..probe });
+        assert_eq!(findings.node_table.adopt(findings.node, false, at(0)).age(ms(500)), Some(age));
     }
 }
 
 #[test]
 fn an_address_with_confirm_needs_confirmation_and_no_warning_about_replicas() {
     let (warnings, _listening) = Warnings::listen();
-    let mut health = delayed();
-    health.set_topology(Address::parse("redis://192.0.2.1?confirm=1").unwrap().topology());
+    let mut findings = delayed();
+    findings.set_topology(Address::parse("redis://192.0.2.1?confirm=1").unwrap().topology());
 
-    health.handle_probe(&probe("a", "", "x:0"));
-    health.handle_probe(&with_info(probe("a", "master", "x:0"), "slave0:ip=b,port=1,state=online,offset=7"));
+    findings.handle_probe(&probe("a", "", "x:0"));
+    findings
+        .handle_probe(&with_info(probe("a", "master", "x:0"), "slave0:ip=b,port=1,state=online,offset=7"));
 
-    assert!(health.node_table.needs_confirmation(health.node));
+    assert!(findings.node_table.needs_confirmation(findings.node));
     assert_eq!(warnings.count("replicas"), 0);
 }
 
@@ -328,11 +340,11 @@ fn timed(run: &str, second: u64, node_second: u64) -> Probe {
 fn a_step_of_the_nodes_clock_is_logged_at_once_only_if_it_is_backward() {
     for (node_second, at_once) in [(900, 1), (1_100, 0)] {
         let (warnings, _listening) = Warnings::listen();
-        let mut health = delayed();
-        health.handle_probe(&timed("a", 0, 1_000));
-        health.handle_probe(&timed("a", 5, node_second));
+        let mut findings = delayed();
+        findings.handle_probe(&timed("a", 0, 1_000));
+        findings.handle_probe(&timed("a", 5, node_second));
         assert_eq!(warnings.count("may have forgotten a lock"), at_once);
-        health.handle_probe(&timed("a", 6, node_second + 1));
+        findings.handle_probe(&timed("a", 6, node_second + 1));
         assert_eq!(warnings.count("may have forgotten a lock"), 1);
     }
 }
@@ -340,18 +352,19 @@ fn a_step_of_the_nodes_clock_is_logged_at_once_only_if_it_is_backward() {
 #[test]
 fn a_pause_of_the_client_costs_no_node_its_vote_whenever_it_reports_the_jump() {
     let first = delayed();
-    let other = |node| Health { node: NodeId::new(node), node_table: first.node_table.clone(), ..delayed() };
+    let other =
+        |node| Findings { node: NodeId::new(node), node_table: first.node_table.clone(), ..delayed() };
     let mut nodes = [(other(0), "a"), (other(1), "b"), (other(2), "c")];
-    nodes.iter_mut().for_each(|(health, run)| health.handle_probe(&timed(run, 0, 1_000)));
-    let votes = |health: &Health| health.memory.eligibility().objection(at(1_066_000)).is_none();
+    nodes.iter_mut().for_each(|(findings, run)| findings.handle_probe(&timed(run, 0, 1_000)));
+    let votes = |findings: &Findings| findings.memory.eligibility().objection(at(1_066_000)).is_none();
 
-    for (health, run) in &mut nodes {
-        health.handle_probe(&timed(run, 5, 1_065));
+    for (findings, run) in &mut nodes {
+        findings.handle_probe(&timed(run, 5, 1_065));
     }
 
-    assert_eq!(nodes.each_ref().map(|(health, _)| health.awaits_clock()), [true, false, false]);
+    assert_eq!(nodes.each_ref().map(|(findings, _)| findings.awaits_clock()), [true, false, false]);
     nodes[0].0.sync_clock();
-    assert!(nodes.iter().all(|(health, _)| !health.awaits_clock() && votes(health)));
+    assert!(nodes.iter().all(|(findings, _)| !findings.awaits_clock() && votes(findings)));
 }
 
 /// The length of a pause is known only to within the probes' round trips.
@@ -360,10 +373,10 @@ fn a_pause_postpones_the_vote_of_a_node_that_has_not_reported_it_by_its_uncertai
     let mut silent = delayed();
     silent.handle_probe(&timed("a", 0, 1_000));
     for (node, run) in [(1, "b"), (2, "c")] {
-        let mut health =
-            Health { node: NodeId::new(node), node_table: silent.node_table.clone(), ..delayed() };
-        health.handle_probe(&timed(run, 0, 1_000));
-        health.handle_probe(&timed(run, 5, 1_065));
+        let mut findings =
+            Findings { node: NodeId::new(node), node_table: silent.node_table.clone(), ..delayed() };
+        findings.handle_probe(&timed(run, 0, 1_000));
+        findings.handle_probe(&timed(run, 5, 1_065));
     }
     let Eligibility::CountsFrom(before) = silent.memory.eligibility() else { panic!("no vote") };
 
@@ -387,10 +400,10 @@ fn a_missing_permission_is_logged_once_and_not_for_each_use() {
 #[test]
 fn eviction_is_logged_only_once_there_is_a_memory_limit() {
     let (warnings, _listening) = Warnings::listen();
-    let mut health = delayed();
+    let mut findings = delayed();
     for (limit, count) in [(0, 0), (1_000_000, 1)] {
         let info = format!("maxmemory:{limit}\nmaxmemory_policy:volatile-lru");
-        health.handle_probe(&with_info(probe("a", "master", "x:0"), &info));
+        findings.handle_probe(&with_info(probe("a", "master", "x:0"), &info));
         assert_eq!(warnings.count("may evict"), count, "{limit}");
     }
 }
@@ -398,9 +411,9 @@ fn eviction_is_logged_only_once_there_is_a_memory_limit() {
 #[test]
 fn each_eviction_policy_is_logged_once() {
     let (warnings, _listening) = Warnings::listen();
-    let mut health = delayed();
+    let mut findings = delayed();
     for (policy, count) in [("noeviction", 0), ("allkeys-lru", 1), ("allkeys-lru", 1), ("volatile-ttl", 2)] {
-        health.handle_probe(&with_info(probe("a", "master", "x:0"), &format!("maxmemory_policy:{policy}")));
+        findings.handle_probe(&with_info(probe("a", "master", "x:0"), &format!("maxmemory_policy:{policy}")));
         assert_eq!(warnings.count("may evict"), count, "{policy}");
     }
 }
@@ -411,10 +424,10 @@ fn confirm_is_advised_only_where_it_can_work() {
         [("master_replid:a", false, 1), ("master_replid:a", true, 0), ("", false, 0)]
     {
         let (warnings, _listening) = Warnings::listen();
-        let mut health = delayed();
-        health.log.lacks_confirm = lacks_confirm;
+        let mut findings = delayed();
+        findings.log.lacks_confirm = lacks_confirm;
         let info = format!("slave0:ip=b,port=1,state=online,offset=7\n{id}");
-        health.handle_probe(&with_info(probe("a", "master", "x:0"), &info));
+        findings.handle_probe(&with_info(probe("a", "master", "x:0"), &info));
         assert_eq!(warnings.count("add confirm=1"), expected);
     }
 }

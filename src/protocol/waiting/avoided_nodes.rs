@@ -1,11 +1,11 @@
-//! The nodes that a client finds too slow to keep a queue, and the keys on which other clients disagree.
+//! The nodes on which a client avoids queueing, and the keys on which other clients disagree.
 //!
-//! Every hand-over passes through the key's queue node, so one slow node would slow down all of its queues. Such a node
-//! therefore ranks last. But slowness is each client's own view, and if clients wait in two queues, those of one queue can
+//! Every hand-over passes through the key's queue node, so a distant or erratic node would delay all of its queues. Such a
+//! node ranks last. But that verdict is each client's own view, and if clients wait in two queues, those of one queue can
 //! starve the others. So a client that avoids nodes puts a tag for them into its owners. For a key on which it sees an
 //! owner with another tag or none, it falls back to the plain ranking, on which all clients and releases agree.
 //!
-//! A queue moves 3 to 10 s after its node has turned slow, or once that node has stalled several times. Until then, each
+//! A queue moves 3 to 10 s after its node has turned distant, or once that node has stalled several times. Until then, each
 //! hand-over waits for that node.
 
 use std::collections::HashMap;
@@ -25,9 +25,9 @@ const MAX_DISPUTED_KEYS: usize = 4_096;
 /// Where an owner has its tag. The primitives use the leading bytes and the last one.
 const TAG: std::ops::Range<usize> = 13..15;
 
-/// One client's slow nodes.
+/// One client's avoided nodes.
 #[derive(Debug, Default)]
-pub struct SlowNodes {
+pub struct AvoidedNodes {
     nodes: NodeSet,
     /// A hash of their names.
     tag: [u8; 2],
@@ -37,7 +37,7 @@ pub struct SlowNodes {
     sweep: Instant,
 }
 
-impl SlowNodes {
+impl AvoidedNodes {
     pub fn nodes(&self) -> NodeSet {
         self.nodes
     }
@@ -50,7 +50,7 @@ impl SlowNodes {
         self.tag = (hash as u16).to_be_bytes();
     }
 
-    /// Puts the tag into the random bytes of a new owner, if any node is slow.
+    /// Puts the tag into the random bytes of a new owner, if any node is avoided.
     pub fn tag(&self, random: &mut [u8; 16]) {
         if !self.nodes.is_empty() {
             random[TAG].copy_from_slice(&self.tag);
@@ -98,10 +98,10 @@ mod tests {
     use super::*;
     use crate::protocol::fixtures::at;
 
-    fn avoiding(nodes: NodeSet) -> SlowNodes {
-        let mut slow = SlowNodes::default();
-        slow.set(nodes, |node| Some(NodeName::of(&[node.index() as u8])));
-        slow
+    fn avoiding(nodes: NodeSet) -> AvoidedNodes {
+        let mut view = AvoidedNodes::default();
+        view.set(nodes, |node| Some(NodeName::of(&[node.index() as u8])));
+        view
     }
 
     fn held_by_a_client_that_avoids(nodes: NodeSet) -> Reply {
@@ -117,27 +117,27 @@ mod tests {
         for (theirs, avoided) in
             [(own, own), (NodeSet::EMPTY, NodeSet::EMPTY), (NodeSet::first(2), NodeSet::EMPTY)]
         {
-            let mut slow = avoiding(own);
-            slow.handle_reply(&key, &held_by_a_client_that_avoids(theirs), at(0));
-            assert_eq!(slow.avoided(&key, at(1_999)), avoided);
-            assert_eq!(slow.avoided(&other_key, at(1_999)), own);
-            assert_eq!(slow.avoided(&key, at(2_000)), own);
+            let mut view = avoiding(own);
+            view.handle_reply(&key, &held_by_a_client_that_avoids(theirs), at(0));
+            assert_eq!(view.avoided(&key, at(1_999)), avoided);
+            assert_eq!(view.avoided(&other_key, at(1_999)), own);
+            assert_eq!(view.avoided(&key, at(2_000)), own);
         }
     }
 
     /// Rule 10.
     #[test]
     fn the_number_of_disputed_keys_is_bounded() {
-        let mut slow = avoiding(NodeSet::first(1));
+        let mut view = avoiding(NodeSet::first(1));
         for number in 0..2 * MAX_DISPUTED_KEYS {
-            slow.handle_reply(
+            view.handle_reply(
                 &Key::new(number.to_le_bytes()),
                 &held_by_a_client_that_avoids(NodeSet::EMPTY),
                 at(0),
             );
         }
-        assert_eq!(slow.disputed.len(), MAX_DISPUTED_KEYS);
-        assert_eq!(slow.avoided(&Key::new(*b"k"), at(1)), NodeSet::EMPTY);
-        assert_eq!(slow.avoided(&Key::new(*b"k"), at(2_000)), NodeSet::first(1));
+        assert_eq!(view.disputed.len(), MAX_DISPUTED_KEYS);
+        assert_eq!(view.avoided(&Key::new(*b"k"), at(1)), NodeSet::EMPTY);
+        assert_eq!(view.avoided(&Key::new(*b"k"), at(2_000)), NodeSet::first(1));
     }
 }

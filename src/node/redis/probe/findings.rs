@@ -33,7 +33,7 @@ use crate::protocol::nodes::unknown_errors::UnknownErrors;
 use crate::registry::{ListsInUse, NodeTable, Remembered, ScriptUse, ServerInfo};
 
 /// What the probes have found out about one node. It persists across reconnections.
-pub(crate) struct Health {
+pub(crate) struct Findings {
     node: NodeId,
     node_table: Arc<NodeTable>,
     clock: Clock,
@@ -61,7 +61,7 @@ pub(crate) struct Health {
     pub(crate) log: Log,
 }
 
-impl Health {
+impl Findings {
     pub(crate) fn new(
         node: NodeId,
         address: Arc<str>,
