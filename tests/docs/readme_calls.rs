@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use redquorum::{LockGuard, OnceGuard, Redlock};
+use redquorum::{LockGuard, Once, OnceGuard, Redlock};
 
 async fn grid(redlock: Redlock, key: &str) -> Result<()> {
     let work = async move |guard: Arc<LockGuard>| -> Result<_> { Ok(guard.is_valid()) };
@@ -29,7 +29,10 @@ async fn primitives(redlock: Redlock, [key, a, b]: [&str; 3], retention: Duratio
 
     let work = async |_guard: &OnceGuard| anyhow::Ok(());
     let outcome = redlock.lock(key).once_per("2027-01-31", retention).wait_forever().run(work).await?;
-    let _has_run: bool = outcome.output().is_some();
+    match outcome {
+        Once::Ran { output, .. } => output,
+        Once::AlreadyDone | Once::InProgress => {}
+    }
     Ok(())
 }
 
@@ -38,6 +41,7 @@ async fn other_calls(key: &str, duration: Duration) -> Result<()> {
     let _request = redlock.lock(key).wait(duration);
     let guard = redlock.lock(key).fenced().await?;
     let _token: u64 = guard.fencing_token().expect("fenced").as_u64();
+    let _token = redlock.lock_all([key]).fenced().await?.fencing_token(key);
     let parts = guard.into_parts().await?;
     let _guard: LockGuard = redlock.resume(parts).keep_alive().await?;
     if let Some(holder) = redlock.inspect(key).await?.value() {
