@@ -22,7 +22,7 @@ use crate::protocol::lock::in_doubt::Cleanup;
 use crate::protocol::lock::message::{
     CallId, ConnectionId, NodeFault, NotSent, Operation, Reply, ServerMessage, Unknown,
 };
-use crate::protocol::lock::{Instant, NodeId, RoundTrip};
+use crate::protocol::lock::{Instant, NodeId, RoundTrip, Ttl};
 use crate::protocol::nodes::rank::NodeName;
 #[cfg(feature = "testing")]
 use crate::protocol::nodes::restart::Eligibility;
@@ -42,6 +42,8 @@ pub(crate) struct Limits {
 #[derive(Debug)]
 pub(crate) struct Outgoing {
     pub(crate) operation: Operation,
+    /// For a lease's call: its [TTL on a node without scripts](crate::protocol::lock::lease::Lease::overwrite_ttl).
+    pub(crate) overwrite_ttl: Option<Ttl>,
     /// For a release: the cleanup to queue if the reply leaves open whether the key was deleted. It is boxed because
     /// it would double the size of every call, and a call is moved about ten times.
     pub(crate) cleanup: Option<Box<Cleanup>>,
@@ -592,6 +594,13 @@ impl Call {
         })
     }
 
+    /// Prepares the operation for a command that overwrites the key's TTL.
+    pub(crate) fn use_overwrite_ttl(&mut self) {
+        if let Some(Outgoing { operation, overwrite_ttl: Some(ttl), .. }) = &mut self.request {
+            operation.raise_ttl(*ttl);
+        }
+    }
+
     /// Turns a release that checks for waiters into its hand-over. Leaves any other call as it is.
     pub(crate) fn hand_over_at_once(&mut self) {
         if let Some(Outgoing { operation, cleanup: Some(cleanup), .. }) = &mut self.request
@@ -611,7 +620,13 @@ impl Call {
         let operation = cleanup.operation();
         let mailbox = Mailbox::new();
         let call = CallId::default();
-        let request = Some(Outgoing { operation, cleanup: Some(Box::new(cleanup)), mailbox, call });
+        let request = Some(Outgoing {
+            operation,
+            overwrite_ttl: None,
+            cleanup: Some(Box::new(cleanup)),
+            mailbox,
+            call,
+        });
         Some(Call { request, connection: self.connection, shared: self.shared.clone() })
     }
 

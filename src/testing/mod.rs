@@ -618,8 +618,13 @@ impl RawNode {
         let send = |operation: &Operation| {
             let operation = operation.clone();
             let mailbox = Mailbox::new();
-            let request =
-                Outgoing { operation, cleanup: None, mailbox: mailbox.clone(), call: Default::default() };
+            let request = Outgoing {
+                operation,
+                overwrite_ttl: None,
+                cleanup: None,
+                mailbox: mailbox.clone(),
+                call: Default::default(),
+            };
             let sent = self.node.send(request);
             std::future::poll_fn(move |cx| match &sent {
                 Ok(_) => mailbox.poll_replies(cx, None).map(|mut answers| answers.remove(0).reply),

@@ -38,6 +38,7 @@ fn release(mailbox: &Arc<Mailbox>) -> Outgoing {
     let cleanup = Cleanup::new(NodeId::new(0), key.clone(), owner, doubt, ttl, Drift::default());
     Outgoing {
         operation: Operation::Release { key, owner, asks: false },
+        overwrite_ttl: None,
         cleanup: Some(Box::new(cleanup)),
         mailbox: mailbox.clone(),
         call: CallId(0),
@@ -102,7 +103,13 @@ fn admission_never_exceeds_the_capacity() {
         let set = || {
             let (key, owner) = (Key::new(*b"k"), Owner::from_bytes([1; 16]));
             let operation = Operation::Set { key, owner, ttl: Ttl::unchecked(Duration::from_secs(9)) };
-            Outgoing { operation, cleanup: None, mailbox: Mailbox::new(), call: CallId(0) }
+            Outgoing {
+                operation,
+                overwrite_ttl: None,
+                cleanup: None,
+                mailbox: Mailbox::new(),
+                call: CallId(0),
+            }
         };
         let other = {
             let node = node.clone();

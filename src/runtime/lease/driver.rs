@@ -323,11 +323,12 @@ impl Driver {
                 self.listening.get_or_insert_with(listen);
             }
             let cleanup = send.cleanup.map(Box::new);
+            let overwrite_ttl = Some(self.lease.overwrite_ttl());
             let traffic = Traffic::of_lease(&self.lease, &operation);
             let accepted = self.epoch.send(
                 send.node,
                 traffic,
-                Outgoing { operation, cleanup, mailbox, call: send.call },
+                Outgoing { operation, overwrite_ttl, cleanup, mailbox, call: send.call },
             );
             self.open_calls += u32::from(accepted.is_ok());
             let now = *now.get_or_insert_with(|| self.epoch.clock.now());

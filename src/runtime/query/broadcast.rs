@@ -60,6 +60,7 @@ impl<'a> Broadcast<'a> {
         for node in nodes & epoch.quorum.all() {
             let call = Outgoing {
                 operation: operation.clone(),
+                overwrite_ttl: None,
                 cleanup: None,
                 mailbox: mailbox.clone(),
                 call: CallId::default(),

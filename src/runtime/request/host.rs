@@ -395,7 +395,11 @@ impl Host for RequestHost {
     ) -> Result<ConnectionId, NotSent> {
         let mailbox = self.waiting.as_ref().ok_or(NotSent::Closed)?.mailbox.clone();
         let cleanup = cleanup.map(Box::new);
-        self.epoch.send(node, Traffic::of(&operation), Outgoing { operation, cleanup, mailbox, call })
+        self.epoch.send(
+            node,
+            Traffic::of(&operation),
+            Outgoing { operation, overwrite_ttl: None, cleanup, mailbox, call },
+        )
     }
 
     fn cohorts<T>(&mut self, change: impl FnOnce(&mut Cohorts) -> T) -> T {

@@ -113,6 +113,7 @@ fn settle(queue: &mut CleanupQueue, nodes: &[Node], mailbox: &Arc<Mailbox>, now:
         let Some(node) = nodes.get(settlement.node.index()) else { continue };
         let request = Outgoing {
             operation: settlement.operation,
+            overwrite_ttl: None,
             cleanup: None,
             mailbox: mailbox.clone(),
             call: CallId(settlement.cleanup.0),

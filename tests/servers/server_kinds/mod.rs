@@ -2,5 +2,6 @@
 
 mod equivalence;
 mod hosted;
+mod late_commands;
 mod mixed;
 pub mod no_scripts;

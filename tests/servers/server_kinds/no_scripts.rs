@@ -61,7 +61,10 @@ fn refuse_scripts(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
 }
 
 /// Passes on what `change` makes of each command. Returns its port.
-pub(crate) fn proxy(server: &Server, change: fn(Vec<Vec<u8>>) -> Vec<Vec<u8>>) -> u16 {
+pub(crate) fn proxy(
+    server: &Server,
+    change: impl Fn(Vec<Vec<u8>>) -> Vec<Vec<u8>> + Clone + Send + 'static,
+) -> u16 {
     let (listener, to) = (TcpListener::bind("127.0.0.1:0").expect("a port"), server.port());
     let port = listener.local_addr().expect("bound").port();
     std::thread::spawn(move || {
@@ -73,6 +76,7 @@ pub(crate) fn proxy(server: &Server, change: fn(Vec<Vec<u8>>) -> Vec<Vec<u8>>) -
                 stream.set_nodelay(true).expect("set");
             }
             std::thread::spawn(move || std::io::copy(&mut answers, &mut back));
+            let change = change.clone();
             std::thread::spawn(move || {
                 while let Some(words) = command(&mut client) {
                     let words = change(words);
@@ -121,7 +125,7 @@ fn numbers() -> (usize, usize) {
     (read("REDQUORUM_NO_SCRIPTS_CYCLES", 30), read("REDQUORUM_NO_SCRIPTS_KEPT", 20))
 }
 
-fn has_set_ifeq(version: Version) -> bool {
+pub(super) fn has_set_ifeq(version: Version) -> bool {
     version.at_least((8, 4), (8, 1))
 }
 
@@ -272,7 +276,7 @@ async fn a_resent_extension_does_not_shorten_a_later_one() {
     assert!(on_server >= guard.remaining(), "{on_server:?} for {guard:?}");
 }
 
-/// A check asks only for the remaining validity. As a `SET IFEQ` that arrives after the resume, it would shorten the key's TTL.
+/// As a `SET IFEQ` that arrives after a resume with a longer TTL, a check would shorten the key's TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_sends_nothing_that_could_shorten_the_resumed_lock() {
     let Some(program) = server_where(has_set_ifeq) else {

@@ -217,9 +217,12 @@ impl<'a> Pipeline<'a> {
 
     fn send_as(&mut self, mut call: Call, form: Form) {
         // Only this form can shorten a TTL, and as a fallback it is sent after newer calls.
-        if form == Form::SetIfEq && call.is_superseded() {
-            let reply = Reply::Refused("superseded by a later request for this lock".into());
-            return self.finish(&mut call, reply, self.settings.clock.now());
+        if form == Form::SetIfEq {
+            if call.is_superseded() {
+                let reply = Reply::Refused("superseded by a later request for this lock".into());
+                return self.finish(&mut call, reply, self.settings.clock.now());
+            }
+            call.use_overwrite_ttl();
         }
         let Some(operation) = call.operation() else { return };
         let mut first = command::with_room_for(operation, form);

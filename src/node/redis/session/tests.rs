@@ -67,7 +67,13 @@ impl Fixture {
 fn set(node: &Node, mailbox: &Arc<Mailbox>) -> Result<ConnectionId, NotSent> {
     let ttl = Ttl::unchecked(Duration::from_secs(10));
     let operation = Operation::Set { key: Key::new(*b"k"), owner: Owner::from_bytes([7; 16]), ttl };
-    node.send(Outgoing { operation, cleanup: None, mailbox: mailbox.clone(), call: CallId(0) })
+    node.send(Outgoing {
+        operation,
+        overwrite_ttl: None,
+        cleanup: None,
+        mailbox: mailbox.clone(),
+        call: CallId(0),
+    })
 }
 
 /// Sends an operation, with a cleanup if it is a release.
@@ -77,7 +83,14 @@ fn send(node: &Node, mailbox: &Arc<Mailbox>, operation: Operation) {
         let doubt = Doubt::known(Instant::default(), ttl);
         Box::new(Cleanup::new(NodeId::new(0), operation.key().clone(), owner, doubt, ttl, Default::default()))
     });
-    node.send(Outgoing { operation, cleanup, mailbox: mailbox.clone(), call: CallId(0) }).unwrap();
+    node.send(Outgoing {
+        operation,
+        overwrite_ttl: None,
+        cleanup,
+        mailbox: mailbox.clone(),
+        call: CallId(0),
+    })
+    .unwrap();
 }
 
 /// Sends an operation, and takes its call from the inbox as a session would.

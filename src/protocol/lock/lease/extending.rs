@@ -11,6 +11,14 @@ impl Lease {
         self.longest_ttl
     }
 
+    /// The TTL that the current round and its heals set on a node without scripts, which overwrites the key's TTL.
+    ///
+    /// Such a command can arrive after a transfer, when another process relies on a whole TTL. So it is never below the lock's own
+    /// TTL. Nor is it a remainder: a round that only covers the remaining validity repeats the TTL of the round before.
+    pub fn overwrite_ttl(&self) -> Ttl {
+        if let Purpose::Extend { overwrite, .. } = self.request { overwrite } else { self.params.ttl }
+    }
+
     /// Starts an extension on all nodes; [`Event::Extended`] or [`Event::NotExtended`] follows. An undecided earlier
     /// extension is abandoned, and its replies are ignored.
     ///
@@ -23,7 +31,9 @@ impl Lease {
             Phase::Held(validity) if validity.holds_at(now) => {
                 let left = validity.ttl_from(now, self.params.drift).min(self.longest_ttl);
                 self.longest_ttl = self.longest_ttl.max(ttl);
-                self.begin(Purpose::Extend { asked: ttl, sent: ttl.max(left) }, now);
+                let sent = ttl.max(left);
+                let whole = if ttl < left { self.overwrite_ttl() } else { self.params.ttl };
+                self.begin(Purpose::Extend { asked: ttl, sent, overwrite: sent.max(whole) }, now);
             }
             Phase::Over(End::Lost | End::TakenOver) => self.lose(NotExtended::Lost),
             _ => self.lose(NotExtended::Expired),

@@ -247,6 +247,8 @@ enum Purpose {
         asked: Ttl,
         /// The TTL sent to the nodes: `asked`, or more if that is needed to cover the remaining validity.
         sent: Ttl,
+        /// See [`Lease::overwrite_ttl`].
+        overwrite: Ttl,
     },
     Release,
     Undo,
@@ -431,7 +433,8 @@ impl Lease {
         };
         let is_heal = self.healing.done.contains(node);
         let hand_over = (is_heal && self.queues_to_enter(node).is_some()).then(|| self.hand_over());
-        let ttl = self.ttl_of_round();
+        // The lease does not know whether the node has scripts.
+        let ttl = self.overwrite_ttl();
         let Some(doubt) = self.doubts.get_mut(node.index()) else { return };
         match (self.request, hand_over) {
             (Purpose::Release | Purpose::Undo, _) => self.releasing.insert(node),

@@ -201,6 +201,28 @@ fn an_extension_never_shortens_the_validity() {
     assert_eq!(validity.until(), at(9_898), "a shorter extension leaves the longer validity");
 }
 
+/// Rule 7. One long extension must not lengthen all later ones, or a crashed holder would block the lock for longer.
+#[test]
+fn a_node_without_scripts_is_always_sent_a_whole_ttl() {
+    let mut lease = held_lease(3);
+    let rounds = [
+        (5_000, None, 10_000),
+        (9_000, Some(2_000), 10_000),
+        (10_000, Some(60_000), 60_000),
+        (20_000, None, 60_000),
+        (30_000, Some(10_000), 60_000),
+        (65_000, Some(10_000), 10_000),
+    ];
+    for (now, extension, expected) in rounds {
+        match extension {
+            Some(asked) => lease.extend(ttl(asked), at(now)),
+            None => lease.check(at(now)),
+        }
+        assert_eq!(lease.overwrite_ttl(), ttl(expected), "at {now}");
+        round_trip(&mut lease, at(now), &Reply::Granted, at(now));
+    }
+}
+
 /// Rule 7: extending or restoring a key requests at least the remaining validity, and no more than the longest TTL so
 /// far.
 #[test]

@@ -27,8 +27,8 @@ pub struct Connections {
     pub connecting: NodeSet,
     /// The nodes that take requests.
     pub usable: NodeSet,
-    /// The nodes on which an extension overwrites the TTL. They get no check: if it arrived after the resume, it would shorten
-    /// the key on which the next process relies.
+    /// The nodes on which an extension overwrites the TTL. They get no check: if it arrived after a resume with a longer TTL,
+    /// it would shorten the key on which the next process relies.
     pub without_scripts: NodeSet,
 }
 

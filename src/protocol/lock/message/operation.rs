@@ -51,7 +51,7 @@ pub enum Operation {
         /// [`Reply::Fenced`](super::Reply::Fenced).
         fence: Option<Fence>,
     },
-    /// If the key still has this owner, extend its TTL. The TTL is never shortened.
+    /// If the key still has this owner, extend its TTL. Only a node without scripts can shorten it.
     Extend {
         key: Key,
         owner: Owner,
@@ -122,6 +122,13 @@ impl Operation {
     /// Whether the operation extends an exclusive or a reader's lease.
     pub fn extends(&self) -> bool {
         matches!(self, Self::Extend { .. } | Self::Reader { action: ReaderAction::Extend { .. }, .. })
+    }
+
+    /// Makes an extension or a claim ask for at least this TTL.
+    pub fn raise_ttl(&mut self, least: Ttl) {
+        if let Self::Extend { ttl, .. } | Self::Claim { ttl, .. } = self {
+            *ttl = least.max(*ttl);
+        }
     }
 
     pub fn key(&self) -> &Key {

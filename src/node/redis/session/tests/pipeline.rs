@@ -221,6 +221,27 @@ async fn a_lost_script_is_sent_once_unless_the_server_does_not_keep_it() {
     assert_eq!(names(&run.written().await), ["EVAL"; 2]);
 }
 
+#[tokio::test]
+async fn a_heal_that_finds_its_own_key_overwrites_it_with_a_whole_ttl() {
+    let mut fixture = Fixture::new();
+    let mut run = Run::new(&mut fixture, without_scripts()).await;
+    let heal = Outgoing {
+        operation: Operation::Claim { key: key('a'), owner: owner(1), ttl: ttl(2_000), fence: None },
+        overwrite_ttl: Some(ttl(9_000)),
+        cleanup: None,
+        mailbox: run.mailbox.clone(),
+        call: CallId(0),
+    };
+    run.node.send(heal).unwrap();
+    run.pipeline.push(run.inbox.call().await.unwrap());
+    assert!(run.send([]).await[0].ends_with("NX GET PX 2000"));
+
+    let value = String::from_utf8(owner(1).to_hex().to_vec()).unwrap();
+    run.reply(&[&format!("${}\r\n{value}", value.len())]);
+
+    assert_eq!(run.written().await, [format!("SET key-a {value} IFEQ {value} GET PX 9000")]);
+}
+
 /// The key did not exist, so no late extension can have this owner's value to compare with.
 #[tokio::test]
 async fn a_claim_that_creates_the_key_is_granted_despite_an_unanswered_extension() {
