@@ -34,6 +34,8 @@ pub struct NodeStatus {
     pub vote: NodeVote,
     /// Why the node refuses all locks, as when its memory or disk is full, or an ACL forbids `SET`.
     pub refusal: Option<Arc<str>>,
+    /// Whether the node keeps stalling while a quorum does not. It still votes, but can delay waiters.
+    pub is_erratic: bool,
     /// Which of the client's node lists contains the node.
     pub list: NodeList,
     /// The server's product and version, such as `Redis 8.2.1` or `Valkey 9.0.0`.
@@ -274,6 +276,7 @@ fn status(epoch: &Epoch, id: NodeId, node: &Node, now: Instant) -> NodeStatus {
             Eligibility::Unconfirmed => NodeVote::Unconfirmed,
         },
         refusal: refusal.as_deref().map(Into::into),
+        is_erratic: epoch.node_table.is_erratic(id),
         list: match epoch.quorum.lists_of(id) {
             (_, false) => NodeList::Present,
             (false, true) => NodeList::Next,
@@ -318,6 +321,7 @@ impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}, {}", self.address, self.health, self.vote)?;
         let texts = [
+            self.is_erratic.then(|| "erratic".to_owned()),
             self.refusal.as_ref().map(|why| format!("refusal: {why}")),
             self.version.as_ref().map(|version| version.to_string()),
             self.role.map(|role| role.to_string()),
