@@ -1,5 +1,6 @@
 //! What the callers saw during a day, and what the network did. It names no type of the library.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
@@ -197,6 +198,8 @@ pub struct History {
     /// The clients that are equally far from all nodes.
     pub equidistant: Vec<usize>,
     pub nodes: usize,
+    /// The clients that do not have the default [`TTL`].
+    pub ttls: BTreeMap<usize, Duration>,
     /// When round trips took longer, and by how much at most.
     pub slow_spell: Option<(Range<Time>, Duration)>,
     pub faults: Vec<Fault>,

@@ -65,6 +65,7 @@ async fn play(plan: Plan) -> History {
         equidistant: (0..clients.len()).filter(is_equidistant).collect(),
         slow_spell: plan.slow_spell.clone().map(|spell| (spell.during, 2 * spell.extra)),
         faults: plan.faults.clone(),
+        ttls: plan.ttls.clone(),
         queues_moved_by: plan.queues_moved_by,
         kill: plan.kill.clone(),
         closes: plan.closes.clone(),

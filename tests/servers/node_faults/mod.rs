@@ -8,4 +8,5 @@ mod packet_loss;
 mod replicas;
 mod restart_delay;
 mod servers;
+mod stalls;
 mod unknown_errors;

@@ -67,11 +67,14 @@ impl Resource {
     async fn queues_on(&self, server: &Server, turns: usize) -> bool {
         let last = self.turns.load(SeqCst) + turns;
         let mut was_seen = false;
-        eventually(3 * SOON, "the turns go on", || {
-            was_seen = self.has_queue_on(server);
-            was_seen || self.turns.load(SeqCst) >= last
-        })
-        .await;
+        while !was_seen && self.turns.load(SeqCst) < last {
+            let before = self.turns.load(SeqCst);
+            eventually(3 * SOON, "the turns go on", || {
+                was_seen = self.has_queue_on(server);
+                was_seen || self.turns.load(SeqCst) > before
+            })
+            .await;
+        }
         was_seen
     }
 }

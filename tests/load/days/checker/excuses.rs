@@ -20,7 +20,7 @@ pub enum Excuse {
     MajorityAway,
     /// A holder cannot replace a failed node while the others have foreign keys ("Locks").
     HealingBlocked,
-    /// With round trips of over half a second, a TTL of 10 s is too short to replace a failed node ("Supported conditions").
+    /// With round trips of over half a second, a lock on a bare quorum needs a TTL of 20 s to outlive a node ("Supported conditions").
     TtlTooShort,
     /// A try can collide with a `lock_all` or a `try_write` that then fails too ("Locks").
     Collision,
@@ -72,8 +72,9 @@ pub const STUCK_AFTER: Duration = ms(30_000);
 /// When a holder heals the nodes that have refused its acquire, counted from the grant.
 const FIRST_HEAL: Range<Duration> = ms(100)..ms(200);
 
-/// A longer round trip needs a TTL of 20 s.
+/// A longer round trip needs the long TTL.
 const MAX_ROUND_TRIP: Duration = ms(500);
+const LONG_TTL: Duration = ms(20_000);
 
 /// The time until a lock's first renewal, which restores its key on the nodes that were away at the grant.
 const FIRST_RENEWAL: Duration = ms(3_400);
@@ -109,8 +110,6 @@ impl Case<'_> {
 
     fn excuse_loss(&self, lost: Time) -> Option<Excuse> {
         let Self { history, call, .. } = self;
-        let has_fault =
-            history.faults_for(call.client).any(|it| overlap(&it.without_vote(), &(call.ended..lost)));
         let last_renewals = lost.saturating_sub(TTL / 2)..lost;
         if history.has_outage(call.client, &(call.started..lost)) {
             Some(MajorityAway)
@@ -121,8 +120,32 @@ impl Case<'_> {
         } else if history.is_closed(call.client, lost) {
             Some(ClientGone)
         } else {
-            (has_fault && history.round_trip_in(&last_renewals) > MAX_ROUND_TRIP).then_some(TtlTooShort)
+            let ttl = history.ttls.get(&call.client).copied().unwrap_or(TTL);
+            let is_short = ttl < LONG_TTL && history.round_trip_in(&last_renewals) > MAX_ROUND_TRIP;
+            (is_short && self.had_to_replace_a_node(lost)).then_some(TtlTooShort)
         }
+    }
+
+    /// Whether a fault has left one of the holder's keys on less than a quorum.
+    fn had_to_replace_a_node(&self, lost: Time) -> bool {
+        let Self { history, call, .. } = self;
+        let leaves_too_few = |fault: &Fault| {
+            let at = fault.during.start.max(call.ended);
+            let is_held = |key: &&StoredKey| {
+                key.client
+                    .is_none_or(|client| client == call.client && key.claimed <= at && at < key.released)
+                    && (key.during.start..=key.during.end).contains(&at)
+                    && call.target.names().iter().any(|name| name == key.name())
+            };
+            let held: Vec<_> = history.keys.iter().filter(is_held).collect();
+            held.iter().any(|key| {
+                let left = held.iter().filter(|it| it.key == key.key && !fault.nodes.contains(&it.node));
+                left.count() <= history.nodes / 2
+            })
+        };
+        history
+            .faults_for(call.client)
+            .any(|it| overlap(&it.without_vote(), &(call.ended..lost)) && leaves_too_few(it))
     }
 
     /// When the lock must have been on all nodes.
