@@ -308,6 +308,8 @@ counters! {
     TombstoneCleared,
     /// A holder checked its lease before a transfer, to heal it.
     CheckedForTransfer,
+    /// A node without scripts executed a giver's extension after the transfer.
+    OverwrittenAfterTransfer,
     /// A holder removed its queue entry before a transfer.
     LeftQueueForTransfer,
     /// A portable lock was resumed.

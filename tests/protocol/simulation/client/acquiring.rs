@@ -142,7 +142,7 @@ impl World {
             (true, true) => (Wait::AtMost(limit), now.after(limit)),
             (true, false) => (Wait::Unlimited, Instant::FAR_FUTURE),
         };
-        let ttl = self.draw.pick(&self.plan.ttls);
+        let ttl = self.draw_lock_ttl();
         let reads = matches!(target, Target::Read { .. });
         let least = Duration::from_nanos(4 * self.plan.latency.max(MILLI));
         let spec = Spec {

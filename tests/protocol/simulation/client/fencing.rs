@@ -68,7 +68,7 @@ pub struct Fencing {
 impl Fencing {
     pub fn draw(seed: u64, plan: &Plan, broken: Option<Bug>) -> Self {
         let mut draw = Draw::new(seed ^ 0x6665_6e63_696e_6721);
-        let share = draw.pick(&[0, 0, 0, 500, 1_000]);
+        let share = if plan.without_scripts { 0 } else { draw.pick(&[0, 0, 0, 500, 1_000]) };
         let always = broken.is_some_and(|bug| bug.is_about_tokens());
         let (guard, tame) = (plan.guard() / 1_000, draw.chance(500));
         let tame = match broken {

@@ -194,7 +194,8 @@ impl World {
         self.drivers[driver].resuming = std::mem::take(&mut self.drivers[driver].interrupted);
         loop {
             self.see_validity(driver);
-            while let Some(send) = self.drivers[driver].lease.poll_send() {
+            while let Some(mut send) = self.drivers[driver].lease.poll_send() {
+                self.use_overwrite_ttl(driver, &mut send.operation);
                 if self.broken == Some(Bug::AsksTwice) {
                     self.hand_over(driver, send.clone());
                 }

@@ -49,6 +49,8 @@ pub struct Plan {
     pub calm: bool,
     /// Whether it is a history of `workload/minority.rs`.
     pub only_a_minority_fails: bool,
+    /// Whether it is a history of `nodes/no_scripts.rs`.
+    pub without_scripts: bool,
     /// Whether holders heal soon after a refusal, and before a transfer. Clients before 0.1.8 do neither.
     pub heals_early: bool,
     /// The most attempts that a client has in flight, in a history of `workload/overload.rs`.
@@ -147,6 +149,7 @@ impl Plan {
             operations: draw.between(150, 350),
             calm: false,
             only_a_minority_fails: false,
+            without_scripts: false,
             heals_early: true,
             attempt_limit: None,
             in_queue: draw.pick(&[0, 0, 500, 900, 1_000]),
@@ -181,6 +184,10 @@ impl Plan {
             )
         {
             return plan.calmed(draw);
+        }
+        let is_drawn = groups.is_empty() && Draw::new(!draw.clone().next()).chance(40);
+        if broken.map_or(is_drawn, |bug| bug == Bug::OverwritesWithRemainder) {
+            return plan.without_scripts();
         }
         let plan = Self { quorums: steps::draw(draw, nodes, plan.clients), ..plan };
         if groups.is_empty() { plan } else { plan.slowed(draw) }

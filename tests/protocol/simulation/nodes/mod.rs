@@ -3,6 +3,7 @@
 pub mod faults;
 pub mod groups;
 pub mod network;
+pub mod no_scripts;
 pub mod server;
 pub mod steps;
 pub mod wide_area;

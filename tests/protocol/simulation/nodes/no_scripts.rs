@@ -1,0 +1,60 @@
+//! Histories in which plain locks are transferred on nodes without scripts, where `SET IFEQ` overwrites a key's TTL.
+//!
+//! No client knows beforehand that scripts are forbidden, so a transfer checks its lease on all nodes.
+
+use redquorum::protocol::lock::Ttl;
+use redquorum::protocol::lock::lease::End;
+use redquorum::protocol::lock::message::Operation;
+
+use super::faults::Fault;
+use super::network::Purpose;
+use crate::simulation::checks::counters::Seen;
+use crate::simulation::engine::plan::Plan;
+use crate::simulation::engine::world::World;
+use crate::simulation::injection::bugs::Bug;
+use crate::simulation::workload::primitives::Primitive;
+
+impl Plan {
+    /// The same without all that needs scripts, and with many transfers and late commands.
+    pub fn without_scripts(mut self) -> Self {
+        self.faults.retain(|fault| *fault != Fault::Revoke);
+        self.faults.push(Fault::Stall);
+        Self {
+            without_scripts: true,
+            primitive: Primitive::Lock,
+            keys: Primitive::Lock.keys(1),
+            in_queue: 0,
+            jobs: 0,
+            transfers: 700,
+            slow: 200,
+            operations: 3 * self.operations,
+            ..self
+        }
+    }
+}
+
+impl World {
+    /// The TTL of an acquire or a resume. Without scripts, the manual demands the same for both.
+    pub fn draw_lock_ttl(&mut self) -> Ttl {
+        if self.plan.without_scripts { self.plan.longest_ttl() } else { self.draw.pick(&self.plan.ttls) }
+    }
+
+    /// Does to a lease's operation what a connection without scripts does.
+    pub fn use_overwrite_ttl(&self, driver: usize, operation: &mut Operation) {
+        if self.plan.without_scripts && self.broken != Some(Bug::OverwritesWithRemainder) {
+            operation.raise_ttl(self.drivers[driver].lease.overwrite_ttl());
+        }
+    }
+
+    /// Counts a giver's extension that a node grants after the transfer.
+    pub fn see_late_overwrite(&mut self, call: usize) {
+        if self.plan.without_scripts
+            && let Purpose::Lease { driver, .. } = self.calls[call].purpose
+            && self.calls[call].truly_granted
+            && self.calls[call].operation.extends()
+            && self.drivers[driver].lease.end() == Some(End::Transferred)
+        {
+            self.counters.add(Seen::OverwrittenAfterTransfer);
+        }
+    }
+}
