@@ -25,6 +25,15 @@ const MAX_DISPUTED_KEYS: usize = 4_096;
 /// Where an owner has its tag. The primitives use the leading bytes and the last one.
 const TAG: std::ops::Range<usize> = 13..15;
 
+/// The nodes to avoid: the [distant](crate::protocol::load::delay::Delay::is_distant) ones, or else the
+/// [erratic](crate::protocol::load::delay::erratic) ones.
+///
+/// Clients often disagree about an erratic node. If one tag covered both kinds, each such dispute would bring the queues back to a
+/// distant node.
+pub fn choose(distant: NodeSet, erratic: NodeSet) -> NodeSet {
+    if distant.is_empty() { erratic } else { distant }
+}
+
 /// One client's avoided nodes.
 #[derive(Debug, Default)]
 pub struct AvoidedNodes {
@@ -42,8 +51,7 @@ impl AvoidedNodes {
         self.nodes
     }
 
-    /// Takes the nodes that are now [distant](crate::protocol::load::delay::Delay::is_distant) or
-    /// [erratic](crate::protocol::load::delay::erratic).
+    /// Takes the result of [`choose`].
     pub fn set(&mut self, nodes: NodeSet, name: impl Fn(NodeId) -> Option<NodeName>) {
         let hash = nodes.filter_map(name).fold(0, |hash, name| hash ^ name.to_bits());
         self.nodes = nodes;

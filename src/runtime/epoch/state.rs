@@ -22,6 +22,7 @@ use crate::protocol::nodes::rank::{self, Ranks};
 use crate::protocol::nodes::restart::RestartDelay;
 use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::request::NodeStates;
+use crate::protocol::waiting::avoided_nodes;
 use crate::protocol::waiting::strategy::Availability;
 use crate::registry::{Backlog, ContendedKeys, ListsInUse, NodeTable, Wakeups};
 use crate::runtime::executor::Executor;
@@ -147,11 +148,11 @@ impl Epoch {
         let is_distant = |node: &NodeId| {
             self.delay(*node).is_some_and(|it| it.is_distant(earlier.contains(*node), || self.quorum_delay()))
         };
-        // An erratic node is often suspect or reconnecting. It stays slow meanwhile, or the clients' tags would keep changing.
-        let is_slow =
-            |node: &NodeId| self.node_table.is_erratic(*node) || (is_distant(node) && self.is_usable(*node));
-        let slow = self.quorum.all().filter(is_slow);
-        self.contended_keys.avoided_nodes.update(slow.collect(), |node| self.nodes.get(node.index())?.name());
+        let distant = self.quorum.all().filter(|node| is_distant(node) && self.is_usable(*node));
+        // An erratic node is often suspect or reconnecting. It counts meanwhile, or the clients' tags would keep changing.
+        let erratic = self.quorum.all().filter(|node| self.node_table.is_erratic(*node));
+        let avoided = avoided_nodes::choose(distant.collect(), erratic.collect());
+        self.contended_keys.avoided_nodes.update(avoided, |node| self.nodes.get(node.index())?.name());
     }
 
     /// The queue nodes that a lease's release must notify.

@@ -55,7 +55,7 @@ pub(crate) async fn run(
                 tracing::warn!(
                     %node,
                     %address,
-                    "node is erratic: it keeps stalling, so waiters queue on other nodes; check its network, CPU and disk"
+                    "node is erratic: it keeps stalling, which can delay waiters; check its network, CPU and disk"
                 );
             } else if !is_erratic && report.is_some() {
                 *report = None;
