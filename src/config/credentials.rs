@@ -1,12 +1,13 @@
 //! Credentials that the application supplies for each connection.
 
+use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 /// A runtime that has not started a task for this long counts as blocked. Held locks need the new connection well within a TTL.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
@@ -38,6 +39,8 @@ impl fmt::Debug for Credentials {
     }
 }
 
+type ResultSender = oneshot::Sender<Result<Credentials, String>>;
+
 type Fetch = dyn Fn(&str) -> BoxFuture<'static, Result<Credentials, String>> + Send + Sync;
 
 /// Fetches the credentials for the node with a given name.
@@ -48,6 +51,7 @@ impl CredentialsProvider {
     /// Runs the provider on the application's runtime, because it may depend on that runtime's resources. If that has ended or
     /// is blocked, the provider gets a thread of its own. It must never block the client's thread.
     pub(crate) fn on(self, runtime: Handle) -> Self {
+        let fallback = Arc::new(FallbackThreads { provider: self.clone(), calls: Mutex::default() });
         Self(Arc::new(move |node| {
             let (sender, fetched) = oneshot::channel();
             let (start, started) = oneshot::channel();
@@ -61,19 +65,19 @@ impl CredentialsProvider {
                     }
                 }),
             );
-            let provider = self.clone();
+            let fallback = fallback.clone();
             Box::pin(async move {
                 let has_started = tokio::time::timeout(BLOCKED_AFTER, started).await.is_ok();
                 if has_started && let Ok(credentials) = fetched.await {
                     return credentials;
                 }
-                provider.fetch_on_thread(node).await
+                fallback.fetch(node).await
             })
         }))
     }
 
     /// Calls the provider, until nobody waits for its result any more.
-    async fn fetch(self, node: Arc<str>, mut sender: oneshot::Sender<Result<Credentials, String>>) {
+    async fn fetch(self, node: Arc<str>, mut sender: ResultSender) {
         let credentials = tokio::select! {
             biased;
             () = sender.closed() => return,
@@ -82,27 +86,54 @@ impl CredentialsProvider {
         let _ = sender.send(credentials);
     }
 
-    async fn fetch_on_thread(self, node: Arc<str>) -> Result<Credentials, String> {
+    /// Serves calls on a new runtime, until their sender is dropped.
+    fn serve(self, node: &Arc<str>, mut calls: mpsc::UnboundedReceiver<ResultSender>) {
+        match Builder::new_current_thread().enable_all().thread_name(THREAD_NAME).build() {
+            Ok(runtime) => {
+                while let Some(sender) = runtime.block_on(calls.recv()) {
+                    // Not on the thread that drives this runtime, where `block_in_place` would panic.
+                    let fetch = self.clone().fetch(node.clone(), sender);
+                    runtime.spawn_blocking(move || Handle::current().block_on(fetch));
+                }
+            }
+            Err(error) => {
+                if let Some(sender) = calls.blocking_recv() {
+                    let _ = sender.send(Err(format!("cannot start a runtime for the provider: {error}")));
+                }
+            }
+        }
+    }
+}
+
+/// The threads that run a provider in place of the application's runtime.
+///
+/// They last as long as the client, because a provider may keep a task or a socket for its later calls. Each node has its own, so
+/// that a task which blocks delays only that node.
+struct FallbackThreads {
+    provider: CredentialsProvider,
+    calls: Mutex<HashMap<Arc<str>, mpsc::UnboundedSender<ResultSender>>>,
+}
+
+impl FallbackThreads {
+    async fn fetch(&self, node: Arc<str>) -> Result<Credentials, String> {
         let (sender, fetched) = oneshot::channel();
-        std::thread::Builder::new()
-            .name(THREAD_NAME.into())
-            .spawn(move || self.fetch_on_new_runtime(node, sender))
-            .map_err(|error| format!("cannot start a thread for the provider: {error}"))?;
+        let _ = self.thread_of(node)?.send(sender);
         fetched.await.map_err(|_| "the provider has panicked")?
     }
 
-    /// With a runtime of its own, the tasks that the provider spawns stay off the client's thread, and end with the call.
-    fn fetch_on_new_runtime(self, node: Arc<str>, sender: oneshot::Sender<Result<Credentials, String>>) {
-        match Builder::new_current_thread().enable_all().thread_name(THREAD_NAME).build() {
-            Ok(runtime) => {
-                // Not on the thread that drives this runtime, where `block_in_place` would panic.
-                let fetch = move || Handle::current().block_on(self.fetch(node, sender));
-                let _ = runtime.block_on(runtime.spawn_blocking(fetch));
-            }
-            Err(error) => {
-                let _ = sender.send(Err(format!("cannot start a runtime for the provider: {error}")));
-            }
+    fn thread_of(&self, node: Arc<str>) -> Result<mpsc::UnboundedSender<ResultSender>, String> {
+        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(running) = calls.get(&node).filter(|sender| !sender.is_closed()) {
+            return Ok(running.clone());
         }
+        let (sender, receiver) = mpsc::unbounded_channel();
+        calls.insert(node.clone(), sender.clone());
+        let provider = self.provider.clone();
+        std::thread::Builder::new()
+            .name(THREAD_NAME.into())
+            .spawn(move || provider.serve(&node, receiver))
+            .map_err(|error| format!("cannot start a thread for the provider: {error}"))?;
+        Ok(sender)
     }
 }
 

@@ -20,8 +20,8 @@ impl RedlockBuilder {
     /// the attempt, and its text is shown as the reason, so it must not contain a secret.
     ///
     /// It runs on the runtime that built the client. A call that has started there waits for that runtime, so blocking work can
-    /// delay a reconnect. If that runtime does not start the call within a second, the call gets a temporary runtime on another
-    /// thread. Tasks that it spawns there end with it.
+    /// delay a reconnect. If that runtime does not start the call within a second, the call runs on another thread, with a runtime
+    /// of its own. Each node has at most one of those, which lasts until the client is dropped. So do the tasks that are spawned there.
     ///
     /// ```
     /// use redquorum::{Credentials, Redlock};

@@ -1,14 +1,16 @@
 //! Credentials that expire, own root certificates, client certificates and `#insecure`.
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Instant;
 
 use clients::{SOON, connected, ms};
 use futures::future::try_join_all;
 use harness::{Server, ServerSet, eventually_blocking};
 use redquorum::{BuildError, Credentials, Redlock};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::oneshot;
 use tokio::task::block_in_place;
 
 /// Each rotation kills the connections, and the next one waits until every lock has been renewed over new ones.
@@ -84,6 +86,44 @@ fn a_task_that_a_provider_spawns_beside_a_blocked_runtime_stops_no_renewal() {
     eventually_blocking(SOON, "the lock is renewed", || {
         Instant::now() + guard.remaining() > beyond_any_earlier_ttl && guard.is_valid()
     });
+}
+
+/// The provider keeps a token client with a task, as HTTP and gRPC clients have one.
+#[test]
+fn a_task_that_a_provider_starts_beside_a_blocked_runtime_lasts_as_long_as_the_client() {
+    let server = Server::start();
+    server.command(&["ACL", "SETUSER", "app", "on", ">token", "~*", "&*", "+@all"]);
+    let (token_client, requests) = tokio::sync::mpsc::unbounded_channel::<oneshot::Sender<&str>>();
+    let unstarted = Mutex::new(Some(requests));
+    let runtimes = Arc::<Mutex<HashSet<_>>>::default();
+    let (kept, used) = (token_client.clone(), runtimes.clone());
+    let builder = Redlock::builder().node(server.url()).credentials_provider(move |_| {
+        used.lock().unwrap().insert(Handle::current().id());
+        if let Some(mut requests) = unstarted.lock().unwrap().take() {
+            tokio::spawn(async move {
+                while let Some(request) = requests.recv().await {
+                    let _ = request.send("token");
+                }
+            });
+        }
+        let (request, token) = oneshot::channel();
+        let _ = kept.send(request);
+        async { token.await.map(|token| Credentials::new("app", token)) }
+    });
+    let blocked = Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let redlock = {
+        let _context = blocked.enter();
+        builder.build_lazy().expect("a client")
+    };
+
+    for _ in 0..3 {
+        let kill = || server.command(&["CLIENT", "KILL", "USER", "app"]) != redis::Value::Int(0);
+        eventually_blocking(SOON, "the client logs in", kill);
+    }
+    assert_eq!(runtimes.lock().unwrap().len(), 1);
+
+    drop(redlock);
+    eventually_blocking(SOON, "the task ends with the client", || token_client.is_closed());
 }
 
 /// A provider that is slower than a stalled connection, or than a whole attempt, is called once and not dropped.
