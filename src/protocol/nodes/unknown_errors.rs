@@ -4,7 +4,7 @@
 //! lock does not settle it either, since that proxy may also block some names. So the error counts as a refusal only
 //! while locks keep failing, and if the node has granted none since the error first appeared.
 //!
-//! This serves status and metrics. A grant counts whatever the verdict.
+//! The status, the metrics, admission and `change_nodes` read the verdict. A grant counts whatever it is.
 
 use std::time::Duration;
 

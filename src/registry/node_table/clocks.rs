@@ -20,10 +20,18 @@ struct Pauses {
     last: Mutex<Option<Paused>>,
 }
 
+/// A node's time minus the client's monotonic time, in microseconds.
+#[derive(Debug)]
+pub(super) struct ClockOffset(AtomicI64);
+
+impl Default for ClockOffset {
+    fn default() -> Self {
+        Self(AtomicI64::new(UNREAD))
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Clocks {
-    /// Each node's time minus the client's monotonic time, in microseconds.
-    offsets: Box<[AtomicI64]>,
     /// The largest offset among the nodes of earlier tables.
     earlier_offset: i64,
     client: Mutex<ClientClock>,
@@ -32,42 +40,34 @@ pub(super) struct Clocks {
 
 impl Clocks {
     pub(super) fn new(quorum: Quorum) -> Self {
-        let offsets = (0..quorum.node_count()).map(|_| AtomicI64::new(UNREAD)).collect();
-        Self {
-            offsets,
-            earlier_offset: UNREAD,
-            client: Mutex::new(ClientClock::new(quorum)),
-            pauses: Arc::default(),
-        }
-    }
-
-    pub(super) fn next(&self, quorum: Quorum) -> Self {
-        let earlier_offset = self
-            .offsets
-            .iter()
-            .map(|ahead| ahead.load(Ordering::Relaxed))
-            .fold(self.earlier_offset, i64::max);
-        Self { earlier_offset, pauses: self.pauses.clone(), ..Self::new(quorum) }
+        Self { earlier_offset: UNREAD, client: Mutex::new(ClientClock::new(quorum)), pauses: Arc::default() }
     }
 }
 
 impl NodeTable {
+    pub(super) fn next_clocks(&self, quorum: Quorum) -> Clocks {
+        let offsets = self.entries.iter().map(|entry| entry.clock_offset.0.load(Ordering::Relaxed));
+        let earlier_offset = offsets.fold(self.clocks.earlier_offset, i64::max);
+        Clocks { earlier_offset, pauses: self.clocks.pauses.clone(), ..Clocks::new(quorum) }
+    }
+
     /// Records the node's time, in microseconds since 1970, as read at `at`.
     pub(crate) fn note_time(&self, node: NodeId, micros: u64, at: Instant) {
-        let Some(cell) = self.clocks.offsets.get(node.index()) else { return };
+        let Some(entry) = self.entry(node) else { return };
         let signed = |micros: u64| i64::try_from(micros).unwrap_or(i64::MAX);
-        cell.store(signed(micros).saturating_sub(signed(at.as_nanos() / 1_000)), Ordering::Relaxed);
+        let offset = signed(micros).saturating_sub(signed(at.as_nanos() / 1_000));
+        entry.clock_offset.0.store(offset, Ordering::Relaxed);
     }
 
     /// The estimated time at `now` on every node whose clock was ever read, connected or not, in microseconds since
     /// 1970.
     pub(crate) fn times(&self, now: Instant) -> impl Iterator<Item = u64> {
-        (0..self.clocks.offsets.len()).filter_map(move |index| self.time(NodeId::new(index), now))
+        (0..self.entries.len()).filter_map(move |index| self.time(NodeId::new(index), now))
     }
 
     /// One of [`times`](Self::times).
     pub(crate) fn time(&self, node: NodeId, now: Instant) -> Option<u64> {
-        let ahead = self.clocks.offsets.get(node.index())?.load(Ordering::Relaxed);
+        let ahead = self.entry(node)?.clock_offset.0.load(Ordering::Relaxed);
         (ahead != UNREAD).then(|| (now.as_nanos() / 1_000).saturating_add_signed(ahead))
     }
 

@@ -6,7 +6,7 @@ use std::task::Waker;
 
 use futures::task::AtomicWaker;
 
-use super::NodeTable;
+use super::{NodeEntry, NodeTable};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Double, Eligibility, PROBE_VALIDITY};
 
@@ -15,7 +15,7 @@ const NO_DUPLICATE: u8 = u8::MAX;
 
 /// The atomic form of one node's [`Eligibility`].
 #[derive(Debug)]
-pub(super) struct Cell {
+pub(super) struct EligibilityCell {
     votes_from: AtomicU64,
     is_replica: AtomicBool,
     is_alternating: AtomicBool,
@@ -31,7 +31,7 @@ pub(super) struct Cell {
     has_copied_marker: AtomicBool,
 }
 
-impl Default for Cell {
+impl Default for EligibilityCell {
     fn default() -> Self {
         Self {
             votes_from: AtomicU64::new(0),
@@ -47,7 +47,7 @@ impl Default for Cell {
     }
 }
 
-impl Cell {
+impl EligibilityCell {
     /// Records which node this one duplicates. Returns whether that changed.
     pub(super) fn set_double(&self, double: Option<Double>) -> bool {
         let other = double.map_or(NO_DUPLICATE, |double| double.other() as u8);
@@ -57,6 +57,10 @@ impl Cell {
 }
 
 impl NodeTable {
+    fn cell(&self, node: NodeId) -> Option<&EligibilityCell> {
+        Some(&self.entry(node)?.eligibility)
+    }
+
     /// The eligibility for replies that are read at `now`.
     pub(crate) fn eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
         let server = self.server_eligibility(node, now);
@@ -66,7 +70,7 @@ impl NodeTable {
     /// The eligibility according to the server's probes alone. For a replicated group, this ignores whether the primary
     /// is confirmed.
     pub(crate) fn server_eligibility(&self, node: NodeId, now: Instant) -> Eligibility {
-        let Some(cell) = self.cells.get(node.index()) else { return Eligibility::COUNTS };
+        let Some(cell) = self.cell(node) else { return Eligibility::COUNTS };
         // Writers store `votes_from` before `checked_invalidations`, and this reads them in the opposite order. So a
         // reader that sees an invalidation as checked also sees the delay that it caused.
         if cell.is_replica.load(Ordering::Acquire) {
@@ -104,7 +108,7 @@ impl NodeTable {
 
     /// Publishes the result of the node's own probes.
     pub(crate) fn set_eligibility(&self, node: NodeId, eligibility: Eligibility) {
-        let Some(cell) = self.cells.get(node.index()) else { return };
+        let Some(cell) = self.cell(node) else { return };
         if let Eligibility::CountsFrom(from) = eligibility
             && cell.votes_from.swap(from.as_nanos(), Ordering::AcqRel) != from.as_nanos()
         {
@@ -117,19 +121,19 @@ impl NodeTable {
     /// Suspends the node's vote until a later probe, because its marker was invalidated. Must be called before any
     /// reply that followed the invalidation is counted.
     pub(crate) fn doubt(&self, node: NodeId) {
-        let Some(cell) = self.cells.get(node.index()) else { return };
+        let Some(cell) = self.cell(node) else { return };
         cell.invalidations.fetch_add(1, Ordering::AcqRel);
         cell.task.wake();
     }
 
     /// The number of invalidations so far. A probe that is sent now checks all of them.
     pub(crate) fn doubts(&self, node: NodeId) -> u64 {
-        self.cells.get(node.index()).map_or(0, |cell| cell.invalidations.load(Ordering::Acquire))
+        self.cell(node).map_or(0, |cell| cell.invalidations.load(Ordering::Acquire))
     }
 
     /// Whether an invalidation has not been checked yet.
     pub(crate) fn is_doubted(&self, node: NodeId) -> bool {
-        let cell = self.cells.get(node.index());
+        let cell = self.cell(node);
         cell.is_some_and(|cell| {
             cell.checked_invalidations.load(Ordering::Acquire) != cell.invalidations.load(Ordering::Acquire)
         })
@@ -138,7 +142,7 @@ impl NodeTable {
     /// Records a finished probe that was sent at `began`. `doubts` is the number of invalidations at that time, which
     /// now count as checked.
     pub(crate) fn probed(&self, node: NodeId, doubts: u64, began: Instant) {
-        let Some(cell) = self.cells.get(node.index()) else { return };
+        let Some(cell) = self.cell(node) else { return };
         cell.last_probe_sent.store(began.as_nanos(), Ordering::Release);
         cell.checked_invalidations.fetch_max(doubts, Ordering::AcqRel);
         self.eligibility_changed.notify_one();
@@ -146,7 +150,7 @@ impl NodeTable {
 
     /// Registers the task to wake when the node needs a probe.
     pub(crate) fn wake_for_probes(&self, node: NodeId, task: &Waker) {
-        if let Some(cell) = self.cells.get(node.index()) {
+        if let Some(cell) = self.cell(node) {
             cell.task.register(task);
         }
     }
@@ -154,7 +158,7 @@ impl NodeTable {
     /// Makes every node's task probe its node as soon as possible.
     pub(crate) fn request_probes(&self) {
         self.probe_generation.fetch_add(1, Ordering::AcqRel);
-        self.cells.iter().for_each(|cell| cell.task.wake());
+        self.entries.iter().for_each(|entry| entry.eligibility.task.wake());
     }
 
     /// Changes with each [`request_probes`](Self::request_probes).
@@ -164,7 +168,7 @@ impl NodeTable {
 
     /// The node that this one duplicates, as the same server or through a replicated marker.
     pub(crate) fn double_of(&self, node: NodeId) -> Option<NodeId> {
-        match self.cells.get(node.index())?.same_as.load(Ordering::Acquire) {
+        match self.cell(node)?.same_as.load(Ordering::Acquire) {
             NO_DUPLICATE => None,
             other => Some(NodeId::new(other.into())),
         }
@@ -172,13 +176,13 @@ impl NodeTable {
 
     /// Whether another address leads to the same server, or has a copy of this node's marker.
     pub(crate) fn shares_server(&self, node: NodeId) -> bool {
-        let same_as = |cell: &Cell| cell.same_as.load(Ordering::Acquire);
+        let same_as = |entry: &NodeEntry| entry.eligibility.same_as.load(Ordering::Acquire);
         self.double_of(node).is_some()
-            || self.cells.iter().any(|cell| usize::from(same_as(cell)) == node.index())
+            || self.entries.iter().any(|entry| usize::from(same_as(entry)) == node.index())
     }
 
     /// Whether the node inherited its marker from another node while it was a replica.
     pub(crate) fn has_copied_marker(&self, node: NodeId) -> bool {
-        self.cells.get(node.index()).is_some_and(|cell| cell.has_copied_marker.load(Ordering::Acquire))
+        self.cell(node).is_some_and(|cell| cell.has_copied_marker.load(Ordering::Acquire))
     }
 }

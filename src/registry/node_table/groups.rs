@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::{NodeTable, lock};
+use super::{NodeEntry, NodeTable, lock};
 use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::group::Confirmation;
@@ -60,7 +60,7 @@ impl NodeTable {
     /// Stores the confirmation of the node's primary. From now on, the node's replies count only at the times that the
     /// confirmation allows.
     pub(crate) fn set_confirmation(&self, node: NodeId, confirmation: Confirmation) {
-        let Some(cell) = self.confirmations.get(node.index()) else { return };
+        let Some(NodeEntry { confirmation: cell, .. }) = self.entry(node) else { return };
         let Confirmation { until, grants_from, extends_from } = confirmation;
         for (cell, time) in cell.times.iter().zip([until, grants_from, extends_from]).rev() {
             cell.store(time.as_nanos(), Ordering::Release);
@@ -75,8 +75,10 @@ impl NodeTable {
 
     /// `None` if the node needs no confirmation.
     pub(super) fn confirmation(&self, node: NodeId) -> Option<Confirmation> {
-        let cell =
-            self.confirmations.get(node.index()).filter(|cell| cell.is_required.load(Ordering::Acquire))?;
+        let cell = &self.entry(node)?.confirmation;
+        if !cell.is_required.load(Ordering::Acquire) {
+            return None;
+        }
         let [until, grants_from, extends_from] =
             cell.times.each_ref().map(|time| Instant::from_nanos(time.load(Ordering::Acquire)));
         Some(Confirmation { until, grants_from, extends_from })
@@ -91,6 +93,6 @@ impl NodeTable {
         node: NodeId,
         update: impl FnOnce(&mut GroupInfo) -> T,
     ) -> Option<T> {
-        lock(&self.groups).get_mut(node.index()).map(update)
+        Some(update(&mut lock(&self.entry(node)?.group)))
     }
 }

@@ -27,8 +27,8 @@ use std::time::Duration;
 use smallvec::SmallVec;
 use tokio::sync::{Notify, watch};
 
-use self::clocks::Clocks;
-use self::eligibility::Cell;
+use self::clocks::{ClockOffset, Clocks};
+use self::eligibility::EligibilityCell;
 use self::groups::ConfirmationCell;
 pub(crate) use self::groups::{GroupInfo, Replica};
 use self::refusals::Refusal;
@@ -42,19 +42,28 @@ use crate::protocol::nodes::restart::FirstUse;
 #[derive(Debug)]
 pub(crate) struct NodeTable {
     quorum: Quorum,
-    cells: Box<[Cell]>,
+    entries: Box<[NodeEntry]>,
     /// Incremented to make every node's task probe its node.
     probe_generation: AtomicU64,
     eligibility_changed: Notify,
-    records: Mutex<Box<[NodeRecord]>>,
-    refusals: Box<[Refusal]>,
-    confirmations: Box<[ConfirmationCell]>,
-    groups: Mutex<Box<[GroupInfo]>>,
     clocks: Clocks,
     first_use: watch::Sender<FirstUse>,
-    round_trips: Box<[AtomicU64]>,
     stalls: Stalls,
     has_had_volatile_job: AtomicBool,
+}
+
+/// All that the table knows about one node. `docs/design.md` lists the verdicts that follow from it.
+#[derive(Debug, Default)]
+struct NodeEntry {
+    eligibility: EligibilityCell,
+    confirmation: ConfirmationCell,
+    refusal: Refusal,
+    is_erratic: AtomicBool,
+    /// The bits of a [`RoundTrip`].
+    round_trip: AtomicU64,
+    clock_offset: ClockOffset,
+    record: Mutex<NodeRecord>,
+    group: Mutex<GroupInfo>,
 }
 
 impl NodeTable {
@@ -65,7 +74,7 @@ impl NodeTable {
     /// Creates the table for a new set of nodes. `earlier` gives each new node's ID in this table, if it has one. Such
     /// a node keeps its evidence of data loss, so that changing the node list or a password cannot end a restart delay.
     pub(crate) fn next(&self, quorum: Quorum, earlier: &[Option<NodeId>]) -> Arc<Self> {
-        let next = Self::with(quorum, self.clocks.next(quorum));
+        let next = Self::with(quorum, self.next_clocks(quorum));
         for (index, earlier) in earlier.iter().enumerate() {
             if let Some(remembered) = earlier.and_then(|node| self.remembered(node)) {
                 next.remember(NodeId::new(index), remembered);
@@ -75,24 +84,20 @@ impl NodeTable {
     }
 
     fn with(quorum: Quorum, clocks: Clocks) -> Arc<Self> {
-        fn each<T: Default>(quorum: Quorum) -> Box<[T]> {
-            (0..quorum.node_count()).map(|_| T::default()).collect()
-        }
         Arc::new(Self {
             quorum,
-            cells: each(quorum),
+            entries: (0..quorum.node_count()).map(|_| NodeEntry::default()).collect(),
             probe_generation: AtomicU64::new(0),
             eligibility_changed: Notify::new(),
-            records: Mutex::new(each(quorum)),
-            refusals: each(quorum),
-            confirmations: each(quorum),
-            groups: Mutex::new(each(quorum)),
             clocks,
             first_use: watch::Sender::new(FirstUse::new(quorum)),
-            round_trips: each(quorum),
             stalls: Stalls::new(quorum),
             has_had_volatile_job: AtomicBool::new(false),
         })
+    }
+
+    fn entry(&self, node: NodeId) -> Option<&NodeEntry> {
+        self.entries.get(node.index())
     }
 
     pub(crate) fn quorum(&self) -> Quorum {
@@ -105,8 +110,8 @@ impl NodeTable {
     }
 
     pub(crate) fn note_round_trip(&self, node: NodeId, sample: Duration) {
-        if let Some(bits) = self.round_trips.get(node.index()) {
-            bits.store(self.round_trip(node).with_sample(sample).to_bits(), Ordering::Relaxed);
+        if let Some(entry) = self.entry(node) {
+            entry.round_trip.store(self.round_trip(node).with_sample(sample).to_bits(), Ordering::Relaxed);
         }
     }
 
@@ -118,9 +123,7 @@ impl NodeTable {
     }
 
     pub(crate) fn round_trip(&self, node: NodeId) -> RoundTrip {
-        RoundTrip::from_bits(
-            self.round_trips.get(node.index()).map_or(0, |bits| bits.load(Ordering::Relaxed)),
-        )
+        RoundTrip::from_bits(self.entry(node).map_or(0, |entry| entry.round_trip.load(Ordering::Relaxed)))
     }
 }
 

@@ -1,9 +1,10 @@
-//! The nodes that refuse all writes, as when they are full. No vote depends on this: it serves status and metrics.
+//! The nodes that refuse all writes, as when they are full. A grant counts whatever this says. The status, the metrics,
+//! admission and `change_nodes` read it.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{NodeTable, lock};
+use super::{NodeEntry, NodeTable, lock};
 use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::lock::{Instant, NodeId};
 
@@ -16,18 +17,18 @@ pub(super) struct Refusal {
 
 impl NodeTable {
     pub(crate) fn set_refusal(&self, node: NodeId, reason: Option<ServerMessage>) {
-        let Some(refusal) = self.refusals.get(node.index()) else { return };
+        let Some(NodeEntry { refusal, .. }) = self.entry(node) else { return };
         refusal.is_set.store(reason.is_some(), Ordering::Relaxed);
         *lock(&refusal.reason) = reason;
     }
 
     /// The server's error, if it refuses all writes.
     pub(crate) fn refusal(&self, node: NodeId) -> Option<ServerMessage> {
-        lock(&self.refusals.get(node.index())?.reason).clone()
+        lock(&self.entry(node)?.refusal.reason).clone()
     }
 
     pub(crate) fn refuses_writes(&self, node: NodeId) -> bool {
-        self.refusals.get(node.index()).is_some_and(|refusal| refusal.is_set.load(Ordering::Relaxed))
+        self.entry(node).is_some_and(|entry| entry.refusal.is_set.load(Ordering::Relaxed))
     }
 
     /// Whether the node, if connected, can grant a lock that counts, as far as the last probe shows.

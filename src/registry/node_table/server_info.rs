@@ -93,21 +93,22 @@ impl NodeRecord {
 
 impl NodeTable {
     pub(crate) fn server_info(&self, node: NodeId) -> ServerInfo {
-        lock(&self.records).get(node.index()).map(|record| record.server_info.clone()).unwrap_or_default()
+        self.entry(node).map(|entry| lock(&entry.record).server_info.clone()).unwrap_or_default()
     }
 
     /// Stores a node's latest report and checks all nodes for duplicates. Each new duplicate is logged once.
     pub(crate) fn note(&self, node: NodeId, server_info: ServerInfo) {
-        let mut records = lock(&self.records);
+        // All stay locked, or a verdict from older reports could overwrite a newer one.
+        let mut records: Vec<_> = self.entries.iter().map(|entry| lock(&entry.record)).collect();
         let Some(record) = records.get_mut(node.index()) else { return };
         if server_info.role == Some(Role::Replica) && server_info.marker.is_some() {
             record.marker_as_replica = server_info.marker.as_deref().map(Id::of);
         }
         record.server_info = server_info;
-        let identities: Vec<_> = records.iter().map(NodeRecord::identity).collect();
-        for (index, cell) in self.cells.iter().enumerate() {
+        let identities: Vec<_> = records.iter().map(|record| record.identity()).collect();
+        for (index, entry) in self.entries.iter().enumerate() {
             let found = double(&identities, index);
-            let (Some(found), true) = (found, cell.set_double(found)) else { continue };
+            let (Some(found), true) = (found, entry.eligibility.set_double(found)) else { continue };
             let node = NodeId::new(index);
             let other = NodeId::new(found.other());
             match found {
@@ -124,13 +125,13 @@ impl NodeTable {
 
     /// Saves the node's evidence for the next table.
     pub(crate) fn remember(&self, node: NodeId, remembered: Remembered) {
-        if let Some(record) = lock(&self.records).get_mut(node.index()) {
-            record.remembered = Some(remembered);
+        if let Some(entry) = self.entry(node) {
+            lock(&entry.record).remembered = Some(remembered);
         }
     }
 
     /// The evidence that was inherited from the previous table, or saved since.
     pub(crate) fn remembered(&self, node: NodeId) -> Option<Remembered> {
-        lock(&self.records).get(node.index())?.remembered.clone()
+        lock(&self.entry(node)?.record).remembered.clone()
     }
 }

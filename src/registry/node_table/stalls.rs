@@ -1,7 +1,7 @@
 //! The nodes' stalls, and which nodes they make [erratic](crate::protocol::load::delay::erratic).
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use tokio::sync::Notify;
 
@@ -13,17 +13,11 @@ use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
 pub(super) struct Stalls {
     record: Mutex<ErraticNodes>,
     noted: Notify,
-    /// The last verdict on each node, which every request reads.
-    is_erratic: Box<[AtomicBool]>,
 }
 
 impl Stalls {
     pub(super) fn new(quorum: Quorum) -> Self {
-        Self {
-            record: Mutex::new(ErraticNodes::new(quorum)),
-            noted: Notify::new(),
-            is_erratic: (0..quorum.node_count()).map(|_| AtomicBool::new(false)).collect(),
-        }
+        Self { record: Mutex::new(ErraticNodes::new(quorum)), noted: Notify::new() }
     }
 }
 
@@ -42,13 +36,13 @@ impl NodeTable {
     pub(crate) fn judge_stalls(&self, usable: NodeSet, now: Instant) -> Option<Instant> {
         let mut record = lock(&self.stalls.record);
         let erratic = record.judge(usable, now);
-        for (index, is_erratic) in self.stalls.is_erratic.iter().enumerate() {
-            is_erratic.store(erratic.contains(NodeId::new(index)), Ordering::Relaxed);
+        for (index, entry) in self.entries.iter().enumerate() {
+            entry.is_erratic.store(erratic.contains(NodeId::new(index)), Ordering::Relaxed);
         }
         record.poll_timeout(now)
     }
 
     pub(crate) fn is_erratic(&self, node: NodeId) -> bool {
-        self.stalls.is_erratic.get(node.index()).is_some_and(|it| it.load(Ordering::Relaxed))
+        self.entry(node).is_some_and(|entry| entry.is_erratic.load(Ordering::Relaxed))
     }
 }
