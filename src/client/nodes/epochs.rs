@@ -113,7 +113,7 @@ impl RunningEpoch {
             () = epoch.clock.pause(LINGER) => epoch.open_work.is_idle(until),
         };
         epoch.shutdown.cancel();
-        idle && epoch.open_work.minimum_holds().is_empty()
+        idle && !epoch.open_work.leaves_keys_to_expire(epoch.clock.now())
     }
 }
 

@@ -102,6 +102,11 @@ impl OpenWork {
         self.only_cleanups_remain(until) && !self.cleanups.were_left() && self.balance.borrow().open == 0
     }
 
+    /// Whether keys may exist that nothing will delete: those of minimum holds, and of cleanups that did not fit into their queue.
+    pub(crate) fn leaves_keys_to_expire(&self, now: Instant) -> bool {
+        !self.minimum_holds().is_empty() || now < self.balance.borrow().dropped_keys_until
+    }
+
     /// Whether the release of every dropped guard has had its reply, or must wait for a node that is away.
     pub(crate) fn has_sent_releases(&self, tasks_have_ended: bool) -> bool {
         let has_cleaned_up = || self.cleanups.under_way() == 0 && self.balance.borrow().open == 0;

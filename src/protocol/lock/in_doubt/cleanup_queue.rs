@@ -53,6 +53,8 @@ pub struct CleanupCounts {
     /// The time until which `close` should wait for pending cleanups. By then, each node with a pending cleanup has
     /// been silent for longer than the keys that it has already set can live.
     pub worth_waiting: Instant,
+    /// Until when the key of a [dropped](Settled::dropped) cleanup may exist.
+    pub dropped_keys_until: Instant,
     pub settled: Settled,
 }
 
@@ -65,6 +67,7 @@ pub struct CleanupQueue {
     cleanups: BTreeMap<CleanupId, OpenCleanup>,
     nodes: BTreeMap<NodeId, NodeCleanups>,
     next: u64,
+    dropped_keys_until: Instant,
     settled: Settled,
 }
 
@@ -125,11 +128,12 @@ impl CleanupQueue {
         node.due.insert((now, id));
         node.ends.insert((cleanup.ends(), id));
         let full = node.ends.len() > MAX_CLEANUPS_PER_NODE;
-        let first_to_end = node.ends.first().map(|(_, id)| *id);
+        let first_to_end = node.ends.first().copied();
         self.cleanups.insert(id, OpenCleanup { cleanup, due: Some(now), repetitions: 0, forgotten: false });
-        if let (true, Some(first)) = (full, first_to_end) {
+        if let (true, Some((ends, first))) = (full, first_to_end) {
             self.remove(first);
             self.settled.dropped += 1;
+            self.dropped_keys_until = self.dropped_keys_until.max(ends);
         }
     }
 
@@ -289,7 +293,12 @@ impl CleanupQueue {
         let with_cleanups = self.nodes.values().filter(|node| !node.ends.is_empty());
         let give_up_at = |node: &NodeCleanups| node.last_activity.after(node.longest_key_lifetime);
         let worth_waiting = with_cleanups.map(give_up_at).max().unwrap_or_default();
-        CleanupCounts { open: self.open(), worth_waiting, settled: self.settled }
+        CleanupCounts {
+            open: self.open(),
+            worth_waiting,
+            dropped_keys_until: self.dropped_keys_until,
+            settled: self.settled,
+        }
     }
 
     fn expire(&mut self, now: Instant) {
