@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures::task::AtomicWaker;
 
+use super::silence_log::SilenceLog;
 use crate::metrics;
 use crate::protocol::load::admission::shedding::{InFlight, Traffic, poll_cost, poll_window_after};
 use crate::protocol::load::delay::stall::{StallCheck, StallWatch};
@@ -168,6 +169,7 @@ pub(crate) struct Inbox {
     sampled: Instant,
     shortest: ShortestDelay,
     stall_watch: StallWatch,
+    silence_log: SilenceLog,
 }
 
 /// An accepted call, which gets exactly one reply. Dropping it replies [`Reply::Unknown`].
@@ -224,6 +226,7 @@ pub(crate) fn node(
             sampled: Instant::default(),
             shortest: ShortestDelay::default(),
             stall_watch: StallWatch::default(),
+            silence_log: SilenceLog::default(),
         },
     )
 }
@@ -487,17 +490,20 @@ impl Inbox {
         shared.set_state(State::Down(error));
     }
 
-    /// Marks the node as unresponsive, or as replying again.
-    pub(crate) fn set_suspect(&mut self, suspect: bool) {
+    /// Marks the node as unresponsive.
+    pub(crate) fn set_suspect(&mut self, now: Instant) {
         let shared = &*self.shared;
-        if shared.suspect.swap(suspect, Ordering::Relaxed) == suspect {
-            return;
-        }
-        if suspect {
-            tracing::warn!(node = %shared.id, address = %shared.address, "node is silent: not used until it answers");
+        if !shared.suspect.swap(true, Ordering::Relaxed) {
+            self.silence_log.began(shared.id, &shared.address, now);
             shared.set_state(State::Suspect);
-        } else {
-            tracing::info!(node = %shared.id, address = %shared.address, "node answers again");
+        }
+    }
+
+    /// Marks the node as replying again.
+    pub(crate) fn clear_suspect(&mut self) {
+        let shared = &*self.shared;
+        if shared.suspect.swap(false, Ordering::Relaxed) {
+            self.silence_log.ended(shared.id, &shared.address);
             shared.set_state(State::Up);
             shared.cleanups.send(Notice::Usable(shared.id));
         }

@@ -376,11 +376,11 @@ impl Session<'_> {
                 return false;
             }
             let silent = !self.server.faults().is_reachable();
-            self.inbox.set_suspect(
-                silent
-                    && unanswered_for
-                        .is_some_and(|unanswered_for| unanswered_for >= self.timeouts().suspect_after()),
-            );
+            if silent && unanswered_for >= Some(self.timeouts().suspect_after()) {
+                self.inbox.set_suspect(now);
+            } else {
+                self.inbox.clear_suspect();
+            }
 
             let stall_check =
                 self.waiting.front().and_then(|first| self.inbox.check_for_stall(first.since, now));

@@ -15,6 +15,8 @@ mod handle;
 pub(crate) mod memory;
 #[cfg(feature = "runtime")]
 pub(crate) mod redis;
+#[cfg(feature = "runtime")]
+mod silence_log;
 // For nodes in memory, and for the simulation, which builds the library without any feature.
 #[cfg(any(test, feature = "testing", not(feature = "runtime")))]
 pub mod store;

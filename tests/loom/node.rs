@@ -2,3 +2,5 @@
 
 #[path = "../../src/node/handle.rs"]
 pub(crate) mod handle;
+#[path = "../../src/node/silence_log.rs"]
+mod silence_log;

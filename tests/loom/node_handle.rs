@@ -212,9 +212,9 @@ fn the_janitor_is_notified_whenever_a_node_recovers() {
             thread::spawn(move || node.is_usable()).join().expect("no panic")
         };
         assert!(is_usable(&node));
-        inbox.set_suspect(true);
+        inbox.set_suspect(Instant::default());
         assert!(!is_usable(&node));
-        inbox.set_suspect(false);
+        inbox.clear_suspect();
         assert!(is_usable(&node));
         inbox.close("connection reset".into());
         assert!(!is_usable(&node));

@@ -275,7 +275,7 @@ impl<'a> Session<'a> {
                 // A congested group always has a `WAIT` in flight, so admission would otherwise never learn of it.
                 self.inbox.note_delay(now - sent, self.settings.clock.now());
             }
-            self.inbox.set_suspect(false);
+            self.inbox.clear_suspect();
             self.pipeline.handle_replies(replies, &self.link.address).map_err(|OutOfSync| {
                 Ended::GivenUp("replies are out of sync with requests; reconnecting".into())
             })?;
@@ -351,7 +351,7 @@ impl<'a> Session<'a> {
         }
         match self.liveness.silence(since, timeouts, self.tick.deadline(), now) {
             Silence::Normal => {}
-            Silence::Suspect => self.inbox.set_suspect(true),
+            Silence::Suspect => self.inbox.set_suspect(self.settings.clock.now()),
             Silence::TooLong(overdue) => {
                 return Err(Ended::GivenUp(
                     format!("no answer for {overdue:.1?}, connection given up").into(),

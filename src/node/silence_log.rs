@@ -1,0 +1,32 @@
+//! The log lines about one node's silences. A node that keeps stalling would otherwise fill the log.
+
+use std::time::Duration;
+
+use crate::protocol::lock::{Instant, NodeId};
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(super) struct SilenceLog {
+    next_warning: Instant,
+    /// Whether the latest silence has had a warning.
+    has_warned: bool,
+}
+
+impl SilenceLog {
+    pub(super) fn began(&mut self, node: NodeId, address: &str, now: Instant) {
+        self.has_warned = now >= self.next_warning;
+        if self.has_warned {
+            self.next_warning = now.after(WARNING_INTERVAL);
+            tracing::warn!(%node, %address, "node is silent: not used until it answers");
+        } else {
+            tracing::debug!(%node, %address, "node has stalled again");
+        }
+    }
+
+    pub(super) fn ended(&self, node: NodeId, address: &str) {
+        if self.has_warned {
+            tracing::info!(%node, %address, "node answers again");
+        }
+    }
+}
