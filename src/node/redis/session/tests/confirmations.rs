@@ -221,3 +221,26 @@ async fn a_reply_behind_a_confirmation_counts_as_delay_but_not_as_a_round_trip()
     assert_eq!(node.delay().map(|delay| delay.latest), Some(ms(300)));
     assert_eq!(settings.node_table.round_trip(settings.node).smoothed(), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_replicas_is_no_stall() {
+    let mut fixture = Fixture::new();
+    fixture.settings.address = Address::parse("redis://192.0.2.1?confirm=1").unwrap();
+    let Fixture { node, inbox, history, settings, shutdown, mailbox } = &mut fixture;
+    inbox.note_delay(ms(1), settings.clock.now());
+    let (mut link, _server) = link().await;
+    let confirming = Confirming::new(&link.connected.connection, settings, 1);
+    link.negotiated.confirmation = Some((confirming, Ok(Confirmation::default())));
+    let mut running = pin!(Session::new(inbox, link, history, settings).run(shutdown));
+    tokio::time::sleep(CONFIRMATION_VALIDITY).await;
+    let started = TokioInstant::now();
+
+    set(node, mailbox).unwrap();
+    tokio::select! {
+        biased;
+        _ = &mut running => panic!("given up without a stall"),
+        () = settings.node_table.stall_noted() => {}
+    }
+
+    assert!(started.elapsed() > crate::protocol::nodes::group::ACK_TIMEOUT, "{:?}", started.elapsed());
+}
