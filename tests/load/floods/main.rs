@@ -1,5 +1,6 @@
 //! Thousands of calls in a fixed pattern: more than the nodes or a key can serve, or on slow nodes.
 
+mod closing;
 mod congestion;
 mod minority;
 mod order;

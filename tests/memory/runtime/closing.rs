@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use harness::LogCapture;
-use redquorum::protocol::lock::in_doubt::MAX_CLEANUPS_PER_NODE;
 use redquorum::testing::MemoryCluster;
 use redquorum::{AcquireError, BuildError, InvalidRequest, ResumeError};
 
@@ -169,24 +168,4 @@ async fn retry_delays_always_yield_to_other_tasks() {
 
     assert!(matches!(outcome, Err(AcquireError::TimedOut { .. })));
     assert!(others.is_finished());
-}
-
-#[tokio::test(start_paused = true)]
-async fn close_fails_while_the_keys_of_dropped_cleanups_exist() {
-    let (cluster, [redlock]) = start(1).await;
-    let mut guards = Vec::new();
-    for key in 0..=MAX_CLEANUPS_PER_NODE {
-        guards.push(redlock.acquire(key.to_string()).await.unwrap());
-    }
-    cluster.node(0).crash();
-    tokio::time::sleep(Duration::from_millis(10)).await;
-    drop(guards);
-    tokio::time::sleep(Duration::from_millis(10)).await;
-    cluster.heal();
-
-    let is_clean = redlock.close(Duration::from_secs(5)).await;
-    assert_eq!((is_clean, cluster.node(0).keys().len()), (false, 1));
-
-    tokio::time::sleep(Duration::from_secs(12)).await;
-    assert!(redlock.close(Duration::ZERO).await, "the key has expired");
 }

@@ -8,8 +8,8 @@ use harness::{Mode, Proxy, ServerSet};
 async fn a_mostly_idle_client_does_not_find_a_distant_node_erratic() {
     let servers = ServerSet::start(3);
     let proxies = servers.proxies();
-    proxies[0].replies(Mode::Delay(ms(30)));
     let redlock = client(proxies.iter().map(Proxy::url)).await;
+    proxies[0].replies(Mode::Delay(ms(30)));
 
     for _ in 0..12 {
         redlock.acquire("k").await.expect("free").release().await.expect("released");
