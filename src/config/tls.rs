@@ -1,42 +1,82 @@
-//! Root and client certificates, parsed and checked once.
+//! Root and client certificates, given as PEM data or as files.
 
+mod files;
+
+use std::path::Path;
 use std::sync::Arc;
 
+use futures::future::join_all;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{AlertDescription, CertificateError, Error, RootCertStore};
 
+use self::files::{PemPath, Reloaded};
+
 /// The certificates of a client. Errors never quote the input, which may hold a key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TlsOptions {
-    /// `None` for the platform's.
-    pub(crate) roots: Option<Arc<RootCertStore>>,
-    pub(crate) identity: Option<Arc<CertifiedKey>>,
+    /// Empty for the platform's.
+    roots: Vec<Source<RootCertStore>>,
+    identity: Option<Source<CertifiedKey>>,
+}
+
+#[derive(Clone, Debug)]
+enum Source<T> {
+    Fixed(Arc<T>),
+    Files(Arc<Reloaded<T>>),
+}
+
+impl<T: Clone + Send + 'static> Source<T> {
+    async fn current(&self) -> T {
+        match self {
+            Self::Fixed(value) => T::clone(value),
+            Self::Files(files) => files.current().await,
+        }
+    }
 }
 
 impl TlsOptions {
     pub(crate) fn add_roots(&mut self, pem: &[u8]) -> Result<(), String> {
-        let roots = Arc::make_mut(self.roots.get_or_insert_with(|| Arc::new(RootCertStore::empty())));
-        for root in certificates(pem).ok_or("the root certificates are not certificates in PEM format")? {
-            roots.add(root).map_err(|error| format!("a root certificate cannot be used: {error}"))?;
-        }
+        self.roots.push(Source::Fixed(Arc::new(parse_roots(pem)?)));
+        Ok(())
+    }
+
+    pub(crate) fn add_roots_file(&mut self, path: &Path) -> Result<(), String> {
+        let path = PemPath::new(path)?;
+        let load = move || parse_roots(&path.read()?).map_err(|why| format!("{why} ({path})"));
+        self.roots.push(Source::Files(Reloaded::new(load)?));
         Ok(())
     }
 
     pub(crate) fn set_identity(&mut self, chain: &[u8], key: &[u8]) -> Result<(), String> {
-        let chain = certificates(chain).ok_or("the client certificate is not a certificate in PEM format")?;
-        let key = PrivateKeyDer::from_pem_slice(key)
-            .map_err(|_| "the client key is not an unencrypted private key in PEM format")?;
-        let identity = CertifiedKey::from_der(chain, key, &*Self::crypto()?).map_err(|error| {
-            match Self::explain(&error) {
-                Some(cause) => format!("the client certificate cannot be used: {cause}"),
-                None => format!("the client certificate and key cannot be used together: {error}"),
-            }
-        })?;
-        self.identity = Some(Arc::new(identity));
+        self.identity = Some(Source::Fixed(Arc::new(parse_identity(chain, key)?)));
         Ok(())
+    }
+
+    pub(crate) fn set_identity_files(&mut self, chain: &Path, key: &Path) -> Result<(), String> {
+        let chain = PemPath::new(chain)?;
+        let key = PemPath::new(key)?;
+        let load = move || {
+            parse_identity(&chain.read()?, &key.read()?).map_err(|why| format!("{why} ({chain}, {key})"))
+        };
+        self.identity = Some(Source::Files(Reloaded::new(load)?));
+        Ok(())
+    }
+
+    /// The roots for a new connection; `None` for the platform's.
+    pub(crate) async fn roots(&self) -> Option<RootCertStore> {
+        if self.roots.is_empty() {
+            return None;
+        }
+        let stores = join_all(self.roots.iter().map(Source::current)).await;
+        Some(stores.into_iter().flat_map(|store| store.roots).collect())
+    }
+
+    /// The client certificate for a new connection.
+    pub(crate) async fn identity(&self) -> Option<CertifiedKey> {
+        Some(self.identity.as_ref()?.current().await)
     }
 
     /// The provider that the application has installed, or else the one of this crate's features. Installs none: that choice is
@@ -72,6 +112,26 @@ impl TlsOptions {
             _ => None,
         }
     }
+}
+
+fn parse_roots(pem: &[u8]) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    for root in certificates(pem).ok_or("the root certificates are not certificates in PEM format")? {
+        roots.add(root).map_err(|error| format!("a root certificate cannot be used: {error}"))?;
+    }
+    Ok(roots)
+}
+
+fn parse_identity(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
+    let chain = certificates(chain).ok_or("the client certificate is not a certificate in PEM format")?;
+    let key = PrivateKeyDer::from_pem_slice(key)
+        .map_err(|_| "the client key is not an unencrypted private key in PEM format")?;
+    CertifiedKey::from_der(chain, key, &*TlsOptions::crypto()?).map_err(|error| {
+        match TlsOptions::explain(&error) {
+            Some(cause) => format!("the client certificate cannot be used: {cause}"),
+            None => format!("the client certificate and key cannot be used together: {error}"),
+        }
+    })
 }
 
 fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {

@@ -58,7 +58,7 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub tls_roots: Option<PathBuf>,
 
-    /// A client certificate for rediss:// addresses, as a PEM file
+    /// A client certificate for rediss:// addresses, as a PEM file. It is read for each connection, so it can be renewed
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub tls_cert: Option<PathBuf>,
 

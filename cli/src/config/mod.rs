@@ -203,8 +203,7 @@ impl Config {
     /// A client builder with all settings but no nodes.
     pub fn settings(&self) -> RedlockBuilder {
         // Nothing blocks the CLI's runtime, so the client needs no second thread.
-        let mut builder = Redlock::builder().prefix(&self.prefix).on_current_runtime();
-        builder = self.tls.configure(builder);
+        let mut builder = self.tls.builder().prefix(&self.prefix).on_current_runtime();
         if let Some(file) = &self.password_file {
             builder = file.configure(builder);
         }

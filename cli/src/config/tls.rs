@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use redquorum::RedlockBuilder;
+use redquorum::{Redlock, RedlockBuilder};
 
 use super::input::{read_bytes, unusable};
 use crate::exit::Failure;
@@ -28,6 +28,12 @@ impl PemFile {
             contents,
         })
     }
+
+    /// Whether the file can be read again. A pipe such as `<(vault …)` cannot, and on some systems no inherited descriptor can.
+    #[cfg(feature = "tls")]
+    fn is_rereadable(&self) -> bool {
+        self.path.is_file() && !self.path.starts_with("/dev/fd") && !self.path.starts_with("/dev/stdin")
+    }
 }
 
 #[derive(Clone)]
@@ -35,6 +41,8 @@ pub struct Tls {
     pub roots: Option<PemFile>,
     pub cert: Option<PemFile>,
     pub key: Option<PemFile>,
+    /// Made once, so that all clients of a command share the files' last good contents.
+    builder: RedlockBuilder,
 }
 
 impl Tls {
@@ -53,6 +61,7 @@ impl Tls {
             cert: read(cert.as_ref(), "CERTIFICATE")?,
             key: read(key.as_ref().or(cert.as_ref()), "PRIVATE KEY")
                 .map_err(|failure| failure.next("name the private key with --tls-key"))?,
+            builder: Redlock::builder(),
         };
         // Building a client validates the files without connecting. The parser's message is not shown, because it may
         // quote a line of the private key.
@@ -60,7 +69,14 @@ impl Tls {
         redis::Client::build_with_tls("rediss://localhost", tls.certificates()).map_err(|_| {
             Failure::config("the file of tls-roots, tls-cert or tls-key is damaged, or the key is encrypted")
         })?;
+        #[cfg(feature = "tls")]
+        let tls = tls.with_certificates();
         Ok(tls)
+    }
+
+    /// A client builder with these certificates, and no other setting.
+    pub fn builder(&self) -> RedlockBuilder {
+        self.builder.clone()
     }
 
     /// The same files as flags of `redis-cli`.
@@ -76,15 +92,22 @@ impl Tls {
 
 #[cfg(feature = "tls")]
 impl Tls {
-    pub fn configure(&self, mut builder: RedlockBuilder) -> RedlockBuilder {
-        let redis::TlsCertificates { root_cert, client_tls } = self.certificates();
-        if let Some(roots) = root_cert {
-            builder = builder.tls_root_certificates(roots);
+    fn with_certificates(mut self) -> Self {
+        if let Some(roots) = &self.roots {
+            self.builder = if roots.is_rereadable() {
+                self.builder.tls_root_certificates_file(&roots.path)
+            } else {
+                self.builder.tls_root_certificates(roots.contents.clone())
+            };
         }
-        if let Some(client) = client_tls {
-            builder = builder.tls_client_certificate(client.client_cert, client.client_key);
+        if let (Some(cert), Some(key)) = (&self.cert, &self.key) {
+            self.builder = if cert.is_rereadable() && key.is_rereadable() {
+                self.builder.tls_client_certificate_files(&cert.path, &key.path)
+            } else {
+                self.builder.tls_client_certificate(cert.contents.clone(), key.contents.clone())
+            };
         }
-        builder
+        self
     }
 
     fn certificates(&self) -> redis::TlsCertificates {
@@ -93,12 +116,5 @@ impl Tls {
         let client_tls =
             cert.zip(key).map(|(client_cert, client_key)| redis::ClientTlsConfig { client_cert, client_key });
         redis::TlsCertificates { root_cert, client_tls }
-    }
-}
-
-#[cfg(not(feature = "tls"))]
-impl Tls {
-    pub fn configure(&self, builder: RedlockBuilder) -> RedlockBuilder {
-        builder
     }
 }

@@ -35,6 +35,46 @@ fn run_and_doctor_present_a_client_certificate() {
 }
 
 #[test]
+fn a_standby_takes_over_with_renewed_certificates() {
+    if !cfg!(feature = "tls") || !Server::supports_tls() {
+        return harness::skip("needs TLS");
+    }
+    let server = good().tls().args(["--tls-auth-clients", "yes"]).start();
+    server.command(&["SET", "job", "another", "EX", "600"]);
+    let flags = ["--tls-roots", "ca.pem", "--tls-cert", "server.pem", "--tls-key", "server.key"];
+    let mut command = cli_with(&[server.url()], &flags);
+    command
+        .args(["--no-restart-delay", "run", "job", "--", "true"])
+        .current_dir(server.ca().with_file_name(""));
+    let mut standby = spawn(command);
+    standby.wait_for_stderr("waiting for lock");
+
+    server.renew_certificates();
+    server.restart();
+    server.command(&["DEL", "job"]);
+
+    let output = standby.end();
+    assert_eq!(code(&output), 0, "{output:?}");
+}
+
+#[test]
+fn certificates_may_come_from_pipes() {
+    if !cfg!(feature = "tls") || !Server::supports_tls() {
+        return harness::skip("needs TLS");
+    }
+    let server = good().tls().args(["--tls-auth-clients", "yes"]).start();
+    let script =
+        r#""$@" --tls-roots <(cat ca.pem) --tls-cert server.pem --tls-key <(cat server.key) run job -- true"#;
+    let mut shell = std::process::Command::new("bash");
+    shell.args(["-c", script, "bash"]).current_dir(server.ca().with_file_name(""));
+    wrap(&mut shell, &cli_with(&[server.url()], &[]));
+
+    let output = run_to_end(shell);
+
+    assert_eq!(code(&output), 0, "{output:?}");
+}
+
+#[test]
 fn a_running_job_survives_the_rotation_of_its_password() {
     let (server, scratch) = (good().start(), Scratch::new());
     let file = scratch.path("password");

@@ -1,6 +1,8 @@
 //! The builder's settings for TLS, credentials and idle traffic.
 
 use std::fmt::Display;
+#[cfg(feature = "tls-isolated-no-provider")]
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,16 +53,44 @@ impl RedlockBuilder {
         self
     }
 
-    /// Trusts these root certificates, in PEM format, for `rediss://` nodes in place of the platform's. Further calls add more.
-    /// [`build`](Self::build) reports malformed input.
+    /// Trusts the root certificates in this PEM file for `rediss://` nodes, in place of the platform's. Further calls add more.
+    ///
+    /// The file is read now, and [`build`](Self::build) reports any error. It is read again for each connection, so you can
+    /// change your CA while the client runs. If it has become unusable, the client warns and keeps its last good contents.
+    #[cfg(feature = "tls-isolated-no-provider")]
+    pub fn tls_root_certificates_file(mut self, path: impl AsRef<Path>) -> Self {
+        let loaded = self.config.connection.tls.add_roots_file(path.as_ref());
+        self.report_at_build(loaded)
+    }
+
+    /// Presents the certificate chain and the private key in these PEM files to `rediss://` nodes. A Redis with TLS demands a
+    /// certificate by default (`tls-auth-clients`). If one file holds both, pass it twice.
+    ///
+    /// The files are read now, and [`build`](Self::build) reports any error. They are read again for each connection, so you can
+    /// renew the certificate while the client runs. If they are then missing, half-written or do not match, the client warns
+    /// and keeps the last good pair.
+    ///
+    /// ```no_run
+    /// let builder = redquorum::Redlock::builder()
+    ///     .node("rediss://locks.example:6380")
+    ///     .tls_root_certificates_file("/run/tls/ca.crt")
+    ///     .tls_client_certificate_files("/run/tls/tls.crt", "/run/tls/tls.key");
+    /// ```
+    #[cfg(feature = "tls-isolated-no-provider")]
+    pub fn tls_client_certificate_files(mut self, chain: impl AsRef<Path>, key: impl AsRef<Path>) -> Self {
+        let loaded = self.config.connection.tls.set_identity_files(chain.as_ref(), key.as_ref());
+        self.report_at_build(loaded)
+    }
+
+    /// Like [`tls_root_certificates_file`](Self::tls_root_certificates_file), for PEM data that never changes.
     #[cfg(feature = "tls-isolated-no-provider")]
     pub fn tls_root_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
         let parsed = self.config.connection.tls.add_roots(&pem.into());
         self.report_at_build(parsed)
     }
 
-    /// Presents this certificate chain and its private key, both in PEM format, to `rediss://` nodes. A Redis with TLS demands
-    /// one by default (`tls-auth-clients`). [`build`](Self::build) reports malformed input.
+    /// Like [`tls_client_certificate_files`](Self::tls_client_certificate_files), for PEM data that never changes. **Once this
+    /// certificate has expired, the client cannot reconnect.**
     #[cfg(feature = "tls-isolated-no-provider")]
     pub fn tls_client_certificate(mut self, chain: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
         let parsed = self.config.connection.tls.set_identity(&chain.into(), &key.into());
@@ -68,7 +98,7 @@ impl RedlockBuilder {
     }
 
     #[cfg(feature = "tls-isolated-no-provider")]
-    fn report_at_build(mut self, parsed: Result<(), String>) -> Self {
+    pub(super) fn report_at_build(mut self, parsed: Result<(), String>) -> Self {
         if let Err(reason) = parsed {
             self.error.get_or_insert(crate::client::error::BuildError::MalformedCertificate { reason });
         }

@@ -1,5 +1,7 @@
 //! Client settings as part of a service's own configuration.
 
+#[cfg(feature = "tls-isolated-no-provider")]
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::de::Error as _;
@@ -84,6 +86,18 @@ pub struct Settings {
     /// See [`RedlockBuilder::lazy`].
     #[serde(deserialize_with = "switch")]
     pub lazy: bool,
+    /// See [`RedlockBuilder::tls_root_certificates_file`].
+    #[cfg(feature = "tls-isolated-no-provider")]
+    #[serde(alias = "tls-roots")]
+    pub tls_roots: Option<PathBuf>,
+    /// The certificate chain's file: see [`RedlockBuilder::tls_client_certificate_files`].
+    #[cfg(feature = "tls-isolated-no-provider")]
+    #[serde(alias = "tls-cert")]
+    pub tls_cert: Option<PathBuf>,
+    /// The private key's file. Default: the file `tls_cert`.
+    #[cfg(feature = "tls-isolated-no-provider")]
+    #[serde(alias = "tls-key")]
+    pub tls_key: Option<PathBuf>,
 }
 
 impl Settings {
@@ -112,6 +126,10 @@ impl Settings {
                 builder = set(builder, *duration);
             }
         }
+        #[cfg(feature = "tls-isolated-no-provider")]
+        {
+            builder = self.with_tls_files(builder);
+        }
         if self.wait == Some(Duration::MAX) {
             builder = builder.wait_forever();
         }
@@ -128,6 +146,18 @@ impl Settings {
             builder = builder.keep_alive();
         }
         if self.lazy { builder.lazy() } else { builder }
+    }
+
+    #[cfg(feature = "tls-isolated-no-provider")]
+    fn with_tls_files(&self, mut builder: RedlockBuilder) -> RedlockBuilder {
+        if let Some(roots) = &self.tls_roots {
+            builder = builder.tls_root_certificates_file(roots);
+        }
+        match (&self.tls_cert, &self.tls_key) {
+            (Some(chain), key) => builder.tls_client_certificate_files(chain, key.as_ref().unwrap_or(chain)),
+            (None, Some(_)) => builder.report_at_build(Err("tls_key is set without tls_cert".into())),
+            (None, None) => builder,
+        }
     }
 
     /// Parses a duration as the settings and the CLI write it: `30` (seconds), `500ms`, `1.5m` or `1m30s`. `None` for other

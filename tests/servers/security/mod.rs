@@ -1,6 +1,7 @@
 //! ACL permissions, credentials, TLS, and keeping passwords out of all output.
 
 pub mod access;
+mod certificate_files;
 mod credentials;
 mod secrets;
 mod tls;

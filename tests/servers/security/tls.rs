@@ -6,7 +6,7 @@ use redis::{Client, ConnectionInfo, IntoConnectionInfo, TlsCertificates};
 use redquorum::{AcquireError, BuildError, Health, NodeAddress};
 
 /// Whether the server supports TLS. Reports a skip if not.
-fn tls_is_there() -> bool {
+pub(super) fn tls_is_there() -> bool {
     let there = Server::supports_tls();
     if !there {
         harness::skip("this server program was built without TLS");

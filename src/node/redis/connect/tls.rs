@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::{Arc, Once};
 
+use futures::future::join;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -35,7 +36,7 @@ impl Tls {
     }
 
     /// Performs the TLS handshake, and verifies the server's certificate unless `insecure` is set.
-    /// The platform's root certificates are reloaded each time, because they may have changed.
+    /// Certificate files and the platform's roots are reloaded each time, because they may have changed.
     pub(super) async fn connect(
         &mut self,
         host: &str,
@@ -50,9 +51,10 @@ impl Tls {
         let config = ClientConfig::builder_with_provider(crypto)
             .with_safe_default_protocol_versions()
             .map_err(invalid)?;
-        let roots = match &options.roots {
+        let (private_roots, identity) = join(options.roots(), options.identity()).await;
+        let roots = match private_roots {
             _ if insecure => None,
-            Some(roots) => Some(roots.clone()),
+            Some(roots) => Some(Arc::new(roots)),
             None => Some(Arc::new(self.platform_roots.run("redquorum-roots", roots).await?)),
         };
         let config = match roots {
@@ -64,10 +66,8 @@ impl Tls {
                 config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
             }
         };
-        let config = match options.identity.as_deref() {
-            Some(identity) => {
-                config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity.clone())))
-            }
+        let config = match identity {
+            Some(identity) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
             None => config.with_no_client_auth(),
         };
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
