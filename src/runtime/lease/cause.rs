@@ -63,7 +63,9 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, epoch: &Epoch) -> Stri
         (Kind::Unconfirmed | Kind::Unreachable, Some(why), _) => {
             return format!("{node} is not confirmed: {why}");
         }
-        (Kind::Unconfirmed, None, _) => "is not confirmed: a replica is missing, or a failover is under way",
+        (Kind::Unconfirmed, None, _) => {
+            "is not confirmed: a replica is slow or missing, or a failover is under way"
+        }
         (Kind::Unreachable, None, _) if group.is_group => {
             "has no reachable primary, and no failover has finished yet"
         }

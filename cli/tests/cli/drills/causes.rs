@@ -40,7 +40,7 @@ fn a_missing_replica_is_named_as_the_cause() {
     let group = Group::with_defaults(2, 0);
     let drill = Drill::start(vec![format!("{}?confirm=1", group[0].url())]);
     group[1].kill9();
-    drill.assert_all_learn("a replica is missing", "a replica is missing");
+    drill.assert_all_learn("a replica is slow or missing", "a replica is slow or missing");
 }
 
 #[test]

@@ -304,7 +304,7 @@ fn sentinel_without_a_primary() {
 #[test]
 fn last_replica_lost() {
     let group = Group::stable(2, 0);
-    let outage = outage(Probe, "replica is missing", "unconfirmed", "replica is missing");
+    let outage = outage(Probe, "replica is slow or missing", "unconfirmed", "replica is slow or missing");
     row(format!("{}?confirm=1", group[0].url()), || group[1].kill9(), || group.rejoin(1, 0), outage);
 }
 
@@ -313,7 +313,8 @@ fn last_replica_lost() {
 fn a_missing_replica_is_not_reported_as_overload() {
     let server = Server::start();
     let service = Service::start(Redlock::builder().nodes([format!("{}?confirm=1", server.url())]));
-    let names_replica = |error: &redquorum::AcquireError| error.to_string().contains("replica is missing");
+    let names_replica =
+        |error: &redquorum::AcquireError| error.to_string().contains("replica is slow or missing");
     eventually("it is connected", || service.request().is_err_and(|error| names_replica(&error)));
 
     let requests = Vec::from_iter((0..1_000).map(|number| {

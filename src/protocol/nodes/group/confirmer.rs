@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::term::{Counters, Reading, Term, Verified};
-use super::{CONFIRMATION_VALIDITY, Confirmation, predecessor_wait};
+use super::{ACK_TIMEOUT, CONFIRMATION_VALIDITY, Confirmation, predecessor_wait};
 use crate::protocol::lock::{Drift, Quorum};
 use crate::protocol::nodes::restart::{Id, RestartDelay};
 
@@ -60,8 +60,9 @@ impl fmt::Display for Unconfirmed {
             // the message covers both cases.
             Self::TooFewAcks { acks, confirm } => write!(
                 f,
-                "{acks} of the {confirm} required replicas acknowledged a write, so a replica is missing or a failover is \
-                 under way. confirm={confirm} needs {} running servers: if one is down, restore it",
+                "{acks} of the {confirm} required replicas acknowledged a write within {} ms, so a replica is slow or \
+                 missing, or a failover is under way. confirm={confirm} needs {} running servers: if one is down, restore it",
+                ACK_TIMEOUT.as_millis(),
                 confirm + 1
             ),
             Self::Syncing => f.write_str(
@@ -71,7 +72,8 @@ impl fmt::Display for Unconfirmed {
             Self::NoMajority { acks, replicas } => {
                 write!(
                     f,
-                    "{acks} of its {replicas} replicas acknowledged a write, which is no majority of the group"
+                    "{acks} of its {replicas} replicas acknowledged a write, which is no majority of the group: the others \
+                     are slow or missing"
                 )
             }
             Self::Unsettled => f.write_str("the term record keeps changing"),

@@ -56,7 +56,10 @@ impl Followers {
         self.last = Some((report, since));
         let Acks { acks, replicas, .. } = report;
         if acks < self.confirm {
-            let message = format!("{acks} of the {} required replicas acknowledged the record", self.confirm);
+            let message = format!(
+                "{acks} of the {} required replicas acknowledged the record, so a replica is slow or missing",
+                self.confirm
+            );
             return Reply::Refused(message.into());
         }
         let missing = replicas.max(2 * self.confirm).saturating_sub(acks);

@@ -37,7 +37,7 @@ impl Job<'_> {
         let text = match found.details().metadata == Some(self.args.identity()) {
             true if self.period.is_some() => {
                 format!(
-                    "job \"{key}\" has the lock, and is waiting for its start to be recorded: a node or replica is missing"
+                    "job \"{key}\" has the lock, and is waiting for its start to be recorded: a node or replica is slow or missing"
                 )
             }
             _ => format!("waiting for lock \"{key}\": {}{obstacle}", found.situation()),
