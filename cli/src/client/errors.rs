@@ -13,6 +13,9 @@ use crate::output::format::{strip_errno, time, with_flag_names};
 
 const CHECK_NODES: &str = "run `redquorum doctor` to check each node";
 
+/// Ends the message of a wait that has run out. It is not left to the advice, which a held lock shows only with `--verbose`.
+pub const WAIT_LONGER: &str = "; to wait longer, use --wait with a duration or `forever`";
+
 impl From<BuildError> for Failure {
     fn from(error: BuildError) -> Self {
         let what = with_flag_names(&strip_errno(&format!("{error:#}")));
@@ -53,6 +56,9 @@ pub async fn refusal(redlock: &Redlock, prefix: &str, mut error: AcquireError, b
     let has_readers = lock.as_ref().is_some_and(|lock| lock.details().readers.is_some());
     let mut failure = acquire_failure(&error, has_readers);
     failure.what += &metadata(lock);
+    if matches!(error, AcquireError::TimedOut { .. }) {
+        failure.what += WAIT_LONGER;
+    }
     failure
 }
 

@@ -35,5 +35,6 @@ mod status;
 mod streams;
 mod support;
 mod terminal;
+mod waiting;
 mod warnings;
 mod watch;

@@ -6,8 +6,9 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use futures::future::join;
 use nix::sys::signal::Signal;
-use redquorum::{AcquireError, LockGuard, Lost, Redlock};
+use redquorum::{LockGuard, Lost, Redlock};
 
 use super::args::Args;
 use super::job::Job;
@@ -143,7 +144,7 @@ impl Job<'_> {
         code
     }
 
-    /// Acquires the lock, and reports its holder if the wait is long.
+    /// Acquires the lock, and reports its holder or an outage if the wait is long.
     async fn acquire(&self, redlock: &Redlock, wait: Wait, began: Instant) -> Result<Option<Lock>, Failure> {
         for key in self.args.keys() {
             refuse_nested(redlock, key, self.args.access()).await?;
@@ -154,14 +155,11 @@ impl Job<'_> {
             acquired = &mut acquiring => return acquired,
             () = tokio::time::sleep(ANNOUNCE_WAIT_AFTER) => {}
         }
-        let announcing = async {
-            self.announce_wait(redlock).await;
-            std::future::pending().await
-        };
+        let reporting = join(self.announce_wait(redlock), self.warn_of_outages(redlock));
         tokio::select! {
             biased;
             acquired = acquiring => acquired,
-            () = announcing => Err(AcquireError::Closed.into()),
+            ((), never) = reporting => match never {},
         }
     }
 

@@ -10,7 +10,7 @@ use redquorum::{
 
 use super::args::Args;
 use super::job::Job;
-use crate::client::errors::{describe_holder, refusal};
+use crate::client::errors::{WAIT_LONGER, describe_holder, refusal};
 use crate::client::nodes::warn_about_rejected_connections;
 use crate::config::duration::Wait;
 use crate::exit::{self, Failure};
@@ -56,6 +56,7 @@ impl Lock {
     ) -> Result<Option<Self>, Failure> {
         let key = &args.key;
         let options = Options { args, wait, began };
+        let wait_hint = if wait == Wait::No { "" } else { WAIT_LONGER };
         let acquired: Result<_, AcquireError> = if let Some(period) = &job.period {
             let request = job.once_per(redlock, period, options.apply(redlock.lock(key))).await;
             match request.clone().begin().await {
@@ -71,7 +72,7 @@ impl Lock {
                 Ok(OnceStart::InProgress) => {
                     job.warn_of_running_schedule(redlock, period).await;
                     let what = format!(
-                        "job \"{key}\" is in progress{}",
+                        "job \"{key}\" is in progress{}{wait_hint}",
                         describe_holder(redlock, key.as_bytes()).await
                     );
                     return Err(Failure::new(exit::HELD, "held", what)
@@ -98,7 +99,8 @@ impl Lock {
         match (acquired, args.permits) {
             (Ok(lock), _) => Ok(Some(lock)),
             (Err(error), Some(permits)) if error.is_contention() => {
-                let what = format!("no permit of \"{key}\" is free: {permits} of {permits} are in use");
+                let what =
+                    format!("no permit of \"{key}\" is free: {permits} of {permits} are in use{wait_hint}");
                 Err(Failure { what, ..Failure::from(error) }
                     .next("wait longer with --wait; `redquorum list` shows the holders"))
             }

@@ -5,3 +5,4 @@
 pub(super) mod metrics;
 pub(super) mod mismatch;
 pub(super) mod neighbours;
+pub(super) mod outage;

@@ -1,0 +1,42 @@
+//! What `run` says if its wait is in vain.
+
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+
+use crate::support::*;
+
+#[test]
+fn a_standby_warns_once_of_a_long_outage_with_its_cause() {
+    let nodes = durable_node();
+    nodes.command(&["SET", "job", "another", "EX", "600"]);
+    let mut standby = spawn(cli(&nodes, &["run", "--ttl", "1s", "job", "--", "true"]));
+    standby.wait_for_stderr("waiting for lock");
+
+    nodes[0].kill9();
+    standby.wait_for_stderr("without a quorum");
+    assert!(!standby.ends_within(Duration::from_millis(1_600)));
+
+    standby.signal(Signal::SIGTERM);
+    let text = err(&standby.end());
+    let warnings: Vec<_> = text.lines().filter(|line| line.contains("without a quorum")).collect();
+    assert!(
+        matches!(warnings[..], [only] if only.contains("n1 127.0.0.1") && only.contains("refused")),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_wait_that_runs_out_names_its_flag() {
+    let nodes = durable_node();
+    for (key, kind) in [("lock", &[][..]), ("pool", &["--permits", "1"]), ("job", &["--once", "today"])] {
+        let run = |rest: &[&str]| cli(&nodes, &[&["run", key], kind, rest].concat());
+        let mut holder = spawn(run(&["--", "sh", "-c", "echo started >&2; exec sleep 600"]));
+        holder.wait_for_stderr("started");
+
+        for (wait, names_flag) in [("200ms", true), ("0", false)] {
+            let output = run_to_end(run(&["--wait", wait, "--", "true"]));
+            assert_eq!((code(&output), err(&output).contains("--wait")), (75, names_flag), "{output:?}");
+        }
+    }
+}
