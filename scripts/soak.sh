@@ -69,6 +69,7 @@ step_drills() {
 step_servers() {
     tests --test servers -- --ignored wall_clock:: max_clients::
 }
+step_server_memory() { tests --test servers -- --ignored short_lived::; }
 step_no_scripts() {
     REDQUORUM_NO_SCRIPTS_CYCLES=$(scaled 1000 30) REDQUORUM_NO_SCRIPTS_KEPT=$(scaled 100 20) \
         tests --test servers -- locks_work_without_scripts
@@ -93,7 +94,7 @@ step_containers() {
 }
 
 [ $# != 0 ] || set -- torture reconfiguration sentinel web_service failover drills simulation days checker loom cli servers no_scripts signals \
-    hostile lua memory repeats config_files containers
+    hostile lua memory server_memory repeats config_files containers
 need_test_programs >/dev/null
 export REDQUORUM_SKIP_LOG=$PWD/target/soak-skipped.txt
 : >"$REDQUORUM_SKIP_LOG"

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::credentials::CredentialsProvider;
-use crate::protocol::nodes::restart::PROBE_INTERVAL;
+use crate::protocol::nodes::restart::{CONNECTIONS_PER_REWRITE, PROBE_INTERVAL};
 use crate::protocol::nodes::set_batching::FREE_SETS_BEFORE_BATCHING;
 
 /// Shared by the connections to all nodes.
@@ -14,6 +14,8 @@ pub(crate) struct ConnectionOptions {
     pub(crate) probe_interval: Duration,
     /// See [`FREE_SETS_BEFORE_BATCHING`]. Only tests change it.
     pub(crate) free_sets_before_batching: u32,
+    /// See [`CONNECTIONS_PER_REWRITE`]. Only tests change it.
+    pub(crate) connections_per_rewrite: u32,
     #[cfg(feature = "tls-isolated-no-provider")]
     pub(crate) tls: super::tls::TlsOptions,
 }
@@ -28,6 +30,7 @@ impl Default for ConnectionOptions {
             credentials: None,
             probe_interval: PROBE_INTERVAL,
             free_sets_before_batching: FREE_SETS_BEFORE_BATCHING,
+            connections_per_rewrite: CONNECTIONS_PER_REWRITE,
             #[cfg(feature = "tls-isolated-no-provider")]
             tls: super::tls::TlsOptions::default(),
         }

@@ -109,6 +109,14 @@ impl RedlockBuilder {
         self.config.connection.free_sets_before_batching = 0;
         self
     }
+
+    /// Rewrites the marker on every connection, for tests of that rare step. Not part of the stable API.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn always_rewrite_marker(mut self) -> Self {
+        self.config.connection.connections_per_rewrite = 1;
+        self
+    }
 }
 
 /// # Nodes and building

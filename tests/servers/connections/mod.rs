@@ -8,4 +8,5 @@ mod leftovers;
 mod max_clients;
 mod replies;
 mod runtime_changes;
+mod short_lived;
 mod startup;

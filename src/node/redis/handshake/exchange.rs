@@ -247,8 +247,9 @@ async fn greet(
         // `HELLO` returns the connection ID. Pass the protocol version, because some servers would otherwise switch
         // back to RESP2.
         Some(command!("HELLO", if resp3 { 3 } else { 2 })),
-        // `OPTIN` limits tracking to the marker, and `NOLOOP` excludes this client's own writes. Each
-        // connection leaves 42 bytes in the server's tracking table until the server restarts.
+        // Must precede the probe, because a write ends the tracking of its key.
+        marker::occasional_rewrite(settings).filter(|_| plan.tracked),
+        // `OPTIN` limits tracking to the marker, and `NOLOOP` excludes this client's own writes.
         plan.tracked.then(|| command!("CLIENT", "TRACKING", "ON", "OPTIN", "NOLOOP")),
         // Tests the permission to load scripts.
         Some(command!("SCRIPT", "LOAD", "return 1")),
@@ -268,7 +269,7 @@ async fn greet(
         Err(error) if !is_forbidden(&error) => return Err(error),
         ping => Some(ping),
     };
-    let [name, hello, _, load] = setup?;
+    let [name, hello, _, _, load] = setup?;
     let is_missing =
         |response: &Option<Response>| matches!(response, Some(Err(error)) if is_forbidden(error));
     let missing = [("PING", &ping), ("CLIENT SETNAME", &name), ("SCRIPT LOAD", &load)]

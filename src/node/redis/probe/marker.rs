@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
+use redis::{Cmd, RedisResult};
 use uuid::Uuid;
 
 use super::reading::{MarkerValue, Plan, Probe, micros};
@@ -12,11 +12,16 @@ use crate::node::redis::command::{Form, NativeDelete, delete_if};
 use crate::node::redis::connect::bounds::TRUNCATED_LEN;
 use crate::node::redis::names;
 use crate::node::redis::query::{Response, command, is_forbidden, query, query_some};
+use crate::node::redis::settings::Settings;
 use crate::protocol::nodes::restart::marker_date;
 
 /// A compare-and-set script: sets the key to `ARGV[2]` if its value is `ARGV[1]`.
 const REPLACE: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('SET', KEYS[1], ARGV[2]) end";
+
+/// Gives the key the value that it has. As a script it is atomic, so it cannot bring back a lost or replaced marker.
+const REWRITE: &str =
+    "local value = redis.call('GET', KEYS[1]) if value then redis.call('SET', KEYS[1], value) end";
 
 /// The name under which the log reports a missing permission to write the marker.
 pub(crate) const SET_MARKER: &str = "SET of the marker";
@@ -71,6 +76,13 @@ async fn write(
         }
     }
     query(connection, command!("SET", name, value)).await
+}
+
+/// For a few connections, a command that makes the server forget who has tracked the marker. They are drawn at random, because
+/// a process may connect only once, and so that a client does not rewrite the markers of all nodes at once.
+pub(crate) fn occasional_rewrite(settings: &Settings) -> Option<Cmd> {
+    let is_drawn = rand::random::<u32>().is_multiple_of(settings.connection.connections_per_rewrite);
+    is_drawn.then(|| command!("EVAL", REWRITE, 1, names::marker(&settings.prefix)))
 }
 
 /// Deletes the marker if it still has the value `marker`. Returns whether the server executed the

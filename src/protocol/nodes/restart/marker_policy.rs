@@ -13,6 +13,11 @@ const MAX_FUTURE_MICROS: u64 = 60_000_000;
 /// notice the same loss then see that the marker is newer than their previous probe, and do not replace it again.
 const REPLACEMENT_LEAD_MICROS: u64 = 200_000;
 
+/// One in this many connections writes the marker back unchanged. A server remembers each connection that has tracked a key,
+/// even a closed one, until that key is written. At about 50 bytes each, this leaves some 50 KB. A lower value costs
+/// probes: one for each rewrite and connected client.
+pub const CONNECTIONS_PER_REWRITE: u32 = 1_024;
+
 /// The timestamp of a new marker, for a node that has lost no data for `age`. `now` is the node's time, in
 /// microseconds.
 pub fn marker_date(now: u64, age: Duration, replaces: bool) -> u64 {

@@ -38,7 +38,7 @@ pub use self::client_clock::{ClientClock, Jump, Paused};
 pub use self::episode::Episode;
 pub use self::identity::{Double, Identity, double};
 pub use self::loss_watch::LossWatch;
-pub use self::marker_policy::{MarkerPolicy, marker_date};
+pub use self::marker_policy::{CONNECTIONS_PER_REWRITE, MarkerPolicy, marker_date};
 pub use self::memory::{CLOCK_SETTLES, Memory};
 pub use crate::protocol::lock::eligibility::{Eligibility, PROBE_INTERVAL, PROBE_VALIDITY};
 use crate::protocol::lock::{Drift, Instant, Ttl};
