@@ -29,6 +29,9 @@ const REPLICA_TIMEOUT: Duration = Duration::from_secs(4);
 /// minutes).
 const MAX_REPLICA_DOUBLINGS: u32 = 6;
 
+/// How long the client stays with a replica if failovers are expected. It is not zero, so that a client can start during a failover.
+pub const DEMOTED_PRIMARY_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// How often a node's name is resolved again, to check that it still leads to the connected address.
 pub const NAME_EVERY: Duration = Duration::from_secs(30);
 
@@ -93,26 +96,51 @@ impl Reconnect {
 
 /// Decides when to drop a connection to a replica. After a failover the node's name may lead to the new primary while
 /// the old connection stays open. Reconnections back off while they keep finding a replica.
+///
+/// If failovers are expected, held locks cannot afford that backoff. The client then leaves the replica once, and its further
+/// attempts fail until they find a primary. Those are at most two seconds apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Demotion {
     /// Since when the server on this connection has been a replica.
     began: Option<Instant>,
-    /// How often the replica timeout has been doubled, once per reconnection.
-    doublings: u32,
+    /// How often the client has left a replica since it saw a primary. Each time doubles the replica timeout.
+    reconnections: u32,
+    expects_failovers: bool,
 }
 
 impl Demotion {
+    /// Declares that the address is meant to follow a group's primary.
+    pub fn expect_failovers(&mut self) {
+        self.expects_failovers = true;
+    }
+
+    /// Whether to read the role again after [`DEMOTED_PRIMARY_TIMEOUT`], instead of at the next regular probe.
+    pub fn needs_early_probe(&self) -> bool {
+        self.expects_failovers && self.began.is_some()
+    }
+
+    /// Whether a connection attempt must fail if it finds a replica.
+    pub fn awaits_primary(&self) -> bool {
+        self.expects_failovers && self.reconnections > 0
+    }
+
     /// Records the server's role, and returns whether to reconnect. `is_new` marks a new connection.
     pub fn handle_role(&mut self, is_replica: bool, is_new: bool, now: Instant) -> bool {
         if !is_replica {
-            *self = Self::default();
+            self.began = None;
+            self.reconnections = 0;
             return false;
         }
         let began = self.began.filter(|_| !is_new).unwrap_or(now);
         self.began = Some(began);
-        let leaves = now.since(began) >= REPLICA_TIMEOUT.saturating_mul(1 << self.doublings);
+        let timeout = if self.expects_failovers {
+            DEMOTED_PRIMARY_TIMEOUT
+        } else {
+            REPLICA_TIMEOUT.saturating_mul(1 << self.reconnections.min(MAX_REPLICA_DOUBLINGS))
+        };
+        let leaves = now.since(began) >= timeout;
         if leaves {
-            self.doublings = (self.doublings + 1).min(MAX_REPLICA_DOUBLINGS);
+            self.reconnections = self.reconnections.saturating_add(1);
         }
         leaves
     }
@@ -185,6 +213,23 @@ mod tests {
         assert!(!demotion.handle_role(false, false, at(3_600_000)));
         assert!(!demotion.handle_role(true, false, at(3_605_000)));
         assert!(demotion.handle_role(true, false, at(3_610_000)));
+    }
+
+    #[test]
+    fn a_client_that_expects_failovers_leaves_a_replica_until_it_finds_a_primary() {
+        let mut demotion = Demotion::default();
+        demotion.expect_failovers();
+        for failover in [0, 60_000] {
+            assert!(!demotion.handle_role(true, true, at(failover)));
+            assert!(!demotion.handle_role(true, false, at(failover + 499)));
+            assert!(demotion.needs_early_probe() && !demotion.awaits_primary());
+
+            assert!(demotion.handle_role(true, false, at(failover + 500)));
+            assert!(demotion.awaits_primary());
+
+            assert!(!demotion.handle_role(false, true, at(failover + 16_000)));
+            assert!(!demotion.needs_early_probe() && !demotion.awaits_primary());
+        }
     }
 
     /// The client reconnects only if two DNS resolutions in a row lack the connected address.

@@ -6,6 +6,7 @@ mod cluster;
 mod contender;
 mod discovery;
 mod jobs;
+mod lagging_names;
 mod maintenance;
 mod mistakes;
 mod plain;

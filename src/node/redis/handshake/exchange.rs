@@ -35,6 +35,8 @@ use crate::protocol::nodes::restart::{Adoption, Role};
 /// of writing them all.
 const CONCURRENT_MARKING_WAIT: Duration = Duration::from_millis(200);
 
+const NOT_THE_PRIMARY: &str = "the server is a replica, but the address must lead to the group's primary";
+
 /// What the handshake found out about a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Negotiated {
@@ -70,6 +72,9 @@ pub(super) async fn run(
     pushes: Option<&Pushes>,
     polls: Option<ServerMessage>,
 ) -> Result<Negotiated, Aborted> {
+    if findings.demotion.awaits_primary() {
+        reject_replica(connection).await?;
+    }
     // On the client's first connection, incrementing the probe counter can be deferred. There is no earlier value to
     // compare with, so it could not reveal a rollback.
     let is_first = findings.run_to_count().is_none() && !findings.has_marker();
@@ -192,6 +197,17 @@ pub(super) async fn reject_sentinel(
     check_role(connection, settings, address, &info).await
 }
 
+/// Fails if the server is a replica. This precedes the greeting, whose tracking would leave an entry on a server on which the
+/// client cannot rewrite the marker.
+async fn reject_replica(connection: &MultiplexedConnection) -> Result<(), Aborted> {
+    let mut info = Info::default();
+    info.read(&query(connection, command!("INFO", "replication")).await?.unwrap_or(Value::Nil));
+    if info.role == Some(Role::Replica) {
+        return Err(Aborted::Unusable(Failed::refused(NOT_THE_PRIMARY.into())));
+    }
+    Ok(())
+}
+
 /// Whether the server has the commands that `confirm` needs, ignoring ACLs. Hosted services may
 /// lack `WAIT`, or only emulate replication.
 async fn supports_confirm(connection: &MultiplexedConnection) -> RedisResult<bool> {
@@ -227,9 +243,7 @@ async fn check_role(
         // With Sentinel or cluster discovery, the new primary will soon be found, so retry quickly. A fixed address may
         // keep leading to the replica, so back off.
         Some(Role::Replica) if topology.discovery.is_some() => Failed::away("the server is a replica".into()),
-        Some(Role::Replica) if topology.is_group() => Failed::refused(
-            "the server is a replica, but the address must lead to the group's primary".into(),
-        ),
+        Some(Role::Replica) if topology.is_group() => Failed::refused(NOT_THE_PRIMARY.into()),
         _ => return Ok(()),
     }))
 }

@@ -47,7 +47,7 @@ pub(crate) struct Findings {
     /// Whether the node's clock jumped ahead. Logging waits for the next probe, because the cause
     /// may turn out to be a pause of the client's clock.
     unlogged_jump: bool,
-    demotion: Demotion,
+    pub(crate) demotion: Demotion,
     /// Whether the last probe incremented the probe counter. The next increment then makes a trial write unnecessary.
     is_counting: bool,
     unknown_errors: UnknownErrors,
@@ -98,6 +98,9 @@ impl Findings {
             .update_group(self.node, |group| (group.is_group, group.confirm) = (is_group, topology.confirm));
         if is_group {
             self.memory.expect_failovers();
+        } else if topology.confirm.is_some() {
+            // `confirm=0` on a plain address. The other groups never stay connected to a replica.
+            self.demotion.expect_failovers();
         }
         if topology.required_acks().is_some() {
             self.node_table.set_confirmation(self.node, Confirmation::default());

@@ -25,6 +25,7 @@ use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
 use crate::protocol::nodes::rank::NodeName;
+use crate::protocol::nodes::reconnect::DEMOTED_PRIMARY_TIMEOUT;
 use crate::protocol::nodes::restart::{CLOCK_SETTLES, PROBE_INTERVAL, PROBE_VALIDITY};
 
 /// The minimum interval between event-triggered probes.
@@ -102,8 +103,8 @@ impl<'a> Prober<'a> {
         let now = TokioInstant::now();
         let clock = &settings.clock;
         let next = now + settings.connection.probe_interval;
-        // The handshake, or the previous connection, may have seen the node's clock jump.
-        let probe = if findings.awaits_clock() { next.min(now + CLOCK_SETTLES) } else { next };
+        // The handshake, or the previous connection, may have seen the node's clock jump, or a replica.
+        let probe = next_probe(findings, next, now);
         Self {
             settings,
             findings,
@@ -286,9 +287,7 @@ impl<'a> Prober<'a> {
     /// Starts the writes that follow a probe: the marker if one is needed, and otherwise the probe counter, the node
     /// lists and the canary script.
     fn follow_up(&mut self, probe: &Probe, now: TokioInstant) {
-        if self.findings.awaits_clock() {
-            self.due.probe = self.due.probe.min(now + CLOCK_SETTLES);
-        }
+        self.due.probe = next_probe(self.findings, self.due.probe, now);
         self.mark_if_due(now);
         if self.job.is_some() {
             return;
@@ -346,6 +345,17 @@ impl<'a> Prober<'a> {
         job: impl FnOnce(MultiplexedConnection) -> F,
     ) {
         self.job = Some(Box::pin(job(self.connection.clone())));
+    }
+}
+
+/// When to probe next: as `planned`, or earlier if the last probe needs a second reading.
+fn next_probe(findings: &Findings, planned: TokioInstant, now: TokioInstant) -> TokioInstant {
+    if findings.demotion.needs_early_probe() {
+        planned.min(now + DEMOTED_PRIMARY_TIMEOUT)
+    } else if findings.awaits_clock() {
+        planned.min(now + CLOCK_SETTLES)
+    } else {
+        planned
     }
 }
 

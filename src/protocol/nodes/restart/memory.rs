@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::coverage::{Snapshot, is_loss_covered};
 use super::probe_counter::{ProbeCounter, State};
 use super::{
     Eligibility, Evidence, Id, Jump, Marker, MarkerSeen, Paused, Reading, RestartDelay, Role, Run,
@@ -58,6 +59,8 @@ pub struct Memory {
     last_probe_sent: Option<Instant>,
     /// The node's clock at the last probe that read it.
     clock: Option<ClockSample>,
+    /// While the node is a replica: its time at the last probe that found a primary.
+    primary_time: Option<u64>,
     /// The forward jump that the last probe showed, if any.
     jump: Option<Jump>,
     /// The most recent forward jump of the node's clock. Cleared if a pause of the client's clock explains it.
@@ -118,13 +121,6 @@ struct SuspectMarker {
     jump_seen: Instant,
 }
 
-/// What the previous probe showed.
-#[derive(Clone, Copy)]
-struct PreviousProbe {
-    marker: Option<Marker>,
-    time: Option<u64>,
-}
-
 impl Memory {
     /// The state of a node that has not been probed. Without a `delay`, data loss never suspends the node's vote.
     pub fn new(delay: Option<RestartDelay>) -> Self {
@@ -140,7 +136,7 @@ impl Memory {
     /// Applies a probe. If the probe postpones the node's vote, returns the reason.
     pub fn handle_reading(&mut self, reading: &Reading) -> Option<Evidence> {
         let mut bound = AgeBound { age: None, cause: Evidence::Restarted, is_hidden: false };
-        let before = PreviousProbe { marker: self.marker, time: self.clock.map(|sample| sample.time) };
+        let before = self.snapshot();
         let same_marker = self.check_marker(reading, &mut bound);
         self.check_run(reading, same_marker, &mut bound);
         let ahead = self.check_clock(reading, &mut bound);
@@ -149,6 +145,9 @@ impl Memory {
             self.step_before_jump = self.step;
         }
         self.check_marker_date(before, ahead, &bound, reading);
+        if self.role == Some(Role::Replica) && before.role != self.role {
+            self.primary_time = before.time;
+        }
         self.last_probe_sent = Some(reading.sent);
         let delay = self.delay?;
         if ahead {
@@ -173,6 +172,17 @@ impl Memory {
     /// writes survived, so the remembered value is discarded.
     pub fn handle_refused_count(&mut self) {
         self.probe_counter = ProbeCounter::default();
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        Snapshot {
+            marker: self.marker,
+            role: self.role,
+            run: self.run.and_then(|run| run.id),
+            replication: self.replication,
+            time: self.clock.map(|sample| sample.time),
+            primary_time: self.primary_time,
+        }
     }
 
     fn postpone_vote(&mut self, bound: &AgeBound, now: Instant) -> Option<Evidence> {
@@ -427,14 +437,14 @@ impl Memory {
     /// themselves.
     ///
     /// `ahead` is true if the node's clock has jumped forward since the probe `before`.
-    fn check_marker_date(&mut self, before: PreviousProbe, ahead: bool, bound: &AgeBound, reading: &Reading) {
+    fn check_marker_date(&mut self, before: Snapshot, ahead: bool, bound: &AgeBound, reading: &Reading) {
         // If several servers alternate behind this address, only this client's route is at fault. Replacing their
         // markers would start a restart delay for the clients that reach them directly.
         let Some(marker) = self.marker.filter(|_| !self.is_alternating) else { return };
-        // If the marker was written after the previous probe, it already accounts for this loss.
-        let renewed =
-            before.marker.is_none_or(|known| known.id != marker.id) && before.time <= Some(marker.since);
-        if bound.is_hidden && !renewed {
+        // A server that reports no replication ID must not inherit the remembered one.
+        let after = Snapshot { replication: reading.replication, ..self.snapshot() };
+        let is_covered = is_loss_covered(before, after);
+        if bound.is_hidden && !is_covered {
             self.outdated_marker = Some(marker.id);
         }
         if let Some(suspect) =
@@ -442,7 +452,7 @@ impl Memory {
         {
             self.outdated_marker = Some(suspect.id);
         }
-        if ahead && !renewed {
+        if ahead && !is_covered {
             self.step.suspect.get_or_insert(SuspectMarker { id: marker.id, jump_seen: reading.received });
         }
     }

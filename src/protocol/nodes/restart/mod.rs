@@ -9,7 +9,7 @@
 //! | File | Decides |
 //! | --- | --- |
 //! | `memory` | The memory age of one node, from its probes |
-//! | `adoption`, `marker_policy` | Whether a node without a marker is new; when a marker is replaced |
+//! | `adoption`, `marker_policy`, `coverage` | Whether a node without a marker is new; when a marker is replaced |
 //! | `probe_counter` | Whether a node's data was rolled back |
 //! | `episode` | Which symptoms of data loss belong to one event, for the log |
 //! | `identity` | Which nodes are the same server, or have a replicated marker |
@@ -21,6 +21,7 @@
 
 mod adoption;
 mod client_clock;
+mod coverage;
 mod episode;
 mod identity;
 mod loss_watch;
