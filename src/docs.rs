@@ -80,6 +80,7 @@ macro_rules! document {
         /// [jobs.md#remote-work]: crate::docs::jobs#remote-work
         /// [keys.md]: crate::docs::keys
         /// [limits.md#a-node-that-keeps-stalling]: crate::docs::limits#a-node-that-keeps-stalling
+        /// [limits.md#a-servers-memory]: crate::docs::limits#a-servers-memory
         /// [limits.md#a-shared-server]: crate::docs::limits#a-shared-server
         /// [limits.md#changing-nodes]: crate::docs::limits#changing-nodes
         /// [limits.md#fencing]: crate::docs::limits#fencing
