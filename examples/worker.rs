@@ -37,7 +37,8 @@ async fn example() -> Result<(), Error> {
         .await?;
     println!("done: {report}");
 
-    // A limit ends the lock of work that hangs.
+    // A limit ends the lock of work that hangs. It would not stop a statement or a thread: stop such work where it runs,
+    // or fence it.
     let request = redlock.lock("nightly-report").max_hold(2 * TTL);
     match request.run(async |_guard| std::future::pending::<Result<(), Error>>().await).await {
         Err(Error::Lost { reason: Lost::MaxHoldReached, .. }) => println!("dropped the work that hung"),

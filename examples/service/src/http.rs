@@ -18,6 +18,7 @@ struct Amount {
 pub fn routes(shop: Shop) -> Router {
     Router::new()
         .route("/accounts/{account}/top-ups/{id}", post(top_up))
+        .route("/carts/{cart}/products/{product}", post(add_to_cart))
         .route("/orders/{id}", post(order))
         .route("/prices/{product}", get(price))
         .route("/ready", get(ready))
@@ -31,6 +32,11 @@ async fn top_up(
 ) -> Result<String, Error> {
     shop.top_up(account, id, amount.cents.get().into()).await?;
     Ok(format!("top-up {id} is booked\n"))
+}
+
+async fn add_to_cart(shop: State<Shop>, Path((cart, product)): Path<(i64, i64)>) -> Result<String, Error> {
+    shop.add_to_cart(cart, product).await?;
+    Ok(format!("product {product} is in cart {cart}\n"))
 }
 
 async fn order(shop: State<Shop>, Path(id): Path<i64>, amount: Query<Amount>) -> Result<String, Error> {

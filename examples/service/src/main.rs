@@ -2,6 +2,7 @@
 //!
 //! This file starts and stops an instance. `README.md` says which file has which pattern.
 
+mod carts;
 mod error;
 mod http;
 mod invoices;

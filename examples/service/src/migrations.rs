@@ -6,13 +6,16 @@ use crate::error::Error;
 use crate::shop::Shop;
 
 /// Each is safe to repeat, since an instance can crash before it has recorded the version.
-const MIGRATIONS: [&[&str]; 3] = [
+const MIGRATIONS: [&[&str]; 5] = [
     &[include_str!("schema.sql")],
     // An interrupted build leaves an invalid index behind. Without CONCURRENTLY, dropping it would block all orders.
     &["DROP INDEX CONCURRENTLY IF EXISTS unsent", "CREATE INDEX CONCURRENTLY unsent ON outbox (id) WHERE receipt IS NULL"],
     // The last day that has invoices may be unfinished. A new shop begins today.
     &["CREATE TABLE IF NOT EXISTS billing AS
        SELECT coalesce(left(max(period), 10)::date, (now() AT TIME ZONE 'UTC')::date) AS first_open_day FROM invoices"],
+    // Under a publication for logical replication, PostgreSQL otherwise refuses to update a table that has no key.
+    &["ALTER TABLE billing REPLICA IDENTITY FULL"],
+    &["CREATE TABLE IF NOT EXISTS carts (id bigint PRIMARY KEY, products bigint[] NOT NULL)"],
 ];
 
 impl Shop {

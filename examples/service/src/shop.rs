@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use deadpool_postgres::{Manager, ManagerConfig, Pool, RecyclingMethod, Runtime};
+use deadpool_postgres::{Hook, HookError, Manager, ManagerConfig, Pool, RecyclingMethod, Runtime};
 use redquorum::Redlock;
-use tokio_postgres::{Config, NoTls};
+use tokio_postgres::{Client, Config, NoTls};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
@@ -29,15 +29,14 @@ pub struct Shop {
 
 impl Shop {
     pub async fn connect() -> anyhow::Result<Self> {
-        let mut database: Config = required("DATABASE_URL")?.parse().context("DATABASE_URL is invalid")?;
-        if database.get_options().is_none() {
-            // Otherwise a statement keeps running, and keeps its connection, after a timeout or a crash.
-            database.options("-c client_connection_check_interval=1000");
-        }
+        let database: Config = required("DATABASE_URL")?.parse().context("DATABASE_URL is invalid")?;
         // A step that times out can return a connection that is still busy, so the pool tests each one.
         let recycling = ManagerConfig { recycling_method: RecyclingMethod::Verified };
         let pool = Pool::builder(Manager::from_config(database, NoTls, recycling))
             .max_size(10)
+            .post_create(Hook::async_fn(|connection, _| Box::pin(end_abandoned_statements(connection))))
+            .wait_timeout(Some(STEP_LIMIT))
+            .create_timeout(Some(STEP_LIMIT))
             .recycle_timeout(Some(Duration::from_secs(2)))
             .runtime(Runtime::Tokio1)
             .build()?;
@@ -57,9 +56,19 @@ impl Shop {
     }
 }
 
-/// Ends a step that hangs, whose lock would otherwise be renewed for ever.
+/// Lets the database end a statement whose client has gone. Not a start-up option, which PgBouncer would refuse.
+async fn end_abandoned_statements(connection: &Client) -> Result<(), HookError> {
+    // Not every server has this setting, and it only saves resources.
+    if let Err(error) = connection.batch_execute("SET client_connection_check_interval = '1s'").await {
+        Error::from(error).log("setting client_connection_check_interval");
+    }
+    Ok(())
+}
+
+/// Stops waiting for a step that hangs, whose lock would otherwise be renewed for ever.
 ///
-/// The step's call or statement may still take effect, as after a crash. So each is idempotent or fenced.
+/// **Stop the work where it runs, or fence it.** This stops nothing: the step's call or statement may take effect after the
+/// release. So use it only if a fencing token or a unique key refuses that late write. Otherwise follow `carts.rs`.
 pub async fn with_timeout<T>(step: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     tokio::time::timeout(STEP_LIMIT, step).await?
 }

@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::shop::{Shop, with_timeout};
 
 const FIND: &str = "SELECT cents FROM top_ups WHERE account = $1 AND id = $2";
+/// Safe to arrive late: the key of `top_ups` refuses a second booking, and the database does the addition.
 const BOOK: &str = "
     WITH booked AS (INSERT INTO top_ups VALUES ($1, $2, $3) ON CONFLICT DO NOTHING RETURNING account, cents)
     INSERT INTO accounts SELECT account, cents FROM booked

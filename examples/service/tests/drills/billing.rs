@@ -68,6 +68,16 @@ async fn the_days_of_a_downtime_are_billed_once_although_a_deploy_interrupts_tha
 }
 
 #[tokio::test]
+async fn billing_goes_on_under_logical_replication() {
+    let mut fleet = half_billed().await;
+    fleet.database.run("CREATE PUBLICATION everything FOR ALL TABLES").await;
+
+    fleet.bill_by("0 0 3 1-2 1 * 2024,2025", 2).await;
+
+    fleet.assert_billed_through(2);
+}
+
+#[tokio::test]
 async fn a_shutdown_does_not_work_through_the_coming_ticks() {
     let mut fleet = half_billed().await;
     fleet.bill_by("0 0 3 1 1 * 2024,2025", 1).await;

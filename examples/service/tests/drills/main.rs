@@ -9,8 +9,10 @@ mod caller;
 mod copy;
 mod database;
 mod fleet;
+mod pooler;
 mod process;
 mod provider;
+mod time_limit;
 
 use std::cell::Cell;
 use std::path::Path;
@@ -152,7 +154,10 @@ async fn all_instances_outwait_a_long_migration() {
     drop(blocker);
 
     fleet.all_print(READY).await;
-    assert_eq!(fleet.database.run("SELECT version FROM migrations ORDER BY 1").await, ["1", "2", "3"]);
+    assert_eq!(
+        fleet.database.run("SELECT version FROM migrations ORDER BY 1").await,
+        ["1", "2", "3", "4", "5"]
+    );
 }
 
 #[tokio::test]
