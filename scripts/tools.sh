@@ -29,7 +29,8 @@ conda_prefix() {
 }
 
 # debian_prefix PACKAGE...: unpacks the packages once, with the dependencies that the system lacks, and prints their prefix.
-# This needs no root. The prefix's bin/ has wrappers that find the unpacked libraries.
+# This needs no root. The prefix's bin/ has wrappers that find the unpacked libraries. `apt_source` can name a further source, as a
+# line of sources.list.
 debian_prefix() {
     local name="$*" prefix apt file libraries
     prefix=$cache/debian-${name// /-}
@@ -40,6 +41,10 @@ debian_prefix() {
         mkdir -p "$prefix"/{apt/{archives,lists}/partial,bin,usr/lib} || return
         # The system's package lists may be missing or stale, and only root can update them.
         apt=(apt-get --yes -o Debug::NoLocking=1 -o "Dir::Cache=$prefix/apt" -o "Dir::State::lists=$prefix/apt/lists")
+        if [ -n "${apt_source:-}" ]; then
+            { cat /etc/apt/sources.list 2>/dev/null || true; echo "$apt_source"; } >"$prefix/apt/sources.list"
+            apt+=(-o "Dir::Etc::SourceList=$prefix/apt/sources.list")
+        fi
         # The update also fails if only an unrelated source is unreachable.
         "${apt[@]}" update >"$prefix.log" 2>&1 || true
         "${apt[@]}" install --download-only --reinstall --no-install-recommends "$@" >>"$prefix.log" 2>&1 || {

@@ -64,7 +64,7 @@ fn is_shown(holder: Option<&str>, value: &Option<String>) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_works_across_mixed_server_versions() {
     let Some(lines) = lines() else { return };
-    let cluster = mixed(&lines, 5);
+    let cluster = mixed(&lines, lines.len().max(5));
     let (one, other) = tokio::join!(client(cluster.urls()), client(cluster.urls()));
     let everywhere = |key: &str| {
         let values = cluster.values(key);
@@ -110,11 +110,11 @@ async fn a_lock_works_across_mixed_server_versions() {
 async fn the_queue_works_on_every_server_version() {
     const WAITERS: usize = 4;
     let Some(lines) = lines() else { return };
-    let cluster = mixed(&lines, 5);
+    let cluster = mixed(&lines, lines.len().max(5));
     // With long timeouts: a client without a reply in time would wait at another node, or in no queue.
     let patient = async || connected(builder(cluster.urls()).reply_timeout(PATIENT)).await;
     let (holder, one, other) = tokio::join!(patient(), patient(), patient());
-    let mut kept = [0; 5];
+    let mut kept = vec![0; lines.len().max(5)];
     for number in 0..200 {
         if kept.iter().all(|keys| *keys >= 2) {
             break;
