@@ -34,13 +34,19 @@ fn latency(run: &Run) -> Table {
     let is_shown = |row: &&Row| !matches!(&*row.situation, HUNG | DEAD);
     for row in run.rows.iter().filter(|row| row.nodes == N && row.tasks == 1).filter(is_shown) {
         let many_tasks = run.row(&row.who, &row.situation, N, 64);
+        // The page compares this rate in another table.
+        let rate = if row.who == "rslock" {
+            r#"see "Peak rate""#.to_owned()
+        } else {
+            cell(many_tasks, |row| count(row.rate))
+        };
         table.push([
             table::client(row),
             time(row.acquire.p50),
             time(row.acquire.p99),
             time(row.cycle.p50),
             time(row.cpu),
-            cell(many_tasks, |row| count(row.rate)),
+            rate,
             cell(many_tasks, |row| time(row.cpu)),
         ]);
     }
