@@ -33,7 +33,8 @@
 //!   so a loop must check [`LockGuard::is_valid`].
 //! - **If you take a guard without `keep_alive`, its lock expires after one TTL** (time to live, 10 s by default). The same
 //!   goes for a semaphore's permit. To renew all of a client's guards, call [`RedlockBuilder::keep_alive`].
-//! - Skipping prevents overlap, not repetition: a later call runs the work again.
+//! - Skipping prevents overlap, not repetition: a later call runs the work again. For a daily job, use [`LockRequest::once_per`].
+//! - Work that hangs keeps its lock. For a [time limit](LockRequest#time-limits), **stop the work where it runs, or fence it.**
 //!
 //! # What a held lock means
 //!
@@ -74,7 +75,7 @@
 //! # Cancellation and shutdown
 //!
 //! Any future may be dropped at any `await`, and a guard on any thread: the client cleans up in the background. Dropping
-//! [`Redlock::run`] also drops its work; [`LockRequest::run_to_completion`] lets it finish under the lock.
+//! [`LockRequest::run`] also drops its work; [`LockRequest::run_to_completion`] lets it finish under the lock.
 //!
 //! Call [`Redlock::close`] before the program ends. It gives running work time to finish, and waits for the releases.
 //!

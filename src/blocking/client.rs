@@ -29,7 +29,7 @@ use crate::runtime::executor::Executor;
 ///     .build_blocking()?;
 ///
 /// # fn publish() -> std::io::Result<()> { Ok(()) }
-/// redlock.run("report", |_guard| publish())?;
+/// redlock.lock("report").run(|_guard| publish())?;
 /// # Ok(())
 /// # }
 /// ```
@@ -75,7 +75,31 @@ impl Redlock {
     }
 }
 
-/// # Running work under a lock
+/// # Taking a lock
+impl Redlock {
+    /// Starts a request for the lock `key`. Set any options, and end it with one of these calls. Each renews the lock.
+    ///
+    /// | | Wait for the lock | Skip it if held |
+    /// | --- | --- | --- |
+    /// | Work, which nothing cancels | [`run`](LockRequest::run) | [`try_run`](LockRequest::try_run) |
+    /// | A guard that you keep | [`keep_alive().acquire()`](LockRequest::keep_alive) | [`without_waiting().keep_alive().acquire()`](LockRequest::without_waiting) |
+    ///
+    /// ```no_run
+    /// # fn publish() -> std::io::Result<()> { Ok(()) }
+    /// # fn example(redlock: redquorum::blocking::Redlock) -> std::io::Result<()> {
+    /// # use std::time::Duration;
+    /// redlock.lock("report").wait(Duration::from_secs(3)).run(|_guard| publish())?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// For a job that must run once per period, use [`once_per`](LockRequest::once_per).
+    pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
+        LockRequest::new(self.inner.lock(key), self.runtime.clone())
+    }
+}
+
+/// # Shortcuts for running work
 impl Redlock {
     /// Waits for the lock `key`, and renews it while running `work`, which nothing cancels. It releases the lock even after a panic.
     ///
@@ -83,7 +107,7 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// As with [`redquorum::Redlock::run`](crate::Redlock::run).
+    /// As with [`redquorum::LockRequest::run`](crate::LockRequest::run).
     pub fn run<T, E: From<crate::Error>>(
         &self,
         key: impl AsRef<[u8]>,
@@ -98,7 +122,7 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// As with [`redquorum::Redlock::try_run`](crate::Redlock::try_run).
+    /// As with [`redquorum::LockRequest::try_run`](crate::LockRequest::try_run).
     #[doc(alias = "try_lock")]
     pub fn try_run<T, E: From<crate::Error>>(
         &self,
@@ -153,28 +177,14 @@ impl Redlock {
     }
 }
 
-/// # Options and guards
+/// # Guards without renewal
 impl Redlock {
-    /// Starts a request for the lock `key`. Set its options, then end it with [`LockRequest::acquire`],
-    /// [`LockRequest::run`] or [`LockRequest::with`].
-    ///
-    /// ```no_run
-    /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// # use std::time::Duration;
-    /// let guard = redlock.lock("report").wait(Duration::from_secs(3)).keep_alive().acquire()?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
-        LockRequest::new(self.inner.lock(key), self.runtime.clone())
-    }
-
     /// Waits for the lock `key`, and returns a guard that by default is **not renewed**: it expires after one TTL, and
     /// does not cancel your work. See [which call to use](crate#which-call).
     ///
     /// # Errors
     ///
-    /// As with [`redquorum::Redlock::acquire`](crate::Redlock::acquire).
+    /// As with [any request](crate::LockRequest#errors).
     ///
     /// # Fairness
     ///
@@ -189,7 +199,7 @@ impl Redlock {
     ///
     /// # Errors
     ///
-    /// As with [`redquorum::Redlock::try_acquire`](crate::Redlock::try_acquire).
+    /// As with [`redquorum::LockRequest::without_waiting`](crate::LockRequest::without_waiting).
     ///
     /// # Fairness
     ///

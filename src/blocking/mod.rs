@@ -19,7 +19,7 @@
 //!     let nodes = ["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"];
 //!     let redlock = Redlock::builder().nodes(nodes).build_blocking()?;
 //!
-//!     redlock.run("invoice:4711", |guard| {
+//!     redlock.lock("invoice:4711").run(|guard| {
 //!         println!("held for another {:?}", guard.remaining());
 //!         Ok(())
 //!     })

@@ -79,6 +79,10 @@ impl LockRequest {
     /// Runs `work` unless it has already succeeded in `period`. See [`redquorum::LockRequest::once`](crate::LockRequest::once).
     /// As in [`with`](Self::with), the work is not stopped if the lock is lost.
     #[expect(clippy::type_complexity, reason = "the job's result appears on both sides, as in `with`")]
+    #[deprecated(
+        note = "use `once_per(period, retention).run(work)`, which by default waits for a run in progress"
+    )]
+    #[expect(deprecated, reason = "one deprecated call is built on the other")]
     pub fn once<T, E>(
         self,
         period: impl AsRef<[u8]>,
@@ -89,6 +93,10 @@ impl LockRequest {
     }
 
     /// Returns a guard if `period` is due. See [`redquorum::LockRequest::begin_once`](crate::LockRequest::begin_once).
+    #[deprecated(
+        note = "use `once_per(period, retention).begin()`, which by default waits for a run in progress"
+    )]
+    #[expect(deprecated, reason = "wraps the async call")]
     pub fn begin_once(
         self,
         period: impl AsRef<[u8]>,
@@ -182,6 +190,15 @@ impl OnceRequest {
 
     /// Runs `work` if the period is due. See [`redquorum::OnceRequest::run`](crate::OnceRequest::run). The work is not
     /// stopped if the lock is lost.
+    ///
+    /// ```no_run
+    /// # fn publish() -> std::io::Result<()> { Ok(()) }
+    /// # fn example(redlock: redquorum::blocking::Redlock, retention: std::time::Duration) -> std::io::Result<()> {
+    /// let job = redlock.lock("report").once_per("2027-01-31", retention).wait_forever();
+    /// let has_run_here = job.run(|_guard| publish())?.output().is_some();
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn run<T, E: From<Error>>(self, work: impl FnOnce(&OnceGuard) -> Result<T, E>) -> Result<Once<T>, E> {
         merge_errors(self.begin().map_err(Error::from)?.run_if_due(work, error_type))
     }

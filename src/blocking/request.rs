@@ -38,9 +38,17 @@ impl<G: Guard> LockRequest<G> {
 impl<G: Guard> LockRequest<G> {
     /// Waits for the lock, and renews it while running `work`, which is not cancelled even if the lock is lost.
     ///
+    /// ```no_run
+    /// # fn publish() -> std::io::Result<()> { Ok(()) }
+    /// # fn example(redlock: redquorum::blocking::Redlock) -> std::io::Result<()> {
+    /// redlock.lock("report").run(|_guard| publish())?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
     /// # Errors
     ///
-    /// As with [`redquorum::Redlock::run`](crate::Redlock::run).
+    /// As with [`redquorum::LockRequest::run`](crate::LockRequest::run).
     pub fn run<T, E: From<crate::Error>>(
         self,
         work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
@@ -52,9 +60,19 @@ impl<G: Guard> LockRequest<G> {
     /// Returns `Ok(None)` if the lock is held, and otherwise renews it while running `work`, which nothing cancels. It waits for
     /// the holder only if this request sets a [`wait`](Self::wait).
     ///
+    /// ```no_run
+    /// # fn publish() -> std::io::Result<()> { Ok(()) }
+    /// # fn example(redlock: redquorum::blocking::Redlock) -> std::io::Result<()> {
+    /// if redlock.lock("report").try_run(|_guard| publish())?.is_none() {
+    ///     println!("skipped: the next call tries again");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
     /// # Errors
     ///
-    /// As with [`redquorum::Redlock::try_run`](crate::Redlock::try_run).
+    /// As with [`redquorum::LockRequest::try_run`](crate::LockRequest::try_run).
     pub fn try_run<T, E: From<crate::Error>>(
         mut self,
         work: impl FnOnce(&LockGuard<G>) -> Result<T, E>,
@@ -68,7 +86,7 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # Errors
     ///
-    /// As with [`redquorum::Redlock::acquire`](crate::Redlock::acquire).
+    /// As with [any request](crate::LockRequest#errors).
     ///
     /// # Fairness
     ///
@@ -86,7 +104,7 @@ impl<G: Guard> LockRequest<G> {
     /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// use std::time::Duration;
     ///
-    /// let pages = redlock.lock("report").max_hold(Duration::from_secs(600)).with(|guard| {
+    /// let pages = redlock.lock("report").wait(Duration::from_secs(3)).with(|guard| {
     ///     println!("held for another {:?}", guard.remaining());
     ///     4
     /// })?;

@@ -3,7 +3,7 @@
 //! | Module | Job |
 //! | --- | --- |
 //! | [`setup`] | Builds a client |
-//! | [`primitives`], [`resume`], [`with_lock`] | Further kinds of lock, and further ways to hold one |
+//! | [`primitives`], [`resume`], [`shortcuts`], [`with_lock`] | Further kinds of lock, and further ways to hold one |
 //! | [`lock`], [`inspect`] | `run`, requests and guards; the locks of others |
 //! | [`nodes`] | Addresses, connections, and changes of the nodes |
 //! | [`error`] | The error types |
@@ -15,6 +15,7 @@ pub(crate) mod setup;
 pub(crate) mod lock;
 pub(crate) mod primitives;
 pub(crate) mod resume;
+mod shortcuts;
 mod with_lock;
 
 pub(crate) mod error;
@@ -74,8 +75,8 @@ pub use setup::builder::RedlockBuilder;
 /// # }
 /// ```
 ///
-/// Start each request with [`lock`](Self::lock), and see [which call to use](crate#which-call). Before the program ends, call
-/// [`close`](Self::close).
+/// Start each request with [`lock`](Self::lock), which shows the call for a handler, a scheduled job and a time limit. Before the
+/// program ends, call [`close`](Self::close).
 #[derive(Clone)]
 pub struct Redlock {
     epochs: Arc<Epochs>,

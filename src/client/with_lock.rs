@@ -15,7 +15,7 @@ impl Redlock {
     ///
     /// The work runs in the caller's task. If the lock is lost, the work is dropped at its next `await`; code between
     /// two `await`s cannot be interrupted. If the work finishes after the lock has ended, the error contains its
-    /// output. For `spawn_blocking`, see "Work that blocks" under [`run`](Self::run).
+    /// output. For `spawn_blocking`, see "Work that blocks" under [`LockRequest::run`].
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
@@ -68,7 +68,7 @@ impl Redlock {
     ///
     /// # Fairness
     ///
-    /// As with [`Redlock::acquire`].
+    /// As with [any request](LockRequest#fairness).
     ///
     /// # Spawning
     ///
@@ -110,7 +110,7 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # Fairness
     ///
-    /// As with [`Redlock::acquire`].
+    /// As with [any request](LockRequest#fairness).
     pub async fn with<T>(self, work: impl AsyncFnOnce(&G) -> T) -> Result<T, WithLockError<T>> {
         let guard = self.keep_alive().await?;
         // Boxed for the same reason as in `run`.
@@ -153,7 +153,7 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # Fairness
     ///
-    /// As with [`Redlock::acquire`].
+    /// As with [any request](LockRequest#fairness).
     pub async fn with_boxed<T>(
         self,
         work: impl for<'g> FnOnce(&'g G) -> Pin<Box<dyn Future<Output = T> + Send + 'g>>,

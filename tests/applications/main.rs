@@ -52,7 +52,7 @@ fn a_client_runs_under_valgrind() {
 #[ignore = "the child process of another test"]
 async fn child_process_takes_a_lock() -> anyhow::Result<()> {
     // Valgrind translates each function at its first call, which takes seconds in all.
-    let building = clients::builder([env::var("REDQUORUM_CHILD_NODES")?]).lazy();
-    let redlock = building.connect_timeout(clients::SOON).reply_timeout(clients::ms(3_000)).build().await?;
+    let building = clients::builder([env::var("REDQUORUM_CHILD_NODES")?]);
+    let redlock = building.connect_timeout(clients::SOON).reply_timeout(clients::ms(3_000)).build_lazy()?;
     redlock.run("lock", async |_| anyhow::Ok(())).await
 }

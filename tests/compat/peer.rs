@@ -20,6 +20,7 @@ async fn take(request: LockRequest<impl Guard>, waits: bool) -> Option<Box<dyn A
 }
 
 #[tokio::main(worker_threads = 1)]
+#[allow(deprecated, reason = "every release with primitives has `once`")]
 async fn main() {
     let nodes = std::env::args().nth(1).expect("the nodes");
     let builder = Redlock::builder().nodes(nodes.split(',')).ttl(TIMEOUT).connect_timeout(TIMEOUT);

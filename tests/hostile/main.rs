@@ -124,6 +124,7 @@ fn panics() -> usize {
     PANICS.load(Ordering::SeqCst)
 }
 
+#[expect(deprecated, reason = "shared helpers end this builder with `build`")]
 fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
     clients::builder(nodes)
         .reply_timeout(REPLY)

@@ -73,6 +73,7 @@ fn settings_configure_the_builder() {
 
 /// The environment supplies every value as text.
 #[test]
+#[expect(deprecated, reason = "released calls keep working")]
 fn settings_accept_numbers_and_switches_as_text() {
     let builder = |written| format!("{:?}", serde_json::from_value::<Settings>(written).unwrap().builder());
     let switches = |value| json!({ "keep_alive": value, "lazy": value, "without_restart_delay": value });

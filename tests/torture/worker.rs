@@ -48,12 +48,11 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
         .ttl(TTL)
         .max_ttl(TTL)
         .reply_timeout(REPLY_TIMEOUT)
-        .always_batch_sets()
-        .lazy();
+        .always_batch_sets();
     // The restart delay is on, since nodes forget in a run. It can be switched off, to show that the checker then finds
     // violations.
     let builder = if super::settings::is_on("UNGUARDED") { builder.without_restart_delay() } else { builder };
-    let redlock = builder.build().await.expect("a client");
+    let redlock = builder.build_lazy().expect("a client");
     let time = Time::of(folder);
     let pen = Pen::new(folder, time.clone());
     watch_processor(pen.clone());

@@ -169,7 +169,7 @@ impl Config {
         match builder.clone().build().await {
             // Retry with a lazy client only if there is time left. Otherwise return this error, which names the cause.
             Err(error @ BuildError::NotConnected { .. }) if !wait_is_over() && !is_login_refused(&error) => {
-                builder.lazy().build().await
+                builder.build_lazy()
             }
             built => built,
         }

@@ -98,7 +98,7 @@ pub enum AcquireError {
     RuntimeEnded,
     /// The operating system provided no random bytes for the lock's value. Nothing was sent.
     NoRandomness(String),
-    /// Too few nodes replied for [`once`](crate::LockRequest::once) to know whether the period is done. The job did not
+    /// Too few nodes replied for [`once_per`](crate::LockRequest::once_per) to know whether the period is done. The job did not
     /// run.
     #[non_exhaustive]
     PeriodUnknown {

@@ -64,7 +64,7 @@ pub enum Error {
         key: Option<Key>,
         /// Why the lock was lost.
         reason: Lost,
-        /// Why it was not renewed, if [`Redlock::run`](crate::Redlock::run) knows. See
+        /// Why it was not renewed, if [`LockRequest::run`](crate::LockRequest::run) knows. See
         /// [`LockGuard::extension_failure`](crate::LockGuard::extension_failure).
         cause: Option<String>,
     },
@@ -122,7 +122,7 @@ impl<T> From<WithLockError<T>> for Error {
     }
 }
 
-/// Lets [`Redlock::run`](crate::Redlock::run) take work that returns [`io::Result`].
+/// Lets [`LockRequest::run`](crate::LockRequest::run) take work that returns [`io::Result`].
 ///
 /// The crate's other error types do not convert into [`io::Error`] directly. Convert them into [`Error`] first, as in
 /// `guard.release().await.map_err(redquorum::Error::from)?`.

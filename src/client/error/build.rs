@@ -85,7 +85,7 @@ pub enum BuildError {
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
     /// Too few nodes connected within the [startup timeout](crate::RedlockBuilder::startup_timeout). To start regardless, use
-    /// [`RedlockBuilder::lazy`](crate::RedlockBuilder::lazy).
+    /// [`RedlockBuilder::build_lazy`](crate::RedlockBuilder::build_lazy).
     #[error(fmt = not_connected)]
     NotConnected {
         /// The number of connected nodes.

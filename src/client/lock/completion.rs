@@ -54,8 +54,11 @@ impl<G: Guard> LockRequest<G> {
     /// The work goes on, possibly beside the next holder. Let it check [`is_valid`](Guard::is_valid) wherever it can stop
     /// safely, and use a [fencing token](Self::fenced) if a late write would do harm.
     ///
-    /// So [`max_hold`](Self::max_hold) ends the lock, but neither the work nor this call. Work that can hang needs timeouts of
-    /// its own.
+    /// # If the work hangs
+    ///
+    /// It keeps its lock. **Stop the work where it runs, or fence it:** for PostgreSQL, set `statement_timeout`, as
+    /// [time limits](Self#time-limits) shows. A Tokio timeout inside the work would free the lock while the statement goes on.
+    /// [`max_hold`](Self::max_hold) ends the lock, but neither the work nor this call.
     ///
     /// # Shutdown
     ///
@@ -70,7 +73,7 @@ impl<G: Guard> LockRequest<G> {
     /// - [`Error::Acquire`], or [`Error::NoRuntime`] outside a Tokio runtime: the work did not start.
     /// - [`Error::Lost`]: the lock ended before the work did, whatever the work returned.
     /// - [`Error::Interrupted`]: the runtime shut down, and dropped the work.
-    /// - Otherwise the work's own error, which may be that of an [inner lock](crate::Redlock::run).
+    /// - Otherwise the work's own error, which may be that of an [inner lock](Self::run).
     ///
     /// # Panics
     ///

@@ -3,9 +3,9 @@
 //! This folder knows what all primitives share. It must not know their public types, or how the client was built.
 
 // Rustdoc lists methods in the order of their modules. The blank lines keep rustfmt from sorting these.
+mod completion;
 mod run;
 
-mod completion;
 pub(crate) mod guard;
 pub(crate) mod guard_trait;
 pub(crate) mod options;

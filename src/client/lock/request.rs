@@ -13,142 +13,118 @@ use crate::client::Redlock;
 use crate::client::error::AcquireError;
 use crate::protocol::waiting::strategy::Wait;
 
-/// # Options and guards
+/// # Taking a lock
 impl Redlock {
-    /// Starts a request for the lock `key`, which by default is **not renewed** if you only await it. Set its options, then see
-    /// [which call to use](crate#which-call).
+    /// Starts a request for the lock `key`. Set any options, and end it with one of these calls. Each renews the lock.
+    ///
+    /// | | Wait for the lock | Skip it if held |
+    /// | --- | --- | --- |
+    /// | Work that must finish, as in a handler | [`run_to_completion`](LockRequest::run_to_completion) | [`try_run_to_completion`](LockRequest::try_run_to_completion) |
+    /// | Work that may stop at any `await` | [`run`](LockRequest::run) | [`try_run`](LockRequest::try_run) |
+    /// | A guard that you keep | [`keep_alive().await`](LockRequest::keep_alive) | [`without_waiting().keep_alive().await`](LockRequest::without_waiting) |
+    ///
+    /// A request waits for up to 30 s, unless you set its [`wait`](LockRequest::wait). This is a handler:
     ///
     /// ```no_run
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// # use std::time::Duration;
-    /// let guard = redlock.lock("report").wait(Duration::from_secs(3)).keep_alive().await?;
+    /// # struct Pool;
+    /// # async fn credit(_: Pool, _account: u64, _cents: u64) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(redlock: redquorum::Redlock, pool: Pool) -> std::io::Result<()> {
+    /// let work = async move |_guard| credit(pool, 7, 500).await;
+    /// redlock.lock("account:7").wait(Duration::from_secs(3)).run_to_completion(work).await?;
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// - For a daily job, or any other that must run once per period, use [`once_per`](LockRequest::once_per). Skipping a held
+    ///   lock prevents overlap, not repetition.
+    /// - Work that hangs keeps its lock. For a [time limit](LockRequest#time-limits), **stop the work where it runs, or fence it.**
+    /// - **If you await a request without `keep_alive`, its lock expires after one TTL,** 10 s by default.
     pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
         LockRequest::of(self.clone(), key.as_ref().into(), Kind::Plain, |acquired| acquired.first)
     }
-
-    /// Waits for the lock `key`, and returns a guard that by default is **not renewed**: it expires after one TTL, and does not
-    /// cancel your work.
-    ///
-    /// This is short for `redlock.lock(key).await`, and waits for up to 30 s by default. Unless the work ends well within the TTL,
-    /// see [which call to use](crate#which-call).
-    ///
-    /// # Errors
-    ///
-    /// [`AcquireError::TimedOut`], with the last cause, when the wait ends. Some errors end the wait early:
-    /// [`AcquireError::NodesTooYoung`] if the restart delay is longer than the wait, [`AcquireError::TokensExhausted`]
-    /// for a fenced request, [`AcquireError::Closed`], [`AcquireError::RuntimeEnded`], [`AcquireError::Invalid`] and
-    /// [`AcquireError::NoRandomness`].
-    ///
-    /// # Cancellation safety
-    ///
-    /// If the future is dropped, the client deletes in the background whatever keys it may have set. Its queue position
-    /// is lost, so the next acquire joins at the back.
-    ///
-    /// To keep the position in a `select!` loop, create the future once:
-    ///
-    /// ```no_run
-    /// # async fn tick() {}
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::AcquireError> {
-    /// let mut acquire = std::pin::pin!(redlock.lock("orders").keep_alive().into_future());
-    /// let guard = loop {
-    ///     tokio::select! {
-    ///         guard = &mut acquire => break guard?,
-    ///         () = tick() => {}
-    ///     }
-    /// };
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// Keep polling a future that you have not dropped. Otherwise it may hold the lock for a TTL without your
-    /// knowledge.
-    ///
-    /// # Fairness
-    ///
-    /// Waiters get the lock in order of arrival, across processes, with [a few exceptions](crate::docs::guide#waiting):
-    /// for example, a newcomer can win between a release and the next waiter's claim. With
-    /// [`RedlockBuilder::without_wait_queue`] there is no order.
-    ///
-    /// [`RedlockBuilder::without_wait_queue`]: crate::RedlockBuilder::without_wait_queue
-    pub async fn acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
-        self.lock(key).await
-    }
-
-    /// Takes the lock `key` without waiting, and returns a guard that by default is **not renewed**: it expires after one TTL, and
-    /// does not cancel your work. See [which call to use](crate#which-call).
-    ///
-    /// It fails if somebody holds the lock, is about to, or waits for it.
-    ///
-    /// That usually takes one round trip. If clients try at the same moment, one of them wins, usually after two or three,
-    /// and at most about twelve. A client that has recently seen waiters for the key also asks their queue. That takes one more,
-    /// or up to three more for the winner of simultaneous tries.
-    ///
-    /// A try, or the end of a wait, can take about half a second if a release has left its key on the node that keeps the queue.
-    /// Such a key looks like that of a waiter who is just taking the lock, so the client asks again until it can tell.
-    ///
-    /// If clients try at the same moment, and the work is shorter than a few round trips, the losers can find the lock free
-    /// again and run in turn. Set [`hold_at_least`](LockRequest::hold_at_least) if only one of them should run.
-    ///
-    /// ```no_run
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// match redlock.try_acquire("nightly-report").await {
-    ///     Ok(guard) => println!("my turn, for {:?}", guard.remaining()),
-    ///     Err(error) if error.is_contention() => println!("held by another client, which may yet fail"),
-    ///     Err(error) => return Err(error.into()),
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    ///
-    /// [`AcquireError::Held`], [`AcquireError::NoQuorum`], [`AcquireError::NodesTooYoung`] or
-    /// [`AcquireError::TooSlow`], each with every node's reply; [`AcquireError::Closed`];
-    /// [`AcquireError::RuntimeEnded`]; [`AcquireError::Invalid`]; [`AcquireError::NoRandomness`].
-    ///
-    /// # Cancellation safety
-    ///
-    /// As with [`Redlock::acquire`].
-    ///
-    /// # Fairness
-    ///
-    /// A try yields to a waiter that has reached the key's queue. But asking that queue would make every free key slower. So a
-    /// client that has seen no waiter for the key in the last 10 s can overtake one, once. A client that is much further from the
-    /// queue's node than from a quorum can do so several times.
-    pub async fn try_acquire(&self, key: impl AsRef<[u8]>) -> Result<LockGuard, AcquireError> {
-        self.lock(key).without_waiting().await
-    }
 }
 
-/// A request for a lock. Set its options, then see [which call to use](crate#which-call). If you only await it, its guard is
-/// **not renewed** by default.
+/// A request for a lock, from [`Redlock::lock`], which says how to end it. If you only await it, its guard is **not renewed** by
+/// default.
 ///
 /// Multi-key locks, semaphores, read-write locks and elections use the same request. `G` is the guard that it yields.
 ///
-/// ```no_run
-/// # async fn check_links() -> std::io::Result<()> { Ok(()) }
-/// # async fn example(redlock: redquorum::Redlock) -> std::io::Result<()> {
-/// use std::time::Duration;
+/// # Time limits
 ///
-/// redlock.lock("link-check").wait(Duration::from_millis(500)).run(async |_guard| check_links().await).await?;
+/// [`wait`](Self::wait) limits only the wait for the lock. Work that hangs keeps its lock for ever, so give it a limit too:
+/// **stop the work where it runs, or fence it.** A statement runs in the database:
+///
+/// ```no_run
+/// # use std::io::Result;
+/// # struct Pool;
+/// # struct Transaction;
+/// # impl Pool { async fn begin(&self) -> Result<Transaction> { Ok(Transaction) } }
+/// # impl Transaction {
+/// #     async fn execute(&self, _: &str) -> Result<()> { Ok(()) }
+/// #     async fn commit(self) -> Result<()> { Ok(()) }
+/// # }
+/// # async fn read_balance(_: &Transaction) -> Result<i64> { Ok(0) }
+/// # async fn write_balance(_: &Transaction, _: i64) -> Result<()> { Ok(()) }
+/// # async fn example(redlock: redquorum::Redlock, pool: Pool) -> std::io::Result<()> {
+/// let work = async move |_guard| -> std::io::Result<_> {
+///     let transaction = pool.begin().await?;
+///     // PostgreSQL cancels a statement that stalls. Only its error ends the work, and frees the lock.
+///     transaction.execute("SET LOCAL statement_timeout = '5s'").await?;
+///     let balance = read_balance(&transaction).await?;
+///     write_balance(&transaction, balance + 500).await?;
+///     transaction.commit().await
+/// };
+/// redlock.lock("account:7").run_to_completion(work).await?;
 /// # Ok(())
 /// # }
 /// ```
 ///
+/// **`tokio::time::timeout` inside the work can lose an update, and so can [`max_hold`](Self::max_hold).** Both free the lock while
+/// a statement, an HTTP call or a thread goes on. Use them only if the work just reads, or if its writes are
+/// [`fenced`](Self::fenced).
+///
+/// A timeout *around* `run_to_completion` is safe, but only limits how long your caller waits. The
+/// [guide](crate::docs::guide#limit-how-long-work-holds-a-lock) also covers threads and child processes.
+///
 /// # Errors
 ///
-/// As with [`Redlock::acquire`].
+/// [`AcquireError::TimedOut`], with the last cause, when the wait ends. Some errors end the wait early:
+/// [`AcquireError::NodesTooYoung`] if the restart delay is longer than the wait, [`AcquireError::TokensExhausted`]
+/// for a fenced request, [`AcquireError::Closed`], [`AcquireError::RuntimeEnded`], [`AcquireError::Invalid`] and
+/// [`AcquireError::NoRandomness`].
 ///
 /// # Cancellation safety
 ///
-/// As with [`Redlock::acquire`]: dropping the future abandons the request and deletes its keys.
+/// If the future is dropped, the client deletes in the background whatever keys it may have set. Its queue position
+/// is lost, so the next acquire joins at the back.
+///
+/// To keep the position in a `select!` loop, create the future once:
+///
+/// ```no_run
+/// # async fn tick() {}
+/// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::AcquireError> {
+/// let mut acquire = std::pin::pin!(redlock.lock("orders").keep_alive().into_future());
+/// let guard = loop {
+///     tokio::select! {
+///         guard = &mut acquire => break guard?,
+///         () = tick() => {}
+///     }
+/// };
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Keep polling a future that you have not dropped. Otherwise it may hold the lock for a TTL without your
+/// knowledge.
 ///
 /// # Fairness
 ///
-/// As with [`Redlock::acquire`].
+/// Waiters get the lock in order of arrival, across processes, with [a few exceptions](crate::docs::guide#waiting):
+/// for example, a newcomer can win between a release and the next waiter's claim. With
+/// [`RedlockBuilder::without_wait_queue`] there is no order.
+///
+/// [`RedlockBuilder::without_wait_queue`]: crate::RedlockBuilder::without_wait_queue
 #[must_use = "a request does nothing until it is awaited"]
 pub struct LockRequest<G = LockGuard> {
     pub(crate) redlock: Redlock,
@@ -187,8 +163,41 @@ impl<G> LockRequest<G> {
 
     /// Makes a single attempt, for a guard, or if a held lock is an error. To skip work, see [which call to use](crate#which-call).
     ///
-    /// A failure is reported directly, such as
-    /// [`AcquireError::Held`], not as [`AcquireError::TimedOut`].
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// match redlock.lock("report").without_waiting().keep_alive().await {
+    ///     Ok(guard) => println!("my turn, for {:?}", guard.remaining()),
+    ///     Err(error) if error.is_contention() => println!("held by another client, which may yet fail"),
+    ///     Err(error) => return Err(error.into()),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Such a *try* fails if somebody holds the lock, is about to, or waits for it.
+    ///
+    /// That usually takes one round trip. If clients try at the same moment, one of them wins, usually after two or three,
+    /// and at most about twelve. A client that has recently seen waiters for the key also asks their queue. That takes one more,
+    /// or up to three more for the winner of simultaneous tries.
+    ///
+    /// A try, or the end of a wait, can take about half a second if a release has left its key on the node that keeps the queue.
+    /// Such a key looks like that of a waiter who is just taking the lock, so the client asks again until it can tell.
+    ///
+    /// If clients try at the same moment, and the work is shorter than a few round trips, the losers can find the lock free
+    /// again and run in turn. Use [`once_per`](LockRequest::once_per) if only one of them should run.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError::Held`], [`AcquireError::NoQuorum`], [`AcquireError::NodesTooYoung`] or
+    /// [`AcquireError::TooSlow`], each with every node's reply; [`AcquireError::Closed`];
+    /// [`AcquireError::RuntimeEnded`]; [`AcquireError::Invalid`]; [`AcquireError::NoRandomness`]. Never
+    /// [`AcquireError::TimedOut`].
+    ///
+    /// # Fairness
+    ///
+    /// A try yields to a waiter that has reached the key's queue. But asking that queue would make every free key slower. So a
+    /// client that has seen no waiter for the key in the last 10 s can overtake one, once. A client that is much further from the
+    /// queue's node than from a quorum can do so several times.
     pub fn without_waiting(mut self) -> Self {
         self.target.options.wait = Some(Wait::No);
         self
@@ -203,19 +212,32 @@ impl<G> LockRequest<G> {
     /// A client sends at most 2,000 renewals at a time. If all of those wait for a hung node, further renewals start late. So
     /// if you hold thousands of locks, use a separate client for any whose TTL is only a few seconds.
     ///
-    /// Work that hangs keeps its lock until the process ends, unless you set [`max_hold`](Self::max_hold) here or on
-    /// the client.
+    /// Work that hangs keeps its lock until the process ends, so give it a [time limit](Self#time-limits).
     ///
     /// ```no_run
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// # use std::time::Duration;
-    /// let guard = redlock.lock("report").keep_alive().await?;
-    /// tokio::select! {
-    ///     lost = guard.lost() => eprintln!("the work is stopped: {lost}"),
-    ///     () = tokio::time::sleep(Duration::from_secs(3600)) => println!("done"),
+    /// use redquorum::{Error, LockGuard, Redlock};
+    ///
+    /// struct Importer {
+    ///     redlock: Redlock,
     /// }
-    /// # Ok(())
-    /// # }
+    ///
+    /// impl Importer {
+    ///     async fn lock(&self) -> Result<LockGuard, Error> {
+    ///         // `?` converts the request's `AcquireError`.
+    ///         Ok(self.redlock.lock("import").keep_alive().await?)
+    ///     }
+    ///
+    ///     async fn import(&self) -> Result<(), Error> {
+    ///         let guard = self.lock().await?;
+    ///         for batch in 1..=100 {
+    ///             if !guard.is_valid() {
+    ///                 return Err(guard.lost().await.into());
+    ///             }
+    ///             println!("importing batch {batch}");
+    ///         }
+    ///         Ok(guard.release().await?)
+    ///     }
+    /// }
     /// ```
     pub fn keep_alive(mut self) -> Self {
         self.target.options.keep_alive();
@@ -228,6 +250,7 @@ impl<G> LockRequest<G> {
     /// [`min_validity`](crate::RedlockBuilder::min_validity).
     ///
     /// At the limit, [`run`](Self::run) drops its work, but that of [`run_to_completion`](Self::run_to_completion) goes on.
+    /// With either, a statement or thread that the work has started goes on without the lock: see [time limits](Self#time-limits).
     pub fn max_hold(mut self, max_hold: Duration) -> Self {
         self.target.options.keep_at_most(max_hold);
         self
@@ -239,8 +262,8 @@ impl<G> LockRequest<G> {
     /// An earlier release returns `Ok` immediately, and the client deletes the keys when the time is up. If the client
     /// is dropped first, or `close` has an earlier deadline, they expire with their TTL. An earlier `into_parts` fails.
     ///
-    /// Waiters get the lock afterwards, so end a scheduled job with [`try_run`](Self::try_run). For
-    /// longer times, use [`once_per`](LockRequest::once_per).
+    /// With [`try_run`](Self::try_run), this limits how often something happens. It does not make a scheduled job run once, since an
+    /// instance whose timer fires later finds the lock free. Use [`once_per`](LockRequest::once_per) for that.
     pub fn hold_at_least(mut self, duration: Duration) -> Self {
         self.target.options.min_hold = duration;
         self

@@ -2,15 +2,12 @@
 
 use super::guard_trait::Guard;
 use super::work::{finish, loss_cause, unless_held, watched};
+use crate::client::LockRequest;
 use crate::client::error::Error;
-use crate::client::{LockGuard, LockRequest, Redlock};
 
-/// # Running work under a lock
-impl Redlock {
-    /// Waits for the lock `key`, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is
-    /// dropped.
-    ///
-    /// It releases the lock afterwards. For options, start with [`lock`](Self::lock), and see [which call to use](crate#which-call).
+/// # Work that may stop at any `await`
+impl<G: Guard> LockRequest<G> {
+    /// Waits for the lock, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is dropped.
     ///
     /// **The work may stop at any `await`,** as when a web server's caller hangs up. For a request handler that writes, use
     /// [`run_to_completion`](LockRequest::run_to_completion). With either, commit inside the work, or the next holder may
@@ -25,7 +22,8 @@ impl Redlock {
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// # async fn download() -> std::io::Result<String> { Ok(String::new()) }
     /// let lines = redlock
-    ///     .run("report", async |_guard| -> std::io::Result<_> {
+    ///     .lock("report")
+    ///     .run(async |_guard| -> std::io::Result<_> {
     ///         Ok(download().await?.lines().count())
     ///     })
     ///     .await?;
@@ -35,20 +33,21 @@ impl Redlock {
     ///
     /// # Work that blocks
     ///
-    /// Renewal goes on while the work blocks its thread. It also goes on while the work is stuck, unless
-    /// [`max_hold`](LockRequest::max_hold) sets a limit.
+    /// Renewal goes on while the work blocks its thread. It also goes on while the work is stuck: see
+    /// [time limits](Self#time-limits).
     ///
     /// Do not use `spawn_blocking` inside `run`, or `tokio::fs`, which is built on it. If the future is dropped, the lock is
     /// released while the thread goes on. Use [`run_to_completion`](LockRequest::run_to_completion), or give the thread the guard:
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// # use std::time::Duration;
+    /// # use std::time::{Duration, Instant};
     /// # fn render(_page: u32) {}
-    /// let guard = redlock.lock("report").keep_alive().max_hold(Duration::from_secs(600)).await?;
+    /// let guard = redlock.lock("report").keep_alive().await?;
+    /// let deadline = Instant::now() + Duration::from_secs(600);
     /// let is_complete = tokio::task::spawn_blocking(move || {
     ///     for page in 1..=100 {
-    ///         if !guard.is_valid() {
+    ///         if !guard.is_valid() || Instant::now() > deadline {
     ///             return false;
     ///         }
     ///         render(page);
@@ -67,68 +66,7 @@ impl Redlock {
     /// the work returned. Otherwise the work's own error, after the lock was released.
     ///
     /// If the work takes another lock, that lock's error passes through as the work's own. An [`Error::Acquire`] then does not
-    /// mean that nothing was done. To have all locks before the work starts, use [`lock_all`](Self::lock_all).
-    ///
-    /// # Cancellation safety
-    ///
-    /// Dropping the future drops the work and releases the lock in the background.
-    pub async fn run<T, E: From<Error>>(
-        &self,
-        key: impl AsRef<[u8]>,
-        work: impl AsyncFnOnce(&LockGuard) -> Result<T, E>,
-    ) -> Result<T, E> {
-        self.lock(key).run(work).await
-    }
-
-    /// Returns `Ok(None)` if the lock `key` is held, and otherwise renews it while running `work`, which is **cancelled** if the
-    /// lock is lost or this future is dropped.
-    ///
-    /// It does not wait for the holder. For work that must finish, use [`try_run_to_completion`](LockRequest::try_run_to_completion).
-    ///
-    /// ```no_run
-    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
-    /// # async fn check_links() -> std::io::Result<()> { Ok(()) }
-    /// if redlock.try_run("link-check", async |_guard| check_links().await).await?.is_none() {
-    ///     println!("skipped: the next call tries again");
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// **A skip does not mean that the work gets done.** The holder may fail, or may be dead, since a killed process keeps its
-    /// lock for up to one TTL. So do not acknowledge a skipped message: leave it in its queue, or wait with [`run`](Self::run).
-    ///
-    /// A lock needs a key of its own. If the work stored its data under the lock's key, every later call would be skipped.
-    ///
-    /// The lock also counts as held if somebody is about to get it, or waits for it: see [`try_acquire`](Self::try_acquire).
-    ///
-    /// # Errors
-    ///
-    /// As with [`run`](Self::run). Only [contention](crate::AcquireError::is_contention) for this lock yields `Ok(None)`. An
-    /// outage, the restart delay of new servers, a lost lock and every error of the work stay errors.
-    ///
-    /// # Cancellation safety
-    ///
-    /// Dropping the future drops the work and releases the lock in the background.
-    #[doc(alias = "try_lock")]
-    pub async fn try_run<T, E: From<Error>>(
-        &self,
-        key: impl AsRef<[u8]>,
-        work: impl AsyncFnOnce(&LockGuard) -> Result<T, E>,
-    ) -> Result<Option<T>, E> {
-        self.lock(key).try_run(work).await
-    }
-}
-
-/// # Running work
-impl<G: Guard> LockRequest<G> {
-    /// Waits for the lock, and renews it while running `work`, which is **cancelled** if the lock is lost or this future is dropped.
-    ///
-    /// See [`Redlock::run`], and [which call to use](crate#which-call).
-    ///
-    /// # Errors
-    ///
-    /// As with [`Redlock::run`].
+    /// mean that nothing was done. To have all locks before the work starts, use [`lock_all`](crate::Redlock::lock_all).
     ///
     /// # Cancellation safety
     ///
@@ -140,17 +78,37 @@ impl<G: Guard> LockRequest<G> {
     }
 
     /// Returns `Ok(None)` if the lock is held, and otherwise renews it while running `work`, which is **cancelled** if the lock is
-    /// lost or this future is dropped. See [`Redlock::try_run`].
+    /// lost or this future is dropped.
     ///
     /// It waits for the holder only if this request sets a [`wait`](Self::wait). The client's wait does not apply.
+    /// For work that must finish, use [`try_run_to_completion`](LockRequest::try_run_to_completion).
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn check_links() -> std::io::Result<()> { Ok(()) }
+    /// if redlock.lock("link-check").try_run(async |_guard| check_links().await).await?.is_none() {
+    ///     println!("skipped: the next call tries again");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// **A skip does not mean that the work gets done.** The holder may fail, or may be dead, since a killed process keeps its
+    /// lock for up to one TTL. So do not acknowledge a skipped message: leave it in its queue, or wait with [`run`](Self::run).
+    ///
+    /// A lock needs a key of its own. If the work stored its data under the lock's key, every later call would be skipped.
+    ///
+    /// The lock also counts as held if somebody is about to get it, or waits for it: see [`without_waiting`](Self::without_waiting).
     ///
     /// # Errors
     ///
-    /// As with [`Redlock::try_run`].
+    /// As with [`run`](Self::run). Only [contention](crate::AcquireError::is_contention) for this lock yields `Ok(None)`. An
+    /// outage, the restart delay of new servers, a lost lock and every error of the work stay errors.
     ///
     /// # Cancellation safety
     ///
     /// Dropping the future drops the work and releases the lock in the background.
+    #[doc(alias = "try_lock")]
     pub async fn try_run<T, E: From<Error>>(
         self,
         work: impl AsyncFnOnce(&G) -> Result<T, E>,

@@ -23,7 +23,7 @@ use crate::runtime::query::admission::admitted_eventually;
 use crate::runtime::query::broadcast::Broadcast;
 use crate::runtime::query::job::{begin, context, exchange, has_volatile_records};
 
-/// The outcome of [`OnceRequest::run`] and [`LockRequest::once`].
+/// The outcome of [`OnceRequest::run`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "the job may have failed, or may still be running elsewhere"]
 pub enum Once<T> {
@@ -53,7 +53,7 @@ impl<T> Once<T> {
     }
 }
 
-/// The outcome of [`OnceRequest::begin`] and [`LockRequest::begin_once`].
+/// The outcome of [`OnceRequest::begin`].
 #[derive(Debug)]
 #[must_use = "dropping it releases the lock at once"]
 pub enum OnceStart {
@@ -72,15 +72,32 @@ impl LockRequest {
     /// Name `period` (1 to 128 bytes) by what the job processes, such as its business day, so that a late start or a
     /// changed schedule makes no new period. The nodes remember it for `retention`, whatever the TTL.
     ///
+    /// The library has no timer. Run this daily job on every instance, at start-up and whenever your timer fires:
+    ///
     /// ```no_run
-    /// # async fn purge_sessions() -> std::io::Result<()> { Ok(()) }
-    /// # async fn example(redlock: redquorum::Redlock) -> std::io::Result<()> {
-    /// let week = std::time::Duration::from_secs(7 * 86_400);
-    /// let job = redlock.lock("purge").once_per("2027-01-31", week).wait_forever();
-    /// println!("{:?}", job.attempts(3).run(async |_| purge_sessions().await).await?);
+    /// # async fn open_days() -> std::io::Result<Vec<String>> { Ok(Vec::new()) }
+    /// # async fn send_unsent_invoices(_day: &str) -> std::io::Result<()> { Ok(()) }
+    /// # async fn close_day(_day: &str) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// use redquorum::OnceStart;
+    ///
+    /// let retention = std::time::Duration::from_secs(40 * 86_400);
+    /// // The database says which days are due, such as "2027-01-31". A timer would miss those of a downtime.
+    /// for day in open_days().await? {
+    ///     let job = redlock.lock("billing").once_per(&day, retention).wait_forever();
+    ///     if let OnceStart::Due(guard) = job.begin().await? {
+    ///         send_unsent_invoices(&day).await?;
+    ///         guard.mark_done().await;
+    ///     }
+    ///     close_day(&day).await?;
+    /// }
     /// # Ok(())
     /// # }
     /// ```
+    ///
+    /// One instance bills the day while the others wait. If it fails or crashes, the next starts from the beginning, so **make the work
+    /// safe to repeat.** Work that may stop at any `await` can use [`run`](OnceRequest::run) instead of
+    /// [`begin`](OnceRequest::begin). [Scheduled jobs](crate::docs::jobs#from-rust) has more.
     pub fn once_per(self, period: impl AsRef<[u8]>, retention: Duration) -> OnceRequest {
         let period = period.as_ref().into();
         OnceRequest {
@@ -98,12 +115,17 @@ impl LockRequest {
     /// Like [`OnceRequest::run`], renews the lock while running `work`, which is **cancelled** if the lock is lost or this future
     /// is dropped. It keeps the work's error apart from the lock's.
     ///
-    /// Prefer [`once_per`](Self::once_per), which has more options.
     /// It waits for a run in progress only if the request sets [`wait`](Self::wait) or [`wait_forever`](Self::wait_forever).
+    /// [`once_per`](Self::once_per) waits by default. With [`without_waiting`](OnceRequest::without_waiting) it does not, but then
+    /// it also fails at once during an outage.
     ///
     /// # Errors
     ///
     /// As with [`with`](Self::with), and [`AcquireError::PeriodUnknown`].
+    #[deprecated(
+        note = "use `once_per(period, retention).run(work)`, which by default waits for a run in progress"
+    )]
+    #[expect(deprecated, reason = "one deprecated call is built on the other")]
     pub async fn once<T, E>(
         self,
         period: impl AsRef<[u8]>,
@@ -113,13 +135,14 @@ impl LockRequest {
         run_if_due(self.begin_once(period, retention).await?, work, error_type).await
     }
 
-    /// Prefer [`once_per`](Self::once_per) with [`without_waiting`](OnceRequest::without_waiting), which can do the same.
-    ///
     /// Like [`OnceRequest::begin`], but waits only as [`once`](Self::once) does.
     ///
     /// # Errors
     ///
-    /// As with [`Redlock::acquire`](crate::Redlock::acquire), and [`AcquireError::PeriodUnknown`].
+    /// As with [any request](crate::LockRequest#errors), and [`AcquireError::PeriodUnknown`].
+    #[deprecated(
+        note = "use `once_per(period, retention).begin()`, which by default waits for a run in progress"
+    )]
     pub async fn begin_once(
         self,
         period: impl AsRef<[u8]>,
@@ -129,7 +152,8 @@ impl LockRequest {
     }
 }
 
-/// A request to run a job once per period, from [`LockRequest::once_per`]. End it with [`run`](Self::run).
+/// A request to run a job once per period, from [`LockRequest::once_per`]. End it with [`begin`](Self::begin) for work that must
+/// finish, or with [`run`](Self::run) for work that may stop at any `await`.
 ///
 /// While the job runs elsewhere, the request waits like any other, and takes over if that run fails. Give it a
 /// [`wait`](Self::wait) that is longer than the job. If a failover takes the lock before a limited start is recorded, the
@@ -161,6 +185,14 @@ impl OnceRequest {
     ///
     /// A quorum records each start before the work begins, so 1 means at most once. An attempt counts even if its process
     /// dies in between. The nodes must allow scripts.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock, retention: std::time::Duration) -> std::io::Result<()> {
+    /// // Better no newsletter than two.
+    /// let job = redlock.lock("newsletter").once_per("2027-W04", retention).attempts(1);
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn attempts(mut self, limit: u32) -> Self {
         self.max_attempts = Some(limit);
         self
@@ -240,6 +272,21 @@ impl OnceRequest {
     /// If the period is due, renews the lock while running `work`, which is **cancelled** if the lock is lost or this future is
     /// dropped. `Ok` marks the period as done. For work that must finish, use [`begin`](Self::begin).
     ///
+    /// ```no_run
+    /// # async fn purge_sessions() -> std::io::Result<u64> { Ok(0) }
+    /// # async fn example(redlock: redquorum::Redlock, retention: std::time::Duration) -> std::io::Result<()> {
+    /// use redquorum::Once;
+    ///
+    /// let job = redlock.lock("purge").once_per("2027-01-31", retention);
+    /// match job.run(async |_guard| purge_sessions().await).await? {
+    ///     Once::Ran { output, .. } => println!("purged {output} sessions"),
+    ///     Once::AlreadyDone => println!("nothing to do"),
+    ///     Once::InProgress => println!("still running elsewhere, and may yet fail: ask again later"),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
     /// After an `Err`, the history names only the error's type, unless the work called [`OnceGuard::mark_failed`].
     /// [`run_reporting`](Self::run_reporting) stores the message.
     ///
@@ -260,6 +307,15 @@ impl OnceRequest {
     /// Like [`run`](Self::run), and stores the first 128 bytes of the work's error in the history. Use it if
     /// `redquorum status` should show why a run failed, and the error contains no secret: anyone who can read the nodes can see it.
     ///
+    /// ```no_run
+    /// # async fn purge_sessions() -> std::io::Result<u64> { Ok(0) }
+    /// # async fn example(redlock: redquorum::Redlock, retention: std::time::Duration) -> std::io::Result<()> {
+    /// let job = redlock.lock("purge").once_per("2027-01-31", retention).wait_forever();
+    /// let purged: Option<u64> = job.run_reporting(async |_guard| purge_sessions().await).await?.into_output();
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
     /// # Errors
     ///
     /// As with [`run`](Self::run).
@@ -277,9 +333,29 @@ impl OnceRequest {
     /// Returns a renewed guard if the period is due, for work that must not be dropped when the lock is lost. Call
     /// [`OnceGuard::mark_done`] after it has succeeded. For other work, prefer [`run`](Self::run).
     ///
+    /// ```no_run
+    /// # async fn unsent_invoices() -> std::io::Result<Vec<u64>> { Ok(Vec::new()) }
+    /// # async fn send(_invoice: u64) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(redlock: redquorum::Redlock, retention: std::time::Duration) -> Result<(), Box<dyn std::error::Error>> {
+    /// use redquorum::OnceStart;
+    ///
+    /// let job = redlock.lock("billing").once_per("2027-01-31", retention).wait_forever();
+    /// if let OnceStart::Due(guard) = job.begin().await? {
+    ///     for invoice in unsent_invoices().await? {
+    ///         if !guard.is_valid() {
+    ///             return Err(guard.lost().await.into());
+    ///         }
+    ///         send(invoice).await?;
+    ///     }
+    ///     guard.mark_done().await;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
     /// # Errors
     ///
-    /// As with [`Redlock::acquire`](crate::Redlock::acquire), except that contention is [`OnceStart::InProgress`]. Also
+    /// As with [any request](crate::LockRequest#errors), except that contention is [`OnceStart::InProgress`]. Also
     /// [`AcquireError::PeriodUnknown`], [`AcquireError::AttemptsExhausted`] and [`AcquireError::StartUnrecorded`].
     ///
     /// # Cancellation safety
@@ -342,6 +418,16 @@ impl OnceRequest {
 
     /// The run that completed the period. `None` if no node that replies has one, or if a release before 0.1.1 recorded it.
     /// Dropping the future changes nothing.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock, retention: std::time::Duration) -> std::io::Result<()> {
+    /// let job = redlock.lock("billing").once_per("2027-01-31", retention);
+    /// if let Some(run) = job.success().await {
+    ///     println!("billed: {run:?}");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn success(&self) -> Option<JobRun> {
         let epoch = self.lock.redlock.connected().await;
         let key = epoch.config.key(&self.lock.target.name).ok()?;

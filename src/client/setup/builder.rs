@@ -208,8 +208,12 @@ impl RedlockBuilder {
         Ok(redlock)
     }
 
-    /// Builds a [lazy](Self::lazy) client without `await`, for a `static` or a plain constructor. It needs no runtime, and
-    /// does not wait for any node.
+    /// Builds a client without waiting for any node, for a service that must start while its nodes are down. It needs no `await` and
+    /// no runtime, so it also suits a `static` or a plain constructor.
+    ///
+    /// The client connects in the background. Until a quorum is connected, acquires wait or fail. A call that does not
+    /// wait still allows for the first connection attempts. The price is that wrong addresses, wrong passwords
+    /// and a stale node list do not fail at start-up.
     ///
     /// ```no_run
     /// use std::sync::LazyLock;
@@ -221,7 +225,7 @@ impl RedlockBuilder {
     /// });
     ///
     /// async fn report() -> Result<(), redquorum::Error> {
-    ///     LOCKS.run("report", async |_guard| Ok(())).await
+    ///     LOCKS.lock("report").run_to_completion(async |_guard| Ok(())).await
     /// }
     /// ```
     ///
@@ -229,15 +233,20 @@ impl RedlockBuilder {
     ///
     /// As with [`build`](Self::build), except for the errors that only the nodes can reveal.
     pub fn build_lazy(self) -> Result<Redlock, BuildError> {
-        self.lazy().start()
+        self.connect_in_background().start()
     }
 
-    /// For a service that must start while its nodes are down: lets [`build`](Self::build) return without waiting for any.
+    /// Lets [`build`](Self::build) and `build_blocking` return without waiting for any node, as [`build_lazy`](Self::build_lazy) does.
     ///
-    /// The client connects in the background. Until a quorum is connected, acquires wait or fail. A call that does not
-    /// wait still allows for the first connection attempts. The price is that wrong addresses, wrong passwords
-    /// and a stale node list do not fail at start-up.
-    pub fn lazy(mut self) -> Self {
+    /// `build_lazy` has no blocking form. So before `build_blocking`, keep this call, with `#[allow(deprecated)]`.
+    #[deprecated(
+        note = "replace `lazy().build().await` with `build_lazy()`; before `build_blocking()`, keep it"
+    )]
+    pub fn lazy(self) -> Self {
+        self.connect_in_background()
+    }
+
+    pub(crate) fn connect_in_background(mut self) -> Self {
         self.config.is_lazy = true;
         self
     }
@@ -276,7 +285,7 @@ impl RedlockBuilder {
 
     /// Renews every lock of this client automatically, as [`LockRequest::keep_alive`] does for one. Default: off.
     ///
-    /// Set [`max_hold`](Self::max_hold) as well: without it, work that hangs holds its lock until the process ends.
+    /// Work that hangs then holds its lock until the process ends, so give it a [time limit](crate::LockRequest#time-limits).
     ///
     /// [`LockRequest::keep_alive`]: crate::LockRequest::keep_alive
     pub fn keep_alive(mut self) -> Self {
@@ -287,8 +296,9 @@ impl RedlockBuilder {
     /// The longest time for which a lock is renewed, unless its request sets another limit. Default: no limit.
     ///
     /// It frees the lock of work that hangs, but also ends healthy work that runs longer. It does not turn renewal on:
-    /// it applies to locks with [`keep_alive`](Self::keep_alive), and to those of [`Redlock::run`] and
-    /// [`Redlock::with_lock`].
+    /// it applies to locks with [`keep_alive`](Self::keep_alive), and to all calls that run work.
+    ///
+    /// A statement or thread that the work has started goes on without the lock: see [time limits](crate::LockRequest#time-limits).
     pub fn max_hold(mut self, max_hold: Duration) -> Self {
         self.config.keeping.max_hold = Some(max_hold);
         self

@@ -83,7 +83,7 @@ pub struct Settings {
     /// See [`RedlockBuilder::keep_alive`].
     #[serde(deserialize_with = "switch", alias = "keep-alive")]
     pub keep_alive: bool,
-    /// See [`RedlockBuilder::lazy`].
+    /// Makes `build` and `build_blocking` wait for no node, like [`RedlockBuilder::build_lazy`].
     #[serde(deserialize_with = "switch")]
     pub lazy: bool,
     /// See [`RedlockBuilder::tls_root_certificates_file`].
@@ -145,7 +145,7 @@ impl Settings {
         if self.keep_alive {
             builder = builder.keep_alive();
         }
-        if self.lazy { builder.lazy() } else { builder }
+        if self.lazy { builder.connect_in_background() } else { builder }
     }
 
     #[cfg(feature = "tls-isolated-no-provider")]

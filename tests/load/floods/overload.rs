@@ -154,6 +154,7 @@ async fn callers_that_cancel_before_the_reply_do_not_cap_a_distant_client() {
 
 /// These have no error for it, so a refusal would look like a free key or a job that never ran.
 #[tokio::test(start_paused = true)]
+#[expect(deprecated, reason = "this call outlasts an outage without waiting for a holder")]
 async fn inspect_and_success_wait_for_their_turn() {
     let (_cluster, redlock) = weak_nodes().await;
     let _held = redlock.lock("k").keep_alive().await.unwrap();
@@ -215,6 +216,7 @@ async fn an_overloaded_fleet_keeps_its_locks_and_its_rate_through_an_outage() {
 
 /// A job that is done needs no lock, so only its first read can be limited.
 #[tokio::test(start_paused = true)]
+#[expect(deprecated, reason = "this call outlasts an outage without waiting for a holder")]
 async fn a_job_that_is_done_does_not_flood_the_nodes() {
     survives_a_flood(TTL, async |redlock, key| {
         if key != "f0" {

@@ -7,6 +7,7 @@ use redquorum::testing::ManualClock;
 use super::*;
 
 #[test]
+#[expect(deprecated, reason = "released calls keep working")]
 fn every_primitive_works_without_async() {
     let redlock = MemoryCluster::with_clock(3, ManualClock::new()).builder().build_blocking().unwrap();
 

@@ -163,7 +163,7 @@ async fn invalid_requests_send_nothing() {
         MinHoldTooLong { .. }
     ));
     for (length, retention) in [(0, TTL), (129, TTL), (1, Duration::ZERO), (1, Duration::MAX)] {
-        let refused = redlock.lock("k").begin_once("x".repeat(length), retention).await;
+        let refused = redlock.lock("k").once_per("x".repeat(length), retention).begin().await;
         assert!(matches!(refused, Err(AcquireError::Invalid(PeriodLength { .. } | PeriodRetention { .. }))));
     }
     assert!(matches!(redlock.list("*".repeat(1_025)).await, Err(redquorum::ListError::Invalid(_))));

@@ -1,5 +1,7 @@
 //! Running a job once: `once` and `hold_at_least`.
 
+#![expect(deprecated, reason = "released calls keep working")]
+
 use redquorum::{Once, OnceStart};
 
 use super::*;

@@ -72,7 +72,7 @@ async fn reconnects_to_an_overloaded_server_back_off() {
     let slow = Proxy::start(&server);
     slow.black_hole();
     let started = Instant::now();
-    let redlock = builder([slow.url()]).connect_timeout(ms(400)).lazy().build().await.expect("a client");
+    let redlock = builder([slow.url()]).connect_timeout(ms(400)).build_lazy().expect("a client");
 
     eventually(2 * SOON, "seven attempts", || slow.traffic().accepted >= 7).await;
 
@@ -102,8 +102,8 @@ fn dropped_clients_leak_no_resources() {
             };
             let nodes = [first, cluster[1].url(), cluster[2].url()];
             let building = builder(nodes);
-            let redlock = if i % 4 < 2 { building.lazy() } else { building };
-            let redlock = redlock.build().await.expect("a quorum");
+            let redlock = if i % 4 < 2 { building.build_lazy() } else { building.build().await };
+            let redlock = redlock.expect("a quorum");
             match i % 3 {
                 0 => drop(redlock.try_acquire("k").await),
                 1 => {

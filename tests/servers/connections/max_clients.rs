@@ -64,7 +64,7 @@ async fn only_a_possible_hello_error_causes_a_second_connection() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("redis://{}", listener.local_addr().expect("bound"));
-    let redlock = builder([url]).lazy().build().await.expect("lazy");
+    let redlock = builder([url]).build_lazy().expect("lazy");
     let (mut accepted, began) = (0, tokio::time::Instant::now());
     while let Ok(Ok((mut stream, _))) = tokio::time::timeout_at(began + ms(6_000), listener.accept()).await {
         accepted += 1;

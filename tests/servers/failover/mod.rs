@@ -70,7 +70,7 @@ async fn use_every_primitive(redlock: &Redlock) {
     let _readers = [lock.read().await.expect("a reader"), lock.read().await.expect("another")];
     assert!(lock.try_write().await.is_err_and(|error| error.is_contention()));
 
-    let job = || redlock.lock("job").once("today", TIMEOUT, async |_| Ok::<_, ()>(()));
+    let job = || redlock.lock("job").once_per("today", TIMEOUT).run(async |_| anyhow::Ok(()));
     assert!(matches!(job().await.expect("ran"), redquorum::Once::Ran { recorded: true, .. }));
     assert_eq!(job().await.expect("skipped"), redquorum::Once::AlreadyDone);
 

@@ -34,7 +34,7 @@ async fn exercise(redlock: &Redlock, primitive: &str) -> anyhow::Result<()> {
             assert_eq!(election.leader().await?.map(|leader| leader.term), Some(leadership.term()));
         }
         "once" => {
-            let job = || redlock.lock(key).once("today", DEFAULT_TTL * 10, async |_| anyhow::Ok(()));
+            let job = || redlock.lock(key).once_per("today", DEFAULT_TTL * 10).run(async |_| anyhow::Ok(()));
             assert!(matches!(job().await?, Once::Ran { recorded: true, .. }));
             assert!(matches!(job().await?, Once::AlreadyDone));
         }

@@ -47,7 +47,7 @@ async fn the_documented_acl_allows_every_primitive_except_listing() {
     writer.await.unwrap().unwrap().release().await.unwrap();
     cluster.no_key("app:{app:rw}:redquorum:gate", SOON).await;
 
-    let job = || redlock.lock("job").once("1", 100 * TTL, async |_| Ok::<_, ()>(()));
+    let job = || redlock.lock("job").once_per("1", 100 * TTL).run(async |_| anyhow::Ok(()));
     assert!(matches!(job().await.unwrap(), Once::Ran { recorded: true, .. }));
     assert_eq!(job().await.unwrap(), Once::AlreadyDone);
     assert!(cluster[0].pttl("app:{app:job}:31:redquorum:done") > Some(90 * TTL));
@@ -83,7 +83,7 @@ async fn a_missing_permission_is_a_typed_error_and_changes_nothing() {
     }
     guard.extend(TTL).await.unwrap();
 
-    let refused = restricted(&cluster, &["-getrange"]).await.lock("job").begin_once("1", TTL).await;
+    let refused = restricted(&cluster, &["-getrange"]).await.lock("job").once_per("1", TTL).begin().await;
     assert!(matches!(refused, Err(AcquireError::PeriodUnknown { .. })), "{refused:?}");
     for rules in [&["-zadd"][..], &["-eval", "-evalsha"]] {
         let refused = restricted(&cluster, rules).await.rw_lock("rw").try_read().await;
@@ -171,7 +171,7 @@ async fn primitive_commands_work_on_kvrocks() {
     assert!(listed.is_revoked() && listed.holder_info().is_some(), "{listed}");
     assert!(listed.nodes()[0].state.as_ref().unwrap().remaining >= Some(writer.remaining()));
 
-    let job = || redlock.lock("job").once("1", TTL, async |_| Ok::<_, ()>(()));
+    let job = || redlock.lock("job").once_per("1", TTL).run(async |_| anyhow::Ok(()));
     assert!(matches!((job().await.unwrap(), job().await.unwrap()), (Once::Ran { .. }, Once::AlreadyDone)));
 }
 
@@ -195,9 +195,9 @@ async fn readers_leaders_and_job_records_work_on_a_node_at_maxmemory() {
 
     let fill = async |_: &_| {
         cluster.command(&["CONFIG", "SET", "maxmemory", "1"]);
-        Ok::<_, ()>(())
+        anyhow::Ok(())
     };
-    let ran = redlock.lock("job").once("1", TTL, fill).await.unwrap();
+    let ran = redlock.lock("job").once_per("1", TTL).run(fill).await.unwrap();
     assert!(matches!(ran, Once::Ran { recorded: true, .. }), "{ran:?}");
     assert!(redlock.try_acquire("new").await.is_err());
 

@@ -18,7 +18,7 @@ fn dead(server: &Server) -> Proxy {
 /// A client of `up` live nodes and `down` dead ones, with the live ones connected.
 async fn partly(cluster: &ServerSet, up: usize, dead: &[Proxy]) -> Redlock {
     let nodes = cluster[..up].iter().map(Server::url).chain(dead.iter().map(Proxy::url));
-    let redlock = without_timeouts(nodes).lazy().build().await.expect("a lazy client");
+    let redlock = without_timeouts(nodes).build_lazy().expect("a lazy client");
     let connected = || redlock.nodes()[..up].iter().all(|node| node.health == Health::Up);
     eventually(SOON, "the live nodes are connected", connected).await;
     redlock
@@ -38,7 +38,7 @@ async fn unreachable_nodes_count_towards_the_quorum_size() {
     };
     assert_eq!((connected, of, needed), (2, 5, 3));
 
-    let redlock = builder(nodes()).lazy().build().await.expect("a lazy client connects in the background");
+    let redlock = builder(nodes()).build_lazy().expect("a lazy client connects in the background");
     eventually(SOON, "two nodes are connected", || {
         redlock.nodes()[..2].iter().all(|node| node.health == Health::Up)
     })

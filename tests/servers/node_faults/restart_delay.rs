@@ -197,7 +197,7 @@ async fn a_lost_marker_is_rewritten_within_the_connect_timeout() {
     cluster[0].command(&["DEL", "redquorum:node"]);
 
     // A busy machine makes some attempts time out, but too long a wait before marking would make all of them.
-    let second = delayed(cluster.urls()).connect_timeout(ms(200)).lazy().build().await.expect("a client");
+    let second = delayed(cluster.urls()).connect_timeout(ms(200)).build_lazy().expect("a client");
 
     let all_up = || second.nodes().iter().all(|node| node.health == Health::Up);
     eventually(6 * SOON, "all are connected and marked", || all_up() && cluster[0].exists("redquorum:node"))
@@ -411,7 +411,7 @@ async fn one_server_has_one_vote() {
         assert!(text.contains("localhost") && text.contains("127.0.0.1"), "{text}");
     }
 
-    let redlock = delayed(spelt(None)).without_restart_delay().lazy().build().await.expect("lazy");
+    let redlock = delayed(spelt(None)).without_restart_delay().build_lazy().expect("lazy");
     let same = |votes: &[NodeVote]| votes[2] == NodeVote::SameServer { earlier: 1 };
     until_status(&redlock, SOON, "the later does not vote", same).await;
     let guard = redlock.lock("k").wait(SOON).await.expect("two servers grant");

@@ -237,11 +237,8 @@ async fn a_loading_server_votes_once_it_is_ready() {
     writeln!(admin, "AUTH secret\nDEBUG RELOAD").expect("sent");
     eventually(SOON, "it loads", || server.info("persistence", "loading").as_deref() == Some("1")).await;
 
-    let redlock = clients::undelayed::builder([server.url_with(None, Some("secret"), 3)])
-        .lazy()
-        .build()
-        .await
-        .expect("valid");
+    let redlock =
+        clients::undelayed::builder([server.url_with(None, Some("secret"), 3)]).build_lazy().expect("valid");
     until_cause(&redlock, 0, "LOADING").await;
     server.command(&["CONFIG", "SET", "key-load-delay", "0"]);
 

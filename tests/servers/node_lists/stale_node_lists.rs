@@ -59,6 +59,7 @@ async fn working(cluster: &ServerSet, list: [usize; 3], builder: RedlockBuilder)
 /// A client with the old list is refused while all others have the new one. The error says which lists are in use. Clients
 /// that the others exclude start at once, however their addresses are written.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[expect(deprecated, reason = "released calls keep working")]
 async fn a_client_with_an_outdated_list_is_refused() {
     let cluster = ServerSet::start(4);
     let working = working(&cluster, NEW, nodes(&cluster, NEW)).await;

@@ -156,9 +156,7 @@ async fn a_previously_working_server_gets_no_tls_hint() {
     let redlock = Redlock::builder()
         .node(format!("redis://127.0.0.1:{}", left.port))
         .node(format!("redis://127.0.0.1:{}", never.port))
-        .lazy()
-        .build()
-        .await
+        .build_lazy()
         .expect("lazy");
     let trouble = |node: usize| redlock.nodes()[node].health.to_string();
     eventually(SOON, "it is connected", || trouble(0) == "up").await;
@@ -183,7 +181,7 @@ async fn a_server_that_shuts_down_during_the_first_handshake_gets_no_tls_hint() 
     });
     let (logs, _listening) = LogCapture::start();
 
-    let _redlock = Redlock::builder().node(format!("redis://{address}")).lazy().build().await.expect("lazy");
+    let _redlock = Redlock::builder().node(format!("redis://{address}")).build_lazy().expect("lazy");
 
     eventually(SOON, "a warning", || logs.text().contains("not connected")).await;
     assert!(logs.text().contains("refused") && !logs.text().contains("TLS"), "{}", logs.text());

@@ -140,8 +140,8 @@ async fn a_slow_credentials_provider_still_connects() {
         }
     });
 
-    let (patient, impatient) =
-        tokio::join!(builder.clone().build(), builder.connect_timeout(ms(2_000)).lazy().build());
+    let impatient = builder.clone().connect_timeout(ms(2_000)).build_lazy();
+    let patient = builder.build().await;
 
     patient.expect("connected with the default timeouts");
     let impatient = impatient.expect("a lazy client");

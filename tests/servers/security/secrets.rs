@@ -67,7 +67,7 @@ async fn passwords_never_appear_in_output() {
 
     let building = builder(nodes.clone()).client_name("client");
     logs.note(format!("{building:?} {:?}", nodes[0].as_str().into_node()));
-    let redlock = building.lazy().build().await.expect("a lazy client");
+    let redlock = building.build_lazy().expect("a lazy client");
     tokio::time::sleep(ms(500)).await;
     exercise(&logs, &redlock).await;
     proxy.reset();
@@ -100,7 +100,7 @@ async fn passwords_never_appear_in_output() {
         format!("redis://host?password={SECRET}"),
         format!("ftp://user:{SECRET}@host"),
     ] {
-        let error = builder([malformed.clone()]).lazy().build().await.map(drop);
+        let error = builder([malformed.clone()]).build_lazy().map(drop);
         logs.note(format!("{error:?}"));
         if let Err(error) = error {
             logs.note(error);

@@ -73,7 +73,7 @@ async fn tls_mismatches_are_reported_with_their_cause() {
     // A plain server never replies to a TLS handshake, so the client can only wait for its timeout.
     assert!(troubles[2].contains("tls-port"), "{trouble}");
 
-    let redlock = builder(nodes).lazy().build().await.expect("a lazy client");
+    let redlock = builder(nodes).build_lazy().expect("a lazy client");
     let deadline = std::time::Instant::now() + 3 * SOON;
     loop {
         let refused = redlock.try_acquire("k").await;
@@ -107,7 +107,7 @@ async fn an_invalid_certificate_is_refused_with_its_cause() {
         ("another name", trusting(&cluster[1]), "not valid for name"),
         ("a date that is over", trusting(&cluster[2]), "expired"),
     ] {
-        let redlock = builder([node]).connect_timeout(SOON).lazy().build().await.expect("a lazy client");
+        let redlock = builder([node]).connect_timeout(SOON).build_lazy().expect("a lazy client");
         let trouble = || match &redlock.nodes()[0].health {
             Health::Down(trouble) => trouble.clone(),
             Health::Up => panic!("{what} is accepted"),

@@ -21,7 +21,7 @@ async fn a_client_that_connects_during_a_reload_does_not_crash_the_server() {
         eventually(SOON, "it loads", || server.info("persistence", "loading").as_deref() == Some("1")).await;
 
         let url = server.url_with(Some("app"), Some("secret"), 0);
-        let redlock = builder([url]).lazy().build().await.expect("valid");
+        let redlock = builder([url]).build_lazy().expect("valid");
         let health = || redlock.nodes().remove(0).health;
         eventually(SOON, "the first attempt ends", || health() != Health::Connecting).await;
         let during = health();

@@ -12,6 +12,7 @@ const POOL: &str = "pool";
 const KEYS: [&str; 2] = ["pool:slot:0", "pool:slot:1"];
 
 impl Client {
+    #[expect(deprecated, reason = "this call outlasts an outage without waiting for a holder")]
     pub(super) async fn use_a_primitive(&self) {
         let (redlock, key) = (&self.redlock, KEYS[rand::random_range(0..KEYS.len())]);
         sleep(between(10, 150)).await;

@@ -25,7 +25,7 @@ impl Service {
             let recorder = PrometheusBuilder::new().build_recorder();
             let _recording = metrics::set_default_local_recorder(&recorder);
             Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(async {
-                let redlock = builder.lazy().build().await.expect("valid settings");
+                let redlock = builder.build_lazy().expect("valid settings");
                 let (_stop, stopped) = oneshot::channel();
                 let _ = started.send(Self {
                     redlock,
