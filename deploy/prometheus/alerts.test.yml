@@ -51,6 +51,7 @@ tests:
   - name: a node that keeps stalling alerts, a short spell does not
     interval: 1m
     input_series:
+      - {series: redquorum_node_votes, values: 1x139}
       - {series: 'redquorum_node_erratic{node="sick", instance="busy"}', values: 0x1 1x5 0x3}
       - {series: 'redquorum_node_erratic{node="sick", instance="quiet"}', values: 0x11}
       - {series: 'redquorum_node_erratic{node="brief", instance="busy"}', values: 0x3 1x1 0x5}
@@ -64,6 +65,7 @@ tests:
         exp_samples: []
   - interval: 15s
     input_series:
+      - {series: redquorum_node_votes, values: 1x139}
       - {series: 'redquorum_node_erratic{node="sick", instance="busy"}', values: 0x7 1x23 0x15}
       - {series: 'redquorum_node_erratic{node="sick", instance="quiet"}', values: 0x47}
       - {series: 'redquorum_node_erratic{node="brief", instance="busy"}', values: 0x15 1x7 0x23}
@@ -122,6 +124,7 @@ tests:
   - name: a restarted process loses another lock
     interval: 1m
     input_series:
+      - {series: redquorum_node_votes, values: 1x139}
       - {series: 'redquorum_locks_lost_total{reason="expired"}', values: 0x4 1x4 stale 0x19 1x4}
     promql_expr_test: &restarted
       - expr: count(ALERTS{alertstate="firing"})
@@ -133,6 +136,7 @@ tests:
           - {labels: '{}', value: 1}
   - interval: 15s
     input_series:
+      - {series: redquorum_node_votes, values: 1x139}
       - {series: 'redquorum_locks_lost_total{reason="expired"}', values: 0x19 1x19 stale _x3 0x79 1x19}
     promql_expr_test: *restarted
 
@@ -193,3 +197,29 @@ tests:
     input_series:
       - {series: redquorum_node_votes, values: 1x11 0x4 1x19}
     promql_expr_test: *failover
+
+  - name: missing metrics alert until a client reports
+    interval: 1m
+    input_series:
+      - {series: redquorum_node_votes, values: 1x4 stale _x14 1x4}
+    promql_expr_test: &missing
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="RedquorumNoMetrics"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 21m
+        exp_samples: []
+  - interval: 15s
+    input_series:
+      - {series: redquorum_node_votes, values: 1x19 stale _x59 1x19}
+    promql_expr_test: *missing
+  - name: so does a process that has closed its only client
+    interval: 1m
+    input_series:
+      - {series: redquorum_node_votes, values: 1x4 0x14 1x4}
+      - {series: redquorum_node_listed, values: 1x4 0x14 1x4}
+    promql_expr_test: *missing

@@ -104,3 +104,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Releases stay unconfirmed, so their keys remain until they expire.
+      # One service that reports keeps this quiet. If you have several, repeat the rule with {job="…"} for each.
+      - alert: RedquorumNoMetrics
+        expr: absent(redquorum_node_votes unless redquorum_node_listed == 0)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: No client reports, so no other alert can fire. Check the scrape, and that redquorum's metrics feature fits the exporter.
