@@ -5,6 +5,8 @@
 //! ```
 //!
 //! With `ONCE=1` it prints them once and ends.
+//!
+//! This uses `metrics-exporter-prometheus` 0.18. For 0.19, enable the feature `metrics-0-25` instead of `metrics`.
 
 mod common;
 

@@ -34,7 +34,7 @@ redis_features() {
 # Each feature alone, and none: then the protocol must build with nothing but std.
 check_features() {
     local feature
-    for feature in "" $(sed -nE '/^\[features/,/^\[dep/ s/^([a-z-]+) = .*/\1/p' Cargo.toml | grep -vxE 'default|cli'); do
+    for feature in "" $(sed -nE '/^\[features/,/^\[dep/ s/^([a-z0-9-]+) = .*/\1/p' Cargo.toml | grep -vxE 'default|cli'); do
         cargo clippy --locked --package redquorum --no-default-features --features "$feature" -- -D warnings
     done
     # With a second provider compiled in, an application's own use of rustls panics.
@@ -45,7 +45,7 @@ check_features() {
     for feature in tls tls-aws-lc-rs tls-no-provider; do
         [[ $(redis_features $feature) == *tokio-rustls-comp* ]]
     done
-    [[ $(redis_features blocking,metrics,serde,testing,tls-isolated) == aio,bytes,script,tokio-comp ]]
+    [[ $(redis_features blocking,metrics,metrics-0-25,serde,testing,tls-isolated) == aio,bytes,script,tokio-comp ]]
 }
 
 # Advisories change without a commit, so they have a target of their own.

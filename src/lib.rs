@@ -92,7 +92,7 @@
 //! | `tls-no-provider` | The same with the [provider](docs::security#tls) that the application installs |
 //! | `tls-isolated`, `tls-isolated-no-provider` | Like `tls` and `tls-no-provider`, for applications that use the `redis` crate with native-tls |
 //! | `serde` | `Settings` for configuration files; serializing [`LockParts`] and [`FencingToken`] |
-//! | `metrics` | Reporting through the `metrics` crate |
+//! | `metrics`, `metrics-0-25` | [Reporting](docs::metrics) through version 0.24 or 0.25 of the `metrics` crate, whichever your exporter uses |
 //! | `testing` | The `testing` module: in-memory nodes with fault injection |
 //!
 //! The manual is in [`docs`]; start with [concepts](docs::concepts) and the [guide](docs::guide).

@@ -91,8 +91,7 @@ struct NodeState {
     suspect: AtomicBool,
     /// Whether a set or claim was ever refused here, so that the node may lack a held lock's key.
     missed_lock: AtomicBool,
-    /// Whether a newer configuration epoch has taken over reporting this node's metrics.
-    replaced: AtomicBool,
+    gauges: metrics::NodeGauges,
     open_calls: OpenCalls,
     /// See [`InFlight`].
     open_polls: AtomicUsize,
@@ -191,7 +190,7 @@ pub(crate) fn node(
     node_table: Arc<NodeTable>,
 ) -> (Node, Inbox) {
     let error: ServerMessage = "connecting".into();
-    metrics::node_listed(&address, true);
+    let gauges = metrics::NodeGauges::new(&address);
     let shared = Arc::new(NodeState {
         id,
         address,
@@ -199,7 +198,7 @@ pub(crate) fn node(
         connection: AtomicU64::new(0),
         suspect: AtomicBool::new(false),
         missed_lock: AtomicBool::new(false),
-        replaced: AtomicBool::new(false),
+        gauges,
         open_calls: OpenCalls(AtomicUsize::new(0)),
         open_polls: AtomicUsize::new(0),
         poll_window: AtomicUsize::new(usize::MAX),
@@ -341,9 +340,9 @@ impl Node {
         self.shared.connection.load(Ordering::Relaxed) != 0 && !self.shared.suspect.load(Ordering::Relaxed)
     }
 
-    /// Stops reporting this node's state in the metrics, because a newer epoch has taken over.
-    pub(crate) fn replace(&self) {
-        self.shared.unlist();
+    /// Stops reporting this node's state in the metrics, because its epoch was replaced, closed or dropped.
+    pub(crate) fn unlist(&self) {
+        self.shared.gauges.unlist();
     }
 
     /// Subscribes to the connection's state.
@@ -352,19 +351,7 @@ impl Node {
     }
 }
 
-impl Drop for NodeState {
-    fn drop(&mut self) {
-        self.unlist();
-    }
-}
-
 impl NodeState {
-    fn unlist(&self) {
-        if !self.replaced.swap(true, Ordering::Relaxed) {
-            metrics::node_listed(&self.address, false);
-        }
-    }
-
     fn error(&self) -> ServerMessage {
         self.error.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -376,12 +363,7 @@ impl NodeState {
     }
 
     fn set_state(&self, state: State) {
-        if !self.replaced.load(Ordering::Relaxed) {
-            metrics::node_up(&self.address, state == State::Up);
-            if state != State::Up {
-                metrics::node_votes(&self.address, false);
-            }
-        }
+        self.gauges.report_up(state == State::Up);
         self.state.send_if_modified(|current| {
             let changed = *current != state;
             *current = state;
@@ -413,10 +395,8 @@ impl Inbox {
     /// Records in the metrics whether the node votes. Call it regularly while connected, since a restart delay ends without
     /// an event.
     pub(crate) fn report_vote(&self, now: Instant) {
-        let NodeState { id, address, replaced, suspect, node_table, .. } = &*self.shared;
-        if !replaced.load(Ordering::Relaxed) {
-            metrics::node_votes(address, !suspect.load(Ordering::Relaxed) && node_table.votes(*id, now));
-        }
+        let NodeState { id, gauges, suspect, node_table, .. } = &*self.shared;
+        gauges.report_vote(!suspect.load(Ordering::Relaxed) && node_table.votes(*id, now));
     }
 
     /// Updates the node's name after its marker has changed.
@@ -572,6 +552,10 @@ impl Drop for Inbox {
                 Err(mpsc::error::TryRecvError::Empty) => yield_now(),
                 Err(mpsc::error::TryRecvError::Disconnected) => break,
             }
+        }
+        // A task that ends with its runtime has not closed its connection. In a panic, the recorder may be the cause.
+        if !std::thread::panicking() {
+            self.shared.gauges.report_up(false);
         }
     }
 }

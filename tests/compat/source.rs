@@ -32,6 +32,10 @@ pub fn libraries() -> Vec<String> {
     let library = |line| {
         let message: Value = serde_json::from_str(line).expect("JSON");
         let (name, file) = (message["target"]["name"].as_str()?, message["filenames"][0].as_str()?);
+        // The tests also build a newer exporter than the released examples use.
+        if name == "metrics_exporter_prometheus" && !message["package_id"].as_str()?.contains("@0.18.") {
+            return None;
+        }
         (CRATES.contains(&name) && file.ends_with(".rlib")).then(|| format!("--extern={name}={file}"))
     };
     messages.lines().filter_map(library).chain([format!("-L{}/deps", folder(CURRENT).display())]).collect()

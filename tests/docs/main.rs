@@ -262,7 +262,7 @@ fn documented_cargo_targets_and_features_exist() {
             manifests.iter().any(|manifest| manifest.contains(&format!("\nname = \"{name}\"\n")))
         });
     }
-    let named = found(r"(?:cargo (?:run|test|install|build|check) |`)[^\n`]*--features ([a-z,/-]+)", text);
+    let named = found(r"(?:cargo (?:run|test|install|build|check) |`)[^\n`]*--features ([a-z0-9,/-]+)", text);
     let exists = |feature: &str| {
         let (package, feature) = feature.split_once('/').unwrap_or(("redquorum", feature));
         let declares = |manifest: &String| {

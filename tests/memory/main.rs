@@ -12,5 +12,6 @@ mod one_node;
 mod primitives;
 mod reporting;
 mod runtime;
+mod shared_gauges;
 mod try_run;
 mod users_service;

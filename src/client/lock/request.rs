@@ -351,7 +351,7 @@ impl<G> LockRequest<G> {
     }
 
     /// Adds the label `kind` to this lock's metrics, such as `"invoice"` for all invoice locks. The string is `'static`
-    /// because each value creates new time series. Has no effect without the `metrics` feature.
+    /// because each value creates new time series. Has no effect without a `metrics` feature.
     pub fn metrics_kind(mut self, kind: &'static str) -> Self {
         self.target.options.metrics_kind = Some(kind);
         self

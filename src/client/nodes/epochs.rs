@@ -112,7 +112,7 @@ impl RunningEpoch {
             idle = released => idle,
             () = epoch.clock.pause(LINGER) => epoch.open_work.is_idle(until),
         };
-        epoch.shutdown.cancel();
+        epoch.shut_down();
         idle && !epoch.open_work.leaves_keys_to_expire(epoch.clock.now())
     }
 }

@@ -189,8 +189,15 @@ impl Epoch {
     /// Marks this epoch as replaced by a newer one.
     pub(crate) fn replace(&self) {
         self.replaced.store(true, Ordering::SeqCst);
-        self.nodes.iter().for_each(Node::replace);
+        self.nodes.iter().for_each(Node::unlist);
         self.closing.cancel();
+    }
+
+    /// Ends the tasks and connections. The metrics do not show that as an outage.
+    pub(crate) fn shut_down(&self) {
+        // Also cancels if the recorder panics.
+        let _cancel = self.shutdown.clone().drop_guard();
+        self.nodes.iter().for_each(Node::unlist);
     }
 
     /// Warns once if a value that keeps a request from its lock seems to be an application's data. A caller that skips its work,
@@ -246,7 +253,7 @@ impl NodeStates for Epoch {
 
 impl Drop for Epoch {
     fn drop(&mut self) {
-        self.shutdown.cancel();
+        self.shut_down();
     }
 }
 

@@ -1,5 +1,6 @@
 //! The process-wide logger of `log`, subscriber of `tracing` and recorder of `metrics`. Each test has a process of its own.
 
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -142,4 +143,59 @@ async fn metric_handles_are_kept_and_follow_the_recorder() {
     // Each handle is looked up again once a second.
     let seconds = started.elapsed().as_secs() as usize + 2;
     assert!(lookups < 40 * seconds, "{lookups} lookups in {seconds} s");
+}
+
+/// The same updates, descriptions and labels reach the global recorder of each version.
+#[tokio::test]
+async fn the_exporters_of_both_metrics_versions_get_all_series() {
+    if !alone("observability::facades::the_exporters_of_both_metrics_versions_get_all_series") {
+        return;
+    }
+    let old = PrometheusBuilder::new().set_buckets(&[1.0]).unwrap().install_recorder().unwrap();
+    let new = metrics_exporter_prometheus_0_19::PrometheusBuilder::new();
+    let new = new.set_buckets(&[1.0]).unwrap().install_recorder().unwrap();
+    let server = Server::start();
+    let redlock = client([server.url()]).await;
+
+    redlock.lock("k").metrics_kind("invoice").run(async |_| anyhow::Ok(())).await.unwrap();
+
+    // A sum's last digits depend on the order of its additions.
+    let lines = |text: String| -> BTreeSet<_> {
+        text.lines().filter(|line| !line.contains("_sum")).map(str::to_owned).collect()
+    };
+    assert!(lines(new.render()).contains(r#"redquorum_acquires_total{outcome="held",kind="invoice"} 1"#));
+    eventually(SOON, "both show the same", || lines(old.render()) == lines(new.render())).await;
+}
+
+/// The client's tasks must then run on the caller's thread, or their series would be missing.
+#[tokio::test]
+async fn a_local_recorder_of_the_newer_version_gets_the_series_of_the_nodes() {
+    let recorder = metrics_exporter_prometheus_0_19::PrometheusBuilder::new().build_recorder();
+    let _counting = metrics_0_25::set_default_local_recorder(&recorder);
+    let server = Server::start();
+
+    let _redlock = client([server.url()]).await;
+
+    let text = recorder.handle().render();
+    assert!(text.contains("redquorum_node_up{"), "{text}");
+}
+
+#[tokio::test]
+async fn a_node_stays_up_while_clients_on_other_threads_come_and_go() {
+    if !alone("observability::facades::a_node_stays_up_while_clients_on_other_threads_come_and_go") {
+        return;
+    }
+    let metrics = PrometheusBuilder::new().install_recorder().unwrap();
+    let server = Server::start();
+    let _staying = client([server.url()]).await;
+
+    let (closed, dropped) = tokio::join!(client([server.url()]), client([server.url()]));
+    assert!(closed.close(SOON).await);
+    drop(dropped);
+
+    let is_one =
+        |name: &str| metrics.render().lines().any(|line| line.starts_with(name) && line.ends_with(" 1"));
+    for name in ["redquorum_node_listed", "redquorum_node_votes", "redquorum_node_up"] {
+        eventually(SOON, name, || is_one(name)).await;
+    }
 }

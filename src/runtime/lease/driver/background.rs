@@ -13,7 +13,7 @@ use crate::runtime::epoch::timer::Timer;
 impl Driver {
     /// Like dropping the driver, but the release's outcome is counted in the metrics.
     pub(crate) fn release_in_background(mut self) {
-        if !cfg!(feature = "metrics") || self.release_postponed().is_some() {
+        if !metrics::IS_ENABLED || self.release_postponed().is_some() {
             return;
         }
         self.take_answers();
