@@ -308,7 +308,7 @@ counters! {
     TombstoneCleared,
     /// A holder checked its lease before a transfer, to heal it.
     CheckedForTransfer,
-    /// A node without scripts executed a giver's extension after the transfer.
+    /// A node without scripts executed a giver's command while the next holder relied on the key.
     OverwrittenAfterTransfer,
     /// A holder removed its queue entry before a transfer.
     LeftQueueForTransfer,

@@ -95,7 +95,7 @@ bugs! {
     /// An extension requests less than the remaining validity, from nodes that overwrite the TTL.
     AsksForLess => MutualExclusion,
     /// Nodes without scripts are sent only the remaining validity, which can arrive after a transfer.
-    OverwritesWithRemainder => MutualExclusion,
+    OverwritesWithRemainder => TransferKeepsKey,
     /// An extension heals before a quorum has replied to it.
     HealsAtOnce => HealsAfterQuorum,
     /// Every request attempts at once.

@@ -9,6 +9,7 @@ use redquorum::protocol::lock::message::Operation;
 use super::faults::Fault;
 use super::network::Purpose;
 use crate::simulation::checks::counters::Seen;
+use crate::simulation::checks::invariants::{Invariant, require};
 use crate::simulation::engine::plan::Plan;
 use crate::simulation::engine::world::World;
 use crate::simulation::injection::bugs::Bug;
@@ -46,15 +47,27 @@ impl World {
         }
     }
 
-    /// Counts a giver's extension that a node grants after the transfer.
-    pub fn see_late_overwrite(&mut self, call: usize) {
-        if self.plan.without_scripts
-            && let Purpose::Lease { driver, .. } = self.calls[call].purpose
-            && self.calls[call].truly_granted
-            && self.calls[call].operation.extends()
+    /// Gives the key the TTL of a granted extension or claim, however much is left. Checks that a giver's late command does not end
+    /// the key before the validity of the next holder.
+    pub fn overwrite_ttl(&mut self, server: usize, call: usize) {
+        let (Operation::Extend { key, owner, ttl, .. } | Operation::Claim { key, owner, ttl, .. }) =
+            self.calls[call].operation.clone()
+        else {
+            return;
+        };
+        let before = self.protected_by(server, None);
+        let place = &mut self.servers[server];
+        place.store.put_foreign(&key, &owner.to_hex(), Some(ttl.duration()), place.clock.at(self.now));
+        if let Purpose::Lease { driver, .. } = self.calls[call].purpose
             && self.drivers[driver].lease.end() == Some(End::Transferred)
+            && !before.is_empty()
         {
             self.counters.add(Seen::OverwrittenAfterTransfer);
+            let after = self.protected_by(server, None);
+            let finding = require(after == before, || {
+                format!("a late command has left {ttl:?} of a resumed lock on s{server}")
+            });
+            self.demand(Invariant::TransferKeepsKey, finding);
         }
     }
 }

@@ -415,12 +415,6 @@ impl World {
         let place = &mut self.servers[server];
         let reply =
             inject::execute(self.broken, &mut place.store, operation, &self.plan.ttls, released, local);
-        if self.plan.without_scripts
-            && reply.is_granted()
-            && let Operation::Extend { ttl, .. } | Operation::Claim { ttl, .. } = operation
-        {
-            place.store.put_foreign(key, &subject.to_hex(), Some(ttl.duration()), local);
-        }
         let (after, left) = seen(holder_for(&mut place.store, key, subject, local));
         let wake_ups = place.store.take_wake_ups();
 
@@ -430,7 +424,9 @@ impl World {
         let creates = operation.creates();
         let change = Change { before, after };
         self.calls[call].truly_granted = reply.is_granted() && (creates || carried);
-        self.see_late_overwrite(call);
+        if self.plan.without_scripts && reply.is_granted() {
+            self.overwrite_ttl(server, call);
+        }
         self.demand(
             Invariant::OthersAreUntouched,
             invariants::others_are_untouched(subject, &operation, &change),
