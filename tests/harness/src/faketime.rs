@@ -26,7 +26,7 @@ pub fn faketime() -> Option<PathBuf> {
 /// initialised.
 pub fn with_clock_in<'c>(command: &'c mut Command, library: &Path, clock: &Path) -> &'c mut Command {
     forget_the_dead();
-    command.env("LD_PRELOAD", format!("{}:libc.so.6", library.display()));
+    command.env("LD_PRELOAD", format!("{}:{}:libc.so.6", library.display(), env!("NO_JEMALLOC_LIBRARY")));
     command.env("FAKETIME_TIMESTAMP_FILE", clock).env("FAKETIME_NO_CACHE", "1");
     command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("DONT_FAKE_MONOTONIC", "1")
 }
