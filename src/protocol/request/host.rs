@@ -7,7 +7,7 @@ use crate::protocol::lock::lease::{Lease, Options};
 use crate::protocol::lock::message::{
     ClientId, ConnectionId, Key, NotSent, Operation, Owner, Position, Reply,
 };
-use crate::protocol::lock::{Instant, NodeId, NodeSet, RoundTrip};
+use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip};
 use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::primitives::owner::OwnerKind;
@@ -23,6 +23,12 @@ pub trait NodeStates {
 
     /// Whether the node is connected but has stopped replying.
     fn is_suspect(&self, node: NodeId) -> bool;
+
+    /// Whether the usable nodes make a quorum. Whenever this turns true, [`Cohorts::handle_usable`] must follow. So it ignores
+    /// restart delays, whose end no event announces.
+    fn reaches(&self, quorum: Quorum) -> bool {
+        quorum.is_reached_by(quorum.all().filter(|node| self.is_usable(*node)).collect())
+    }
 }
 
 /// The client around a [`Request`](super::Request). The runtime, the simulation and the model checker implement it.
@@ -138,6 +144,8 @@ pub enum Observation<'a> {
     },
     /// The key's queue cannot be used, because of this reply.
     QueueUnavailable(&'a Key, &'a Reply),
+    /// The waiter stays out of this key's queue until its client reaches a quorum.
+    StoodAside(&'a Key),
     /// The waiter has left its queue or got the lock.
     QueueLeft,
     /// The request checked when enough nodes will have left their restart delay to form a quorum.

@@ -300,11 +300,13 @@ impl KeyRequest {
         if self.strategy.poll_ask_again(now) {
             self.ask_again(spec, host);
         } else if !self.awaits_first_poll() {
+            let is_outage = !host.reaches(spec.params.quorum);
+            // The last attempt still takes place, and names the missing nodes.
+            if is_outage && now < self.deadline() {
+                self.strategy.skip_retry(host.random(), now);
+            }
             let is_doubtful =
                 |node| host.eligibility(node).is_none_or(|it| it.objection_to_group(now).is_some());
-            let quorum = spec.params.quorum;
-            let is_outage =
-                !quorum.is_reached_by(quorum.all().filter(|node| host.is_usable(*node)).collect());
             if is_outage || self.waiter().is_some_and(|waiter| is_doubtful(waiter.node())) {
                 self.strategy.end_with_attempt(now);
             } else if let Some(reservation) = self.waiter().map(Waiter::hand_over) {
@@ -474,9 +476,12 @@ impl KeyRequest {
             self.strategy.handle_unable(&Reply::QueueFull, host.random(), host.now());
             return true;
         };
-        if !queued.flush(role, self.strategy.is_single(), host) {
+        if !queued.flush(spec, role, self.strategy.is_single(), host) {
             self.activity = Activity::Stopped;
             return false;
+        }
+        if queued.waiter.stands_aside() {
+            self.strategy.handle_standing_aside();
         }
         let has_time = host.now().after(spec.params.timeouts.reply) < self.strategy.deadline();
         match (queued.waiter.poll_event(), role) {

@@ -8,7 +8,7 @@ use super::{Host, Observation};
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::lease::{Asking, Lease, Reservation, reservation_ttl};
-use crate::protocol::lock::message::{Key, Operation, Position};
+use crate::protocol::lock::message::{Key, Operation, Owner, Position};
 use crate::protocol::lock::round::Round;
 use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::primitives::owner::OwnerKind;
@@ -75,25 +75,58 @@ impl Queued {
 
     /// Sends the waiter's commands and supplies the owners that it needs. Returns false if the host could not supply
     /// one. The waiter of a single attempt only asks, and admission has already limited its rate.
-    pub(super) fn flush(&mut self, role: Role<'_>, is_single: bool, host: &mut impl Host) -> bool {
-        self.send(host);
-        while self.waiter.wants_owner() {
-            let Some(owner) = host.new_owner(role.waiter_kind()) else { return false };
-            let earlier = self.waiter.owner();
-            let node = self.waiter.node();
-            let now = host.now();
-            host.cohorts(|cohorts| cohorts.move_on(earlier, node, now));
-            host.listen(owner, self.waiter.key(), node);
-            let at_once = is_single
-                || !self.waiter.needs_pacing()
-                || host.cohorts(|cohorts| cohorts.enter(owner, node, now));
-            self.waiter.supply(owner, !host.hears_wake_ups(node), at_once, now);
-            if is_single {
-                self.waiter.withdraw_entry();
-            }
+    pub(super) fn flush(
+        &mut self,
+        spec: &Spec,
+        role: Role<'_>,
+        is_single: bool,
+        host: &mut impl Host,
+    ) -> bool {
+        loop {
             self.send(host);
+            // This also runs right after standing aside, in case a node returned before the waiter could be signalled.
+            if self.waiter.stands_aside() && host.reaches(spec.params.quorum) {
+                self.waiter.rejoin();
+            }
+            if !self.waiter.wants_owner() {
+                return true;
+            }
+            let Some(owner) = host.new_owner(role.waiter_kind()) else { return false };
+            if is_single || host.reaches(spec.params.quorum) {
+                self.enter(owner, is_single, host);
+            } else {
+                self.stand_aside(owner, host);
+            }
         }
-        true
+    }
+
+    fn enter(&mut self, owner: Owner, is_single: bool, host: &mut impl Host) {
+        let earlier = self.waiter.owner();
+        let node = self.waiter.node();
+        let now = host.now();
+        host.cohorts(|cohorts| cohorts.move_on(earlier, node, now));
+        host.listen(owner, self.waiter.key(), node);
+        let at_once = is_single
+            || !self.waiter.needs_pacing()
+            || host.cohorts(|cohorts| cohorts.enter(owner, node, now));
+        self.waiter.supply(owner, !host.hears_wake_ups(node), at_once, now);
+        if is_single {
+            self.waiter.withdraw_entry();
+        }
+    }
+
+    fn stand_aside(&mut self, owner: Owner, host: &mut impl Host) {
+        let earlier = self.waiter.owner();
+        let now = host.now();
+        self.waiter.pass_on_reservation();
+        self.send(host);
+        self.waiter.stand_aside(owner);
+        host.listen(owner, self.waiter.key(), self.waiter.node());
+        host.cohorts(|cohorts| {
+            cohorts.leave(earlier, now);
+            cohorts.stand_aside(&self.waiter, now);
+        });
+        host.observe(Observation::StoodAside(self.waiter.key()));
     }
 
     /// Sends the waiter's pending commands. Returns true if one of them releases the waiter's current owner and the

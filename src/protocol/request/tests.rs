@@ -112,6 +112,51 @@ fn a_woken_waiter_claims_the_key_with_the_owner_that_queued() {
     assert_eq!(run.client.observed, ["entered", "queued", "left"]);
 }
 
+/// A waiter whose turn has come while its client reaches only the queue node.
+fn standing_aside(wait: Wait) -> Run {
+    let mut run = waiting(lock(wait), &["a"]);
+    run.client.suspect = NodeSet::first(3) - NodeSet::first(1);
+    run.hand_over();
+    run.reply(|call, usual| {
+        Some(if call.node.index() == 0 { usual } else { Reply::NotSent(NotSent::Suspect) })
+    });
+    assert!(matches!(run.last_call().operation, Operation::HandOver { .. }) && run.asked().is_empty());
+    run.settle();
+    run
+}
+
+/// A timer would wake the waiter whenever an earlier caller of its client gives up.
+#[test]
+fn a_waiter_without_a_quorum_passes_its_turn_on_and_sleeps_until_a_node_returns() {
+    let mut run = standing_aside(Wait::Unlimited);
+    let usable = Signal::Usable(NodeId::new(1));
+    run.signal(usable);
+    assert!(run.request.is_dormant() && run.client.calls.is_empty());
+
+    run.client.suspect = NodeSet::EMPTY;
+    run.run_until(60_000);
+    run.client.cohorts.handle_usable(NodeId::new(1));
+    assert_eq!(run.client.cohorts.poll_signal(), Some((run.client.listening.unwrap(), usable)));
+    run.signal(usable);
+    assert!(matches!(run.last_call().operation, Operation::Queue { score: Some(SCORE), .. }));
+    run.settle();
+    assert!(run.is_acquired());
+}
+
+#[test]
+fn a_wait_that_ends_just_as_the_quorum_returns_does_not_call_a_free_lock_held() {
+    let mut client = Client::new(&[]);
+    client.contended = vec!["a"];
+    client.suspect = NodeSet::first(2);
+    let mut run = client.start(lock(at_most(500)));
+    assert_eq!(run.client.observed, ["entered", "stood aside"]);
+
+    run.client.suspect = NodeSet::EMPTY;
+    run.tick(at(500));
+    run.settle();
+    assert!(run.is_acquired());
+}
+
 #[test]
 fn at_its_deadline_a_waiter_leaves_the_queue_and_reports_the_holder() {
     let mut run = waiting(lock(at_most(500)), &["a"]);

@@ -122,6 +122,8 @@ struct OwnerState {
     predecessor: Option<Owner>,
     /// Whether this owner was woken directly by a release of the same client, before the queue node's wake-up arrived.
     woken_early: bool,
+    /// Set while the waiter stands aside: its score, and then the time at which it stood aside, give the order of return.
+    aside: Option<(u64, Instant)>,
 }
 
 /// Owners that have recently left a queue. A node may still reserve the key for one of them, and the client must then
@@ -666,9 +668,20 @@ impl Cohorts {
         self.overdue_from = overdue.map_or(self.overdue_from, |overdue| overdue.min(self.overdue_from));
     }
 
+    /// Records that a [registered](Cohorts::listen) waiter stands aside, until its owner is forgotten.
+    pub fn stand_aside(&mut self, waiter: &Waiter, now: Instant) {
+        if let Some(state) = self.owners.get_mut(&waiter.owner()) {
+            state.aside = Some((waiter.score().unwrap_or(u64::MAX), now));
+        }
+    }
+
     /// Handles a node that has reconnected or replies again. The polling waiters (cohort leaders) that are queued there
-    /// poll at once, since they may have missed wake-ups. Those on lower-ranked nodes move to it.
+    /// poll at once, since they may have missed wake-ups. Those on lower-ranked nodes move to it. Waiters that stand
+    /// aside check whether the quorum is back.
     pub fn handle_usable(&mut self, node: NodeId) {
+        let aside: BTreeSet<_> =
+            self.owners.iter().filter_map(|(owner, state)| Some((state.aside?, *owner))).collect();
+        self.signals.extend(aside.into_iter().map(|(_, owner)| (owner, Signal::Usable(node))));
         for ((at, _), cohort) in &self.cohorts {
             if *at == node || cohort.better.contains(node) {
                 self.signals.extend(cohort.leader().map(|owner| (owner, Signal::Usable(node))));

@@ -19,6 +19,7 @@ mod donation;
 mod leaving;
 mod replies;
 mod signals;
+mod standing_aside;
 mod state;
 
 use std::collections::VecDeque;
@@ -310,8 +311,7 @@ impl Waiter {
             Want::Rename => Poll::Rename(self.own),
             Want::Yield => Poll::Yield(self.own),
         };
-        self.own = Entry::of(owner);
-        self.polls.first_of_owner = CallId(self.polls.latest.0 + 1);
+        self.replace_owner(owner);
         if at_once {
             self.send_poll(poll, now);
         } else {
@@ -379,7 +379,11 @@ impl Waiter {
             State::BackingOff { .. } => {
                 self.state = State::Wanting(Want::Enter { rank: self.node.rank, pacing: Pacing::Needed });
             }
-            State::Entering | State::Claiming { .. } | State::Wanting(_) | State::Out => {}
+            State::Entering
+            | State::Claiming { .. }
+            | State::Wanting(_)
+            | State::StandingAside
+            | State::Out => {}
         }
     }
 
@@ -392,7 +396,11 @@ impl Waiter {
             | State::GivingWay { until }
             | State::BackingOff { until }
             | State::Polling { until, .. } => Some(until),
-            State::Entering | State::Claiming { .. } | State::Wanting(_) | State::Out => None,
+            State::Entering
+            | State::Claiming { .. }
+            | State::Wanting(_)
+            | State::StandingAside
+            | State::Out => None,
         }
     }
 
@@ -405,6 +413,11 @@ impl Waiter {
             }
             event => event,
         }
+    }
+
+    fn replace_owner(&mut self, owner: Owner) {
+        self.own = Entry::of(owner);
+        self.polls.first_of_owner = CallId(self.polls.latest.0 + 1);
     }
 
     fn send_poll(&mut self, poll: Poll, now: Instant) {

@@ -429,6 +429,9 @@ impl Host for RequestHost {
             Observation::QueueUnavailable(key, reply) => {
                 tracing::debug!(%key, %reply, "no node keeps a queue, asking again at random moments");
             }
+            Observation::StoodAside(key) => {
+                tracing::debug!(%key, "no quorum is reachable, letting other waiters pass")
+            }
             Observation::QueueLeft => self.waiting = None,
             Observation::Availability(availability) => {
                 self.epoch.log_restart_delay_wait(availability, self.now())

@@ -274,7 +274,7 @@ impl Client {
 
             dead: self.dead,
             settles: self.cleanup_queue.poll_timeout().is_some()
-                || waiter.is_some_and(|waiter| waiter.poll_timeout().is_some()),
+                || waiter.is_some_and(|waiter| waiter.poll_timeout().is_some() || waiter.stands_aside()),
             connected: nodes(&|node| self.doors[node.index()].open),
             pending_cleanups: nodes(&|node| self.cleanup_queue.open_on(node) > 0),
         }

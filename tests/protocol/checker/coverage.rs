@@ -71,6 +71,8 @@ counters! {
     VoteKept,
     /// A waiter gave its reservation up after failed claims, and stayed first in the queue.
     Yielded,
+    /// A waiter passed its reservation on, because its client lacked a quorum.
+    StoodAside,
     /// A hand-over went to a waiter behind one that had died.
     DeadPassedOver,
     /// A wake-up came for an owner that had been released.

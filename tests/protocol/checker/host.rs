@@ -11,7 +11,7 @@ use redquorum::protocol::lock::answer::Answer;
 use redquorum::protocol::lock::fencing::{Fence, Retention};
 use redquorum::protocol::lock::lease::{Lease, Options, Params};
 use redquorum::protocol::lock::message::{ClientId, ConnectionId, Key, NotSent, Operation, Owner, Reply};
-use redquorum::protocol::lock::{Instant, NodeId, NodeSet, RoundTrip, Timeouts};
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip, Timeouts};
 use redquorum::protocol::nodes::rank::{self, NodeName, Ranks};
 use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::primitives::owner::OwnerKind;
@@ -119,6 +119,12 @@ impl NodeStates for Actor<'_> {
     /// Moving to another node's queue is left to the simulation.
     fn is_usable(&self, _: NodeId) -> bool {
         false
+    }
+
+    fn reaches(&self, _: Quorum) -> bool {
+        let has_queued = self.client.requester.owners > 1;
+        let is_cut_off = self.scope.clients[usize::from(self.client.number)].is_cut_off;
+        !(is_cut_off && has_queued && self.now < self.scope.moment(1))
     }
 
     fn is_suspect(&self, _: NodeId) -> bool {
@@ -290,7 +296,11 @@ impl Host for Actor<'_> {
         self.client.requester.probe = Some(std::array::from_fn(send));
     }
 
-    fn observe(&mut self, _: Observation<'_>) {}
+    fn observe(&mut self, observation: Observation<'_>) {
+        if let Observation::StoodAside(_) = observation {
+            self.effects.sights.add(Seen::StoodAside);
+        }
+    }
 }
 
 impl Client {
@@ -461,6 +471,9 @@ impl Client {
     /// Time has advanced, so the waiter polls again if that is due.
     pub(super) fn poll_again(&mut self, scope: &Scope, now: Instant, effects: &mut Effects) {
         if self.queues(scope) && !scope.has(Bug::NeverWokenNorPolling) {
+            if self.requester.waiter().is_some_and(Waiter::stands_aside) {
+                self.requester.cohorts.get().handle_usable(NodeId::new(0));
+            }
             self.requester.cohorts.get().handle_timeout(now);
             self.tell_request(scope, now, effects, |request, host| request.handle_timeout(host));
         }

@@ -40,6 +40,8 @@ pub struct Program {
     pub resumes: bool,
     /// Whether it waits in the queue.
     pub waits: bool,
+    /// Whether it finds no quorum usable, from when it has queued until the first step.
+    pub is_cut_off: bool,
     pub asks: Asks,
     /// Whether its TTL is [`Scope::short_ttl`].
     pub is_brief: bool,
@@ -55,6 +57,7 @@ impl Program {
             transfers: None,
             resumes: false,
             waits: false,
+            is_cut_off: false,
             asks: Asks::Lock,
             is_brief: false,
         }

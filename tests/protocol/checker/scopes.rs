@@ -37,6 +37,7 @@ const TWICE: Program = Program::tries(2);
 const RESUMES: Program = Program { resumes: true, ..ONCE };
 
 const WAITS: Program = Program { waits: true, ..ONCE };
+const WAITS_CUT_OFF: Program = Program { is_cut_off: true, ..WAITS };
 const WAITS_AND_HANDS_ON: Program = Program { waits: true, ..TRANSFERS };
 
 const READS: Program = Program { asks: Asks::Read, ..ONCE };
@@ -237,6 +238,15 @@ pub fn scopes(size: Size) -> Vec<(Scope, Vec<Seen>)> {
         (
             Scope { name: "a queued waiter yields", steps: 1, is_coarse: true, ..queue },
             vec![HandedOver, Yielded],
+        ),
+        (
+            Scope {
+                name: "a waiter stands aside",
+                clients: &[ONCE, WAITS_CUT_OFF, WAITS],
+                is_coarse: true,
+                ..queue
+            },
+            vec![HandedOver, StoodAside],
         ),
         (
             Scope {

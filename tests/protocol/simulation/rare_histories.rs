@@ -8,6 +8,12 @@ use super::engine::world::World;
 fn world(seed: u64, trace: Trace) -> World {
     let mut world = World::new(seed, None, trace);
     world.plan.heals_early = false;
+    without_standing_aside(world)
+}
+
+/// All were found with waiters that keep asking without a quorum.
+fn without_standing_aside(mut world: World) -> World {
+    world.plan.stands_aside = false;
     world
 }
 
@@ -102,11 +108,17 @@ fn waiters_that_keep_waking_each_other_still_get_the_lock() {
 #[test]
 fn a_cleanup_outlasts_a_poll_that_was_sent_together_with_its_release() {
     let steps = ["#11: queue o24", "#11: hand over o24", "hand over o24: Absent", "executes queue o24"];
-    assert_world_passes(World::new(216_883_159_110_835, None, Trace::new(true)), &steps);
+    assert_world_passes(
+        without_standing_aside(World::new(216_883_159_110_835, None, Trace::new(true))),
+        &steps,
+    );
 }
 
 #[test]
 fn a_correction_of_the_clock_is_no_wait_for_the_pacer() {
     let steps = ["w301 (task 1) is o1486", "c0: the clock stood still"];
-    assert_world_passes(World::new(274_025_191_022_332, None, Trace::new(true)), &steps);
+    assert_world_passes(
+        without_standing_aside(World::new(274_025_191_022_332, None, Trace::new(true))),
+        &steps,
+    );
 }

@@ -243,6 +243,7 @@ impl Host for Client {
             Observation::QueueEntered(_) => "entered",
             Observation::Queued { .. } => "queued",
             Observation::QueueUnavailable(..) => "unavailable",
+            Observation::StoodAside(_) => "stood aside",
             Observation::QueueLeft => "left",
             Observation::Availability(_) => "availability",
         });

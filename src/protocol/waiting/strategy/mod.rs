@@ -379,7 +379,7 @@ impl WaitStrategy {
                 self.state = State::Attempting;
                 return;
             }
-            Availability::Open => return self.pause(random, now),
+            Availability::Open => return self.pause(self.retry_reason(), random, now),
             _ if now >= self.deadline => {
                 self.state = State::Attempting;
                 return;
@@ -400,6 +400,14 @@ impl WaitStrategy {
     pub fn end_with_attempt(&mut self, now: Instant) {
         if self.state == State::Queueing && now >= self.deadline {
             self.state = State::Attempting;
+        }
+    }
+
+    /// Replaces a retry that is due with another pause, because the client lacks a quorum. The retry would only occupy nodes that
+    /// other clients need.
+    pub fn skip_retry(&mut self, random: u64, now: Instant) {
+        if let State::Pausing { .. } = self.state {
+            self.pause(RetryReason::Unavailable, random, now);
         }
     }
 
@@ -451,18 +459,21 @@ impl WaitStrategy {
             Some(Failure::TooYoung { .. }) => {
                 self.state = State::CheckingAvailability { again: false, queued: false }
             }
-            _ => self.pause(random, now),
+            _ => self.pause(self.retry_reason(), random, now),
         }
     }
 
     /// Backs off before the next attempt. The last pause is cut off at the deadline, and one more attempt follows it.
-    fn pause(&mut self, random: u64, now: Instant) {
-        let cause = self.last.as_ref().map_or(RetryReason::Held(None), |last| last.cause());
+    fn pause(&mut self, cause: RetryReason, random: u64, now: Instant) {
         let pause = self.backoff.next(cause, random).max(MIN_PAUSE);
         self.state = State::Pausing { until: now.after(pause).min(self.deadline) };
         // Without the queue, use the claim script. Unlike a plain set, it returns the holder's remaining TTL, which
         // bounds the backoff.
         self.asking = if self.queues(now) { Asking::Set } else { Asking::Claim };
+    }
+
+    fn retry_reason(&self) -> RetryReason {
+        self.last.as_ref().map_or(RetryReason::Held(None), |last| last.cause())
     }
 
     fn queues(&self, now: Instant) -> bool {

@@ -36,6 +36,13 @@ impl WaitStrategy {
         self.holder = position.holder.map(|holder| (node, holder));
     }
 
+    /// Forgets what the queue node has reported, which will be out of date when the waiter returns.
+    pub fn handle_standing_aside(&mut self) {
+        self.is_behind_a_waiter = false;
+        self.holder = None;
+        self.possible_claim_since = None;
+    }
+
     pub fn is_behind_a_waiter(&self) -> bool {
         self.is_behind_a_waiter
     }

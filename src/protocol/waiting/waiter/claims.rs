@@ -85,7 +85,8 @@ impl Waiter {
     /// - On any other node, it gives the reservation up without a hand-over, backs off, and re-enters on the best node.
     /// - After many claims that show no holder, it gives the reservation up with probability ½, even on the best node.
     ///   Two clients that disagree on the best node would otherwise block each other with their reservations forever.
-    ///   If no node refused the claim, this client cannot reach a quorum, so it hands over to the next waiter.
+    ///   If no rival's key was in the way, the nodes reply to this client too late or with errors, so it hands over to the
+    ///   next waiter.
     ///
     /// If the holder's keys have no TTL, the waiter claims once a second and asks for a longer reservation. Giving the
     /// reservation up would make every waiter in the queue claim in turn.

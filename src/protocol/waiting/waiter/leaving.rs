@@ -23,6 +23,7 @@ impl Waiter {
             State::Claiming { .. }
             | State::BackingOff { .. }
             | State::Wanting(Want::Enter { .. })
+            | State::StandingAside
             | State::Out => {}
         }
     }

@@ -37,6 +37,8 @@ pub(super) enum State {
     BackingOff {
         until: Instant,
     },
+    /// The waiter is in no queue, because its client lacks a quorum.
+    StandingAside,
     /// The waiter needs a new owner value, for the given purpose.
     Wanting(Want),
     Out,

@@ -212,6 +212,8 @@ counters! {
     VoteKept,
     /// The first waiter left the key free, so that the holder could restore it.
     Yielded,
+    /// A waiter stayed out of the queue, because its client lacked a quorum.
+    StoodAside,
     /// A new owner took over the entry and the reservation, and no trace of the earlier one was left.
     TakenOver,
     /// A new owner took over on another connection, so that the earlier one was released as well.

@@ -489,6 +489,9 @@ impl World {
 
     /// Checks that no waiter stays on a lower-ranked node longer than it has to.
     pub fn see_where_it_stands(&mut self, waiter: usize) {
+        if self.waiters[waiter].stands_aside {
+            return;
+        }
         let client = self.waiters[waiter].client;
         let now = self.client_now(client);
         let resumed = self.clients[client].clock.at(self.clients[client].paused_until);

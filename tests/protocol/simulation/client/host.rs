@@ -8,7 +8,7 @@ use redquorum::protocol::lock::lease::{Lease, Options, QueueNodes};
 use redquorum::protocol::lock::message::{
     ClientId, ConnectionId, HolderValue, Key, NotSent, Operation, Owner, Position,
 };
-use redquorum::protocol::lock::{Instant, NodeId, NodeSet, RoundTrip};
+use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip};
 use redquorum::protocol::nodes::rank::{self, NodeName, Ranks};
 use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::primitives::owner::OwnerKind;
@@ -62,6 +62,8 @@ pub struct Queued {
     pub urged: bool,
     /// The claim under way.
     pub claim: Option<usize>,
+    /// Whether it is in no queue, because its client lacks a quorum.
+    pub stands_aside: bool,
     /// It holds the lock, or has left.
     pub over: bool,
     /// The node, score and position from its last poll.
@@ -210,6 +212,15 @@ impl Actor<'_> {
         world.falsify_lead(number, waiter.poll_timeout());
     }
 
+    fn stand_aside(&mut self, number: usize) {
+        let world = &mut *self.world;
+        note!(world, "w{number} stands aside");
+        world.counters.add(Seen::StoodAside);
+        world.waiters[number].stands_aside = true;
+        world.waiters[number].enters = None;
+        world.witness_leaving(number, false);
+    }
+
     fn leave(&mut self, number: usize) {
         let world = &mut *self.world;
         world.tasks[self.task].acquiring.waiter = None;
@@ -224,6 +235,16 @@ impl NodeStates for Actor<'_> {
     fn is_usable(&self, node: NodeId) -> bool {
         let is_hidden = matches!(self.world.broken, Some(Bug::NeverReturns | Bug::NoImmediateRetry));
         self.world.is_usable(self.client, node.index()) && !is_hidden
+    }
+
+    /// The injected bugs that hide usable nodes do not apply here.
+    fn reaches(&self, quorum: Quorum) -> bool {
+        if !self.world.plan.stands_aside && self.now() < self.world.tasks[self.task].acquiring.deadline {
+            return true;
+        }
+        quorum.is_reached_by(
+            quorum.all().filter(|node| self.world.is_usable(self.client, node.index())).collect(),
+        )
     }
 
     fn is_suspect(&self, node: NodeId) -> bool {
@@ -382,6 +403,9 @@ impl Host for Actor<'_> {
         world.clients[client].cohorts.listen(subject, key.clone());
         world.clients[client].contended_keys.note(key, node);
         let waiter = &mut world.waiters[number];
+        if std::mem::take(&mut waiter.stands_aside) {
+            waiter.since = now;
+        }
         if waiter.node != node.index() {
             if waiter.owner.is_some() && waiter.place.is_none() {
                 world.failed_entries.insert((client, waiter.key, waiter.node), now);
@@ -490,9 +514,10 @@ impl Host for Actor<'_> {
                 self.stand(number, waiter, place, dropped)
             }
             (Observation::QueueUnavailable(..), _) => self.world.counters.add(Seen::NoQueue),
+            (Observation::StoodAside(_), Some(number)) => self.stand_aside(number),
             (Observation::QueueLeft, Some(number)) => self.leave(number),
             (Observation::Availability(availability), _) => self.world.see_availability(availability),
-            (Observation::Queued { .. } | Observation::QueueLeft, None) => {}
+            (Observation::Queued { .. } | Observation::StoodAside(_) | Observation::QueueLeft, None) => {}
         }
     }
 }

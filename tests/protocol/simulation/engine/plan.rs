@@ -53,6 +53,8 @@ pub struct Plan {
     pub without_scripts: bool,
     /// Whether holders heal soon after a refusal, and before a transfer. Clients before 0.1.8 do neither.
     pub heals_early: bool,
+    /// Whether a waiter notices that its client lacks a quorum before its wait is over. Those of 0.1.8 do not.
+    pub stands_aside: bool,
     /// The most attempts that a client has in flight, in a history of `workload/overload.rs`.
     pub attempt_limit: Option<u32>,
     /// Per mille of clients that use the queue, and of their acquires that wait at all.
@@ -151,6 +153,7 @@ impl Plan {
             only_a_minority_fails: false,
             without_scripts: false,
             heals_early: true,
+            stands_aside: true,
             attempt_limit: None,
             in_queue: draw.pick(&[0, 0, 500, 900, 1_000]),
             waits: draw.pick(&[1_000, 900, 600]),
