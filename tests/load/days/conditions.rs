@@ -33,7 +33,9 @@ impl History {
     pub fn conditions_in(&self, span: &Range<Time>) -> Conditions {
         let recently = span.start.saturating_sub(TTL + SECOND)..span.end;
         let faults = || self.faults.iter().filter(|fault| overlap(&fault.during, &recently));
-        if faults().any(|fault| self.is_majority(fault.nodes.len())) {
+        if faults().any(|fault| self.cuts_a_client_off(fault)) {
+            Conditions::CutOff
+        } else if faults().any(|fault| self.is_majority(fault.nodes.len())) {
             Conditions::Outage
         } else if faults().any(|fault| matches!(fault.failure, Failure::Stalls(_))) {
             Conditions::Stalls
@@ -55,6 +57,11 @@ impl History {
 
     pub fn is_majority(&self, nodes: usize) -> bool {
         2 * nodes > self.nodes
+    }
+
+    /// Whether the fault leaves one client with some nodes, but no majority.
+    pub fn cuts_a_client_off(&self, fault: &Fault) -> bool {
+        fault.client.is_some() && self.is_majority(fault.nodes.len()) && fault.nodes.len() < self.nodes
     }
 
     pub fn faults_for(&self, client: usize) -> impl Iterator<Item = &Fault> {

@@ -1,5 +1,6 @@
 //! Draws a day from a seed: within the supported conditions, and far below the nodes' capacity.
 
+mod cut_off;
 mod faults;
 mod services;
 mod sick;
@@ -143,6 +144,8 @@ impl Plan {
         }
         if seed % 20 == 15 {
             draw.sicken(&mut plan);
+        } else if seed % 20 == 9 {
+            draw.cut_a_client_off(&mut plan);
         }
         plan
     }

@@ -2,9 +2,11 @@
 
 mod closing;
 mod congestion;
+mod cut_off;
 mod minority;
 mod order;
 mod overload;
+mod partitions;
 mod renewals;
 mod single_attempts;
 mod slow_spells;

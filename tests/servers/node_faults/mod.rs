@@ -1,5 +1,6 @@
 //! Nodes that restart, lose data or packets, become replicas or refuse commands.
 
+mod cut_off;
 mod data_loss;
 mod different_ttls;
 mod full_nodes;

@@ -18,6 +18,8 @@ pub enum Excuse {
     DataLossOnBareQuorum,
     /// Without a majority, no lock is granted, and a held one survives only briefly (`docs/safety.md`).
     MajorityAway,
+    /// The waiters of a client without a quorum let the others pass ("A client without a quorum").
+    StoodAside,
     /// A holder cannot replace a failed node while the others have foreign keys ("Locks").
     HealingBlocked,
     /// With round trips of over half a second, a lock on a bare quorum needs a TTL of 20 s to outlive a node ("Supported conditions").
@@ -100,12 +102,20 @@ impl Case<'_> {
                 Some(DataLossOnBareQuorum)
             }
             FalseRefusalOfTry | FalseRefusalOfWait | SkippedJob if self.has_collided() => Some(Collision),
+            Overtake | OvertakeByTry if self.is_cut_off() => Some(StoodAside),
             SlowFreeLock if has_outage(call.span()) => Some(MajorityAway),
             SlowFreeLock | FalseOverload if history.is_in_sudden_burst(call) => Some(SuddenBurst),
             EarlyEnd if lacks_quorum && has_outage(self.end_of_wait()..NEVER) => Some(HopelessWait),
             EarlyEnd if lacks_quorum && call.form == Form::Job => Some(RecordsUnreachable),
             _ => None,
         }
+    }
+
+    fn is_cut_off(&self) -> bool {
+        let Self { history, call, .. } = self;
+        history
+            .faults_for(call.client)
+            .any(|it| history.cuts_a_client_off(it) && overlap(&it.during, &call.span()))
     }
 
     fn excuse_loss(&self, lost: Time) -> Option<Excuse> {
@@ -268,9 +278,10 @@ impl Case<'_> {
         let Self { history, call, .. } = self;
         let timeouts = match history.conditions_in(&call.span()) {
             Conditions::Outage => 2 * QUORUM_TIMEOUT + SECOND,
+            Conditions::CutOff if self.is_cut_off() => 2 * QUORUM_TIMEOUT + SECOND,
             // Only a silent node may have the record of a job.
             Conditions::Minority | Conditions::Stalls if call.form == Form::Job => 2 * QUORUM_TIMEOUT,
-            Conditions::Minority | Conditions::Stalls => SECOND,
+            Conditions::Minority | Conditions::Stalls | Conditions::CutOff => SECOND,
             _ => REPLY_TIMEOUT,
         };
         LAST_ATTEMPT_ROUND_TRIPS * history.round_trip_in(&call.span()) + timeouts

@@ -52,7 +52,7 @@ impl Draw {
     }
 
     /// A client, and a time at which one of its calls attempts, waits or holds.
-    fn moment(&mut self, plan: &Plan, earliest: Time) -> (usize, Time) {
+    pub(super) fn moment(&mut self, plan: &Plan, earliest: Time) -> (usize, Time) {
         let caller = plan.callers.choose(&mut self.0).unwrap();
         let round_trip = 2 * *plan.distances[caller.client].iter().max().unwrap();
         let latest =
