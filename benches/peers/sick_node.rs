@@ -1,8 +1,10 @@
-//! The wait for contended keys while one node is dead or half works, beside rslock (`make bench-sick-node`).
+//! The wait for contended keys while one node is dead or half works, or one client is cut off, beside rslock
+//! (`make bench-sick-node`). `REDQUORUM_ROWS=client` measures only the rows whose names contain that word, and their baseline.
 //!
 //! Free keys would hide such a fault, since they need only a quorum. Contended ones also need the node that keeps their queue.
 
 use std::error::Error;
+use std::net::Ipv4Addr;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
@@ -26,23 +28,38 @@ const CALLS_PER_SECOND: f64 = 10.0 * KEYS as f64;
 const WORK: Duration = Duration::from_millis(20);
 const RSLOCK_PAUSE_MS: u64 = 20;
 
+/// This client connects to a second address of the servers, so that a firewall rule can single it out.
+const CUT_OFF_CLIENT: usize = 0;
+const SECOND_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
     Dead,
-    LosesPackets { percent: u32 },
+    LosesPackets {
+        percent: u32,
+    },
     Throttled,
+    /// Only the calls of the other clients count.
+    CutOffClient,
 }
 
 impl Fault {
     fn name(self) -> String {
         match self {
-            Self::Dead => "is dead".to_owned(),
-            Self::LosesPackets { percent } => format!("loses {percent} % of its packets"),
-            Self::Throttled => "runs for 10 ms in 100".to_owned(),
+            Self::Dead => "one node is dead".to_owned(),
+            Self::LosesPackets { percent } => format!("one node loses {percent} % of its packets"),
+            Self::Throttled => "one node runs for 10 ms in 100".to_owned(),
+            Self::CutOffClient => "another client reaches only one node".to_owned(),
         }
     }
+}
+
+struct Waits {
+    /// In microseconds.
+    p99: f64,
+    failures: usize,
 }
 
 struct Bench {
@@ -64,24 +81,32 @@ fn run() -> Fallible<()> {
     println!("sick-node, on {}", redquorum_bench::nodes::version()?);
     let unit = if settings.quick { Duration::from_millis(300) } else { Duration::from_secs(10) };
     let bench = Bench { network, settling: unit, measured: 3 * unit, limit: unit };
-    let mut table =
-        Table::new(["wait p99, if one node", "nodes", "redquorum", "rslock", "redquorum ÷ dead", "goal"]);
+    let mut table = Table::new(["wait p99, if", "nodes", "redquorum", "rslock", "redquorum ÷ dead", "goal"]);
+    let filter = std::env::var("REDQUORUM_ROWS").unwrap_or_default();
     for nodes in [3, 5] {
         let mut beside_dead = f64::NAN;
         let loses = |percent| Fault::LosesPackets { percent };
-        for fault in [Fault::Dead, loses(10), loses(30), Fault::Throttled] {
-            step(&format!("one of {nodes} nodes {}", fault.name()));
+        let mut faults = vec![loses(10), loses(30), Fault::Throttled];
+        if nodes == 3 {
+            faults.push(Fault::CutOffClient);
+        }
+        faults.retain(|fault| fault.name().contains(&filter));
+        if !faults.is_empty() {
+            faults.insert(0, Fault::Dead);
+        }
+        for fault in faults {
+            step(&format!("{nodes} nodes: {}", fault.name()));
             let ours =
                 bench.measure(nodes, fault, async |urls| Ok(Ours::connect(urls, How::Plain).await?))?;
             let rslock = bench.measure(nodes, fault, async |urls| {
                 Ok(Rslock::connect_with_nodelay(urls)?.with_endless_retries(RSLOCK_PAUSE_MS))
             })?;
-            let mut row = vec![fault.name(), nodes.to_string(), bench.cell(ours), bench.cell(rslock)];
+            let mut row = vec![fault.name(), nodes.to_string(), bench.cell(&ours), bench.cell(&rslock)];
             if let Fault::Dead = fault {
-                beside_dead = ours;
+                beside_dead = ours.p99;
                 row.extend([String::new(), String::new()]);
             } else {
-                let ratio = ours / beside_dead;
+                let ratio = ours.p99 / beside_dead;
                 row.extend([format!("{ratio:.2}"), Goal::AtMost(2.0).judge(&[ratio])]);
             }
             table.push(row);
@@ -91,44 +116,58 @@ fn run() -> Fallible<()> {
 }
 
 impl Bench {
-    fn cell(&self, micros: f64) -> String {
-        if micros.is_finite() { time(micros) } else { format!("over {} s", self.limit.as_secs_f64()) }
+    fn cell(&self, waits: &Waits) -> String {
+        if waits.p99.is_infinite() {
+            format!("over {} s", self.limit.as_secs_f64())
+        } else if waits.failures > 0 {
+            format!("{}, {} failed", time(waits.p99), waits.failures)
+        } else {
+            time(waits.p99)
+        }
     }
 
-    /// The p99 wait in microseconds, of clients that have connected before the fault.
+    /// The waits of clients that have connected before the fault.
     fn measure<L: Locker>(
         &self,
         nodes: usize,
         fault: Fault,
         connect: impl AsyncFn(&[String]) -> Fallible<L>,
-    ) -> Fallible<f64> {
-        let servers = ServerSet::start(nodes);
+    ) -> Fallible<Waits> {
+        let servers = ServerSet::start_with(nodes, |_| Server::builder().host("127.0.0.1"));
         let runtime = runtime("multi-thread");
         let keys = runtime.block_on(keys_that_cover(&servers))?;
         let mut clients = Vec::new();
-        for _ in 0..CLIENTS {
-            let client = runtime.block_on(connect(&servers.urls()))?;
+        for number in 0..CLIENTS {
+            let address = if number == CUT_OFF_CLIENT { SECOND_ADDRESS } else { Ipv4Addr::LOCALHOST };
+            let urls: Vec<_> =
+                servers.iter().map(|server| format!("redis://{address}:{}", server.port())).collect();
+            let client = runtime.block_on(connect(&urls))?;
             let held = runtime.block_on(client.acquire("bench:first")).ok_or("no lock on healthy nodes")?;
             runtime.block_on(client.release(held));
             clients.push(client);
         }
         let sick = &servers[0];
-        let p99 = || runtime.block_on(self.p99(&clients, &keys));
+        let waits = || runtime.block_on(self.waits(&clients, &keys, fault));
         match fault {
             Fault::Dead => {
                 sick.kill9();
-                p99()
+                waits()
             }
             Fault::LosesPackets { percent } => {
                 let _loss = self.network.lose_packets(sick.port(), percent)?;
-                p99()
+                waits()
             }
-            Fault::Throttled => while_throttled(sick, p99),
+            Fault::Throttled => while_throttled(sick, waits),
+            Fault::CutOffClient => {
+                let block = |server: &Server| self.network.block(SECOND_ADDRESS, server.port());
+                let _blocked = servers[1..].iter().map(block).collect::<Result<Vec<_>, _>>()?;
+                waits()
+            }
         }
     }
 
     /// A call that fails or gives up has an infinite wait. Once those decide the result, the run ends.
-    async fn p99<L: Locker>(&self, clients: &[L], keys: &[String]) -> Fallible<f64> {
+    async fn waits<L: Locker>(&self, clients: &[L], keys: &[String], fault: Fault) -> Fallible<Waits> {
         let count = (CALLS_PER_SECOND * self.measured.as_secs_f64()) as usize;
         let mut due = Instant::now();
         let counts_from = due + self.settling;
@@ -138,9 +177,10 @@ impl Bench {
         while waits.len() + calls.len() < count {
             due += Duration::from_secs_f64(-(1.0 - rand::random::<f64>()).ln() / CALLS_PER_SECOND);
             sleep_until(due).await;
-            let client = clients[rand::random_range(0..clients.len())].clone();
-            let call = call(client, keys[rand::random_range(0..keys.len())].clone(), self.limit);
-            if due < counts_from {
+            let client = rand::random_range(0..clients.len());
+            let call =
+                call(clients[client].clone(), keys[rand::random_range(0..keys.len())].clone(), self.limit);
+            if due < counts_from || (fault == Fault::CutOffClient && client == CUT_OFF_CLIENT) {
                 tokio::spawn(call);
             } else {
                 calls.spawn(call);
@@ -150,12 +190,13 @@ impl Bench {
                 waits.push(wait);
             }
             if failures > count / 100 {
-                return Ok(f64::INFINITY);
+                return Ok(Waits { p99: f64::INFINITY, failures });
             }
         }
         waits.extend(calls.join_all().await);
         waits.sort_by(f64::total_cmp);
-        Ok(waits[count - 1 - count / 100])
+        let failures = waits.iter().filter(|wait| wait.is_infinite()).count();
+        Ok(Waits { p99: waits[count - 1 - count / 100], failures })
     }
 }
 

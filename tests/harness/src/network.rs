@@ -81,17 +81,17 @@ impl Network {
 
     /// Drops this share of the TCP packets to and from a port, at random, until the result is dropped.
     pub fn lose_packets(&self, port: u16, percent: u32) -> Result<PacketLoss, String> {
-        let table = format!("inet loss{port}");
-        // On output, the kernel would tell the sender, which then needs no timeout to send again.
-        nft(&format!(
-            "add table {table}; add chain {table} arrival {{ type filter hook input priority 0; }}"
-        ))?;
-        for side in ["dport", "sport"] {
-            nft(&format!(
-                "add rule {table} arrival tcp {side} {port} numgen random mod 100 lt {percent} drop"
-            ))?;
-        }
-        Ok(PacketLoss { table })
+        let matches =
+            ["dport", "sport"].map(|side| format!("tcp {side} {port} numgen random mod 100 lt {percent}"));
+        PacketLoss::start(format!("inet loss{port}"), &matches)
+    }
+
+    /// Drops all TCP packets to and from a port at one address, until the result is dropped. The server's other addresses stay
+    /// reachable.
+    pub fn block(&self, address: Ipv4Addr, port: u16) -> Result<PacketLoss, String> {
+        let matches =
+            [format!("ip daddr {address} tcp dport {port}"), format!("ip saddr {address} tcp sport {port}")];
+        PacketLoss::start(format!("inet block{port}"), &matches)
     }
 
     /// Makes `name` resolve to these addresses.
@@ -127,6 +127,19 @@ impl Network {
 #[must_use]
 pub struct PacketLoss {
     table: String,
+}
+
+impl PacketLoss {
+    fn start(table: String, matches: &[String]) -> Result<Self, String> {
+        // On output, the kernel would tell the sender, which then needs no timeout to send again.
+        nft(&format!(
+            "add table {table}; add chain {table} arrival {{ type filter hook input priority 0; }}"
+        ))?;
+        for packets in matches {
+            nft(&format!("add rule {table} arrival {packets} drop"))?;
+        }
+        Ok(Self { table })
+    }
 }
 
 impl Drop for PacketLoss {
