@@ -119,6 +119,7 @@ macro_rules! document {
         /// [troubleshooting.md]: crate::docs::troubleshooting
         /// [troubleshooting.md#a-lock-was-lost]: crate::docs::troubleshooting#a-lock-was-lost
         /// [troubleshooting.md#a-node-does-not-start]: crate::docs::troubleshooting#a-node-does-not-start
+        /// [troubleshooting.md#one-client-delays-the-others]: crate::docs::troubleshooting#one-client-delays-the-others
         ///
         #[doc = include_str!($file)]
         pub mod $name {
