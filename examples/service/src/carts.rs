@@ -3,7 +3,8 @@
 //! A late write would undo the next holder's change. So the database enforces the limit, and the work keeps its lock until
 //! the database has replied. Unlike a fencing token, that does not help if the process is paused or loses its connection.
 //!
-//! A dead host sends no reply, so also set `keepalives_idle` and `tcp_user_timeout` in `DATABASE_URL`.
+//! A dead host sends no reply, so the work waits until TCP gives up. Shorten that only for fenced work: a commit can outlive its
+//! connection.
 
 use crate::error::Error;
 use crate::shop::Shop;

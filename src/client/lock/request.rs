@@ -69,7 +69,7 @@ impl Redlock {
 /// # async fn example(redlock: redquorum::Redlock, pool: Pool) -> std::io::Result<()> {
 /// let work = async move |_guard| -> std::io::Result<_> {
 ///     let transaction = pool.begin().await?;
-///     // PostgreSQL cancels a statement that stalls. Only its error ends the work, and frees the lock.
+///     // PostgreSQL cancels a statement that stalls. Its error then ends the work, and frees the lock.
 ///     transaction.execute("SET LOCAL statement_timeout = '5s'").await?;
 ///     let balance = read_balance(&transaction).await?;
 ///     write_balance(&transaction, balance + 500).await?;
@@ -80,9 +80,13 @@ impl Redlock {
 /// # }
 /// ```
 ///
+/// That limit applies to each statement. A commit that stalls can take longer, and keeps the lock meanwhile. If its connection
+/// breaks, it can even finish after the release, which only fencing makes safe.
+///
 /// **`tokio::time::timeout` inside the work can lose an update, and so can [`max_hold`](Self::max_hold).** Both free the lock while
 /// a statement, an HTTP call or a thread goes on. Use them only if the work just reads, or if its writes are
-/// [`fenced`](Self::fenced).
+/// [`fenced`](Self::fenced). Fenced work that reads and then writes must
+/// [store its token as it reads](crate::docs::fencing#read-then-write).
 ///
 /// A timeout *around* `run_to_completion` is safe, but only limits how long your caller waits. The
 /// [guide](crate::docs::guide#limit-how-long-work-holds-a-lock) also covers threads and child processes.

@@ -76,7 +76,8 @@ impl LockRequest {
     ///
     /// ```no_run
     /// # async fn open_days() -> std::io::Result<Vec<String>> { Ok(Vec::new()) }
-    /// # async fn send_unsent_invoices(_day: &str) -> std::io::Result<()> { Ok(()) }
+    /// # async fn unsent_invoices(_day: &str) -> std::io::Result<Vec<u64>> { Ok(Vec::new()) }
+    /// # async fn send(_invoice: u64) -> std::io::Result<()> { Ok(()) }
     /// # async fn close_day(_day: &str) -> std::io::Result<()> { Ok(()) }
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// use redquorum::OnceStart;
@@ -85,9 +86,19 @@ impl LockRequest {
     /// // The database says which days are due, such as "2027-01-31". A timer would miss those of a downtime.
     /// for day in open_days().await? {
     ///     let job = redlock.lock("billing").once_per(&day, retention).wait_forever();
-    ///     if let OnceStart::Due(guard) = job.begin().await? {
-    ///         send_unsent_invoices(&day).await?;
-    ///         guard.mark_done().await;
+    ///     match job.begin().await? {
+    ///         OnceStart::Due(guard) => {
+    ///             for invoice in unsent_invoices(&day).await? {
+    ///                 if !guard.is_valid() {
+    ///                     return Err(guard.lost().await.into());
+    ///                 }
+    ///                 send(invoice).await?;
+    ///             }
+    ///             guard.mark_done().await;
+    ///         }
+    ///         OnceStart::AlreadyDone => {}
+    ///         // Only if you limit the wait. That run may still fail, so the day stays open.
+    ///         OnceStart::InProgress => break,
     ///     }
     ///     close_day(&day).await?;
     /// }
@@ -96,7 +107,10 @@ impl LockRequest {
     /// ```
     ///
     /// One instance bills the day while the others wait. If it fails or crashes, the next starts from the beginning, so **make the work
-    /// safe to repeat.** Work that may stop at any `await` can use [`run`](OnceRequest::run) instead of
+    /// safe to repeat.** An instance that was paused can even overlap with the next. So check the guard between steps, and let the
+    /// receiver ignore duplicates.
+    ///
+    /// Work that may stop at any `await` can use [`run`](OnceRequest::run) instead of
     /// [`begin`](OnceRequest::begin). [Scheduled jobs](crate::docs::jobs#from-rust) has more.
     pub fn once_per(self, period: impl AsRef<[u8]>, retention: Duration) -> OnceRequest {
         let period = period.as_ref().into();
@@ -152,8 +166,8 @@ impl LockRequest {
     }
 }
 
-/// A request to run a job once per period, from [`LockRequest::once_per`]. End it with [`begin`](Self::begin) for work that must
-/// finish, or with [`run`](Self::run) for work that may stop at any `await`.
+/// A request to run a job once per period, from [`LockRequest::once_per`]. End it with [`begin`](Self::begin) for work that stops
+/// only where it checks its guard, or with [`run`](Self::run) for work that may stop at any `await`.
 ///
 /// While the job runs elsewhere, the request waits like any other, and takes over if that run fails. Give it a
 /// [`wait`](Self::wait) that is longer than the job. If a failover takes the lock before a limited start is recorded, the
