@@ -323,7 +323,8 @@ impl<G> LockRequest<G> {
     /// greater than that of every earlier fenced holder of this key.
     ///
     /// A paused holder may write after its lock has ended. If your database stores the greatest token that it has seen,
-    /// it can refuse such a late write by its smaller token. See [`docs::fencing`](crate::docs::fencing).
+    /// it can refuse such a late write by its smaller token. If the write depends on a read, store the token with that read already.
+    /// See [`docs::fencing`](crate::docs::fencing).
     ///
     /// A replicated group with `confirm=0` can have two holders at once, on two primaries. Their tokens are then ordered by
     /// their clocks, and your database refuses the lower token once it has seen the higher.
