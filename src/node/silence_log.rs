@@ -6,18 +6,33 @@ use crate::protocol::lock::{Instant, NodeId};
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Allows one warning a minute.
+#[derive(Debug, Default)]
+pub(super) struct RateLimit {
+    next_warning: Instant,
+}
+
+impl RateLimit {
+    pub(super) fn allows(&mut self, now: Instant) -> bool {
+        if now < self.next_warning {
+            return false;
+        }
+        self.next_warning = now.after(WARNING_INTERVAL);
+        true
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct SilenceLog {
-    next_warning: Instant,
+    warnings: RateLimit,
     /// Whether the latest silence has had a warning.
     has_warned: bool,
 }
 
 impl SilenceLog {
     pub(super) fn began(&mut self, node: NodeId, address: &str, now: Instant) {
-        self.has_warned = now >= self.next_warning;
+        self.has_warned = self.warnings.allows(now);
         if self.has_warned {
-            self.next_warning = now.after(WARNING_INTERVAL);
             tracing::warn!(%node, %address, "node is silent: not used until it answers");
         } else {
             tracing::debug!(%node, %address, "node has stalled again");

@@ -60,6 +60,7 @@ pub(crate) use self::session::LINGER;
 use self::session::{Ended, History, Session};
 pub(crate) use self::settings::Settings;
 use super::Inbox;
+use super::silence_log::RateLimit;
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 #[cfg(feature = "testing")]
 use crate::protocol::lock::message::{Operation, Reply, Unknown};
@@ -74,6 +75,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
     let address = settings.address.name();
     let mut logged: Option<ServerMessage> = None;
     let mut last: Option<ServerMessage> = None;
+    let mut timeout_warnings = RateLimit::default();
     let mut attempt = TokioInstant::now();
     let mut pause = Duration::ZERO;
     // Whether new calls are queued for the next connection instead of being rejected.
@@ -110,7 +112,12 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                         pause = Duration::ZERO;
                         continue;
                     }
-                    Ended::GivenUp(reason) => (reason, Failure::Away),
+                    // If the node stays away, the next attempt's failure is logged.
+                    Ended::TimedOut(_) if !timeout_warnings.allows(settings.clock.now()) => {
+                        pause = backoff.pause(rand::random());
+                        continue;
+                    }
+                    Ended::GivenUp(reason) | Ended::TimedOut(reason) => (reason, Failure::Away),
                 }
             }
             Err(failed) => {

@@ -51,9 +51,10 @@ pub(super) enum Ended {
     /// Like `Closed`, but the client disconnected because confirmations kept failing. That has
     /// already been logged.
     Unconfirmed(ServerMessage),
-    /// The server is unresponsive or violates the protocol. Calls are rejected until the next
-    /// connection is up.
+    /// The server violates the protocol. Calls are rejected until the next connection is up.
     GivenUp(ServerMessage),
+    /// Like `GivenUp`, but the server has stopped replying.
+    TimedOut(ServerMessage),
     ClientGone,
 }
 
@@ -353,7 +354,7 @@ impl<'a> Session<'a> {
             Silence::Normal => {}
             Silence::Suspect => self.inbox.set_suspect(self.settings.clock.now()),
             Silence::TooLong(overdue) => {
-                return Err(Ended::GivenUp(
+                return Err(Ended::TimedOut(
                     format!("no answer for {overdue:.1?}, connection given up").into(),
                 ));
             }
@@ -405,7 +406,10 @@ impl<'a> Session<'a> {
             None => ended,
         };
         let reason = match &ended {
-            Ended::Closed(reason) | Ended::Unconfirmed(reason) | Ended::GivenUp(reason) => reason.clone(),
+            Ended::Closed(reason)
+            | Ended::Unconfirmed(reason)
+            | Ended::GivenUp(reason)
+            | Ended::TimedOut(reason) => reason.clone(),
             Ended::ClientGone => ServerMessage::new(NodeFault::ClientClosed, "client closed"),
         };
         // Update admission first, so that no new call is assigned to this connection while its

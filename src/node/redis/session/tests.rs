@@ -197,7 +197,7 @@ async fn unresponsive_nodes_are_marked_as_suspect() {
             }
             assert!(set(&node, &mailbox).is_ok());
         } else {
-            assert!(matches!(running.await, Ended::GivenUp(_)));
+            assert!(matches!(running.await, Ended::TimedOut(_)));
             let silent = started.elapsed();
             assert!((replace..replace * 3 / 2).contains(&silent), "{silent:?}");
         }
