@@ -257,9 +257,11 @@ pub(super) fn of_inspection(history: &History, inspection: &Inspection) -> Optio
 }
 
 /// A later caller can take the place of one that gives up ("Waiting"), with its reservation or its claim in flight.
-pub(super) fn may_pass_to(call: &Call, key: &StoredKey, grace: Time) -> bool {
-    // Beside a hung node, a claim stays in flight for a reply timeout.
-    call.waits() && call.started <= key.claimed + grace + REPLY_TIMEOUT
+pub(super) fn may_pass_to(history: &History, call: &Call, key: &StoredKey, grace: Time) -> bool {
+    // Beside a hung node, a claim stays in flight for a reply timeout. It waits longer while a majority is silent.
+    let lacks_quorum = || history.has_outage(call.client, &(key.claimed..call.started));
+    let started_within = |timeout| call.started <= key.claimed + grace + timeout;
+    call.waits() && (started_within(REPLY_TIMEOUT) || started_within(QUORUM_TIMEOUT) && lacks_quorum())
 }
 
 /// The allowances.

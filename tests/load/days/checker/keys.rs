@@ -10,10 +10,10 @@ use crate::history::{Call, History, Seen, StoredKey, TTL, Time};
 use crate::score::Check;
 
 /// When the last call ended that can have had a use for this key.
-fn last_use(key: &StoredKey, calls: &[&Call], grace: Time) -> Time {
+fn last_use(history: &History, key: &StoredKey, calls: &[&Call], grace: Time) -> Time {
     let mut last = key.during.start;
     for call in calls {
-        let may_inherit = excuses::may_pass_to(call, key, grace) && call.started <= last;
+        let may_inherit = excuses::may_pass_to(history, call, key, grace) && call.started <= last;
         let may_use = match key.client {
             Some(client) => {
                 call.client == client && (call.started <= key.during.start + grace || may_inherit)
@@ -37,7 +37,7 @@ pub(super) fn leftover(history: &History, key: &StoredKey, calls: &[&Call]) -> O
         return None;
     }
     // No later call of the client can use an owner that has been released (rule 2).
-    let unused = last_use(key, calls, grace).min(key.released.max(key.during.start));
+    let unused = last_use(history, key, calls, grace).min(key.released.max(key.during.start));
     (key.during.end > unused + grace).then(|| StoredKey { during: unused..key.during.end, ..key.clone() })
 }
 
