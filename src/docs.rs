@@ -79,6 +79,7 @@ macro_rules! document {
         /// [jobs.md#monitoring]: crate::docs::jobs#monitoring
         /// [jobs.md#remote-work]: crate::docs::jobs#remote-work
         /// [keys.md]: crate::docs::keys
+        /// [limits.md#a-client-without-a-quorum]: crate::docs::limits#a-client-without-a-quorum
         /// [limits.md#a-node-that-keeps-stalling]: crate::docs::limits#a-node-that-keeps-stalling
         /// [limits.md#a-servers-memory]: crate::docs::limits#a-servers-memory
         /// [limits.md#a-shared-server]: crate::docs::limits#a-shared-server
