@@ -10,7 +10,7 @@
 # REDQUORUM_SERVER  its server program, if it is not redis-server (the images of Valkey have both)
 
 x-node: &node
-  image: "${REDQUORUM_IMAGE:-redis:8.2-alpine}"
+  image: "${REDQUORUM_IMAGE:-redis:8.8-alpine}"
   command:
     - "${REDQUORUM_SERVER:-redis-server}"
     - "--port"
@@ -21,8 +21,9 @@ x-node: &node
     - "no"
     - "--dir"
     - "/data"
-    # The node writes every change to disk before it answers. So it keeps its locks in a restart, and may vote
-    # at once. With "everysec" it could lose the last second, and would not vote for the longest TTL in use.
+    # The node writes every change to disk before it replies, so it keeps its locks in a restart. Clients that were
+    # connected before count its vote at once, and new clients after one restart delay. With "everysec" the node
+    # could lose the last second, so all clients would wait.
     - "--appendonly"
     - "yes"
     - "--appendfsync"

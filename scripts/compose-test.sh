@@ -7,7 +7,7 @@
 #                                      their addresses, comma-separated, in REDQUORUM_NODES, and
 #                                      the name of the project in REDQUORUM_PROJECT
 #
-# The image is made on the spot from the redis-server and redis-cli of this machine, so that the test
+# The image is made on the spot from the program that `scripts/servers.sh shipped` prints, so that the test
 # needs no registry; REDQUORUM_IMAGE names another one. Reports a skip, which fails in CI,
 # where there is no Docker engine, no compose, or nothing to make an image from.
 
@@ -31,7 +31,7 @@ fail() {
 
 # Both programs of the machine, with the libraries and the loader they ask for, as an image.
 make_image() {
-    local server=$1 cli=$2 root=$3/root file
+    local server=$1 cli=$2 root=$3/root file copy
     mkdir -p "$root/usr/local/bin" "$root/data" "$root/tmp"
     cp -L "$server" "$root/usr/local/bin/redis-server"
     cp -L "$cli" "$root/usr/local/bin/redis-cli"
@@ -39,8 +39,13 @@ make_image() {
     { ldd "$server" || true; ldd "$cli" || true; } 2>/dev/null | grep -oE '/[^ ]+' | sort -u |
         while read -r file; do
             # The links on the way to a library are not needed, only the path that is asked for.
-            mkdir -p "$root$(dirname "$file")"
-            cp -L "$file" "$root$file"
+            case $file in
+            # The programs of conda-forge find these libraries relative to themselves.
+            */bin/../lib/*) copy=$root/usr/local/lib/${file##*/bin/../lib/} ;;
+            *) copy=$root$file ;;
+            esac
+            mkdir -p "$(dirname "$copy")"
+            cp -L "$file" "$copy"
         done
     tar -C "$root" -cf "$3/root.tar" .
     printf '%s\n' 'FROM scratch' 'ADD root.tar /' 'WORKDIR /data' 'CMD ["redis-server"]' >"$3/Dockerfile"
@@ -127,8 +132,10 @@ trap 'exit 130' INT TERM
 sed -E "s/127\.0\.0\.1:710([1-5]):/127.0.0.1:${block}\1:/" docker-compose.yml >"$scratch/compose.yml"
 
 if [ -z "${REDQUORUM_IMAGE:-}" ]; then
-    server=$(command -v redis-server || command -v valkey-server) || skip "no redis-server to make an image from"
-    cli=$(command -v redis-cli || command -v valkey-cli) || skip "no redis-cli for the health checks of an image"
+    server=$(scripts/servers.sh shipped) || skip "no redis-server to make an image from"
+    [ "$(head -c 2 "$server")" != '#!' ] || skip "$server is a wrapper script, of which no image can be made"
+    cli=$(PATH=$(dirname "$server"):$PATH && { command -v redis-cli || command -v valkey-cli; }) ||
+        skip "no redis-cli for the health checks of an image"
     export REDQUORUM_IMAGE=$project
     made_image=$project
     make_image "$server" "$cli" "$scratch"

@@ -78,7 +78,7 @@ check_scripts() {
     need ruff
     need mypy
     need actionlint
-    shellcheck --external-sources .ci/run deploy/sentinel/stop-hook.sh scripts/{bench-docs,bench-peers,compat,dependencies,image-test,lint,package,portable,postgres,service,soak,test,test-platforms,tools}.sh
+    shellcheck --external-sources .ci/run deploy/sentinel/stop-hook.sh scripts/{bench-docs,bench-peers,compat,compose-test,dependencies,image-test,lint,package,portable,postgres,servers,service,soak,test,test-platforms,tools}.sh
     ruff check --no-cache --extend-select ANN --line-length 120 tests/compat scripts/{bench_page,mutants}.py
     mypy --strict --cache-dir /dev/null scripts/{bench_page,mutants}.py
     actionlint

@@ -8,6 +8,9 @@
 #   scripts/test.sh service   the drills of examples/service, which are part of `slow`
 #   scripts/test.sh matrix    the tests that depend on the server's version, on every supported one
 #   scripts/test.sh ARGS...   `cargo nextest run ARGS...`
+#
+# `quick` uses the system's server. The others use the line of Redis that docker-compose.yml names, if it can be had.
+# REDQUORUM_REDIS_SERVER replaces both.
 
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -24,14 +27,17 @@ native_tls_target=$PWD/target/native-tls
 time_limit=${REDQUORUM_TIME_LIMIT:-15m}
 failed=()
 
+# set_up_server default|shipped
 set_up_server() {
-    REDQUORUM_REDIS_SERVER=$(scripts/servers.sh default)
+    REDQUORUM_REDIS_SERVER=$(scripts/servers.sh "$1")
     export REDQUORUM_REDIS_SERVER
 }
 
 set_up_all() {
     echo "Missing servers and tools go into $cache, and take up to 1.1 GB."
+    system_server=$(scripts/servers.sh default)
     need_test_programs
+    echo "The slow suites run on $("$REDQUORUM_REDIS_SERVER" --version | cut -d' ' -f1-3)."
     need_nextest
     # Starts each test directly, not through a second copy of nextest.
     export NEXTEST_DOUBLE_SPAWN=0
@@ -47,6 +53,16 @@ nextest() {
     cargo nextest run "${workspace[@]}" "$@"
 }
 
+# Before Redis 8.4, scripts do the work of the native commands that the slow suites use.
+scripted_commands() {
+    if [ "$system_server" = "$REDQUORUM_REDIS_SERVER" ]; then
+        echo "The slow suites have run on this server."
+    else
+        REDQUORUM_REDIS_SERVER=$system_server nextest --test servers --profile native
+    fi
+}
+
+# Valkey's native commands differ from those of Redis.
 native_commands() {
     if [ -n "$REDQUORUM_VALKEY" ]; then
         REDQUORUM_REDIS_SERVER=$REDQUORUM_VALKEY nextest --test servers --profile native
@@ -136,6 +152,7 @@ slow_steps() {
     step "load tests, simulation and model checker" wait $simulating
     cat target/simulation.log
     # Beside the slow suites, these would take the CPU time that tests with deadlines need.
+    step "commands on the system's server" scripted_commands
     step "native commands on Valkey" native_commands
     step "containers" containers
     step "applications" applications
@@ -151,15 +168,15 @@ export REDQUORUM_SKIP_LOG=$PWD/target/skipped.txt
 mkdir -p target
 : >"$REDQUORUM_SKIP_LOG"
 
-if [ "${1:-}" = quick ] || [ "${1:-}" = service ]; then
-    set_up_server
-else
-    set_up_all
-fi
+case ${1:-} in
+quick) set_up_server default ;;
+service) set_up_server shipped ;;
+*) set_up_all ;;
+esac
 
 case ${1:-} in
 '')
-    quick_steps
+    REDQUORUM_REDIS_SERVER=$system_server quick_steps
     slow_steps
     ;;
 quick) quick_steps ;;

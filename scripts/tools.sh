@@ -98,11 +98,12 @@ need_promtool() {
 # Installs the servers and programs that tests start, and exports their paths.
 need_test_programs() {
     local entry prefix missing=()
-    REDQUORUM_REDIS_SERVER=$(scripts/servers.sh default)
+    # First, because with a server named it would not install the system's.
+    scripts/servers.sh matrix >/dev/null || true
+    REDQUORUM_REDIS_SERVER=$(scripts/servers.sh shipped)
     export REDQUORUM_REDIS_SERVER
 
     # The rest is optional here: each test reports what it lacks.
-    scripts/servers.sh matrix >/dev/null || true
     REDQUORUM_VALKEY=${REDQUORUM_VALKEY:-$(scripts/servers.sh valkey)} && export REDQUORUM_VALKEY
     REDQUORUM_KVROCKS=${REDQUORUM_KVROCKS:-$(scripts/servers.sh kvrocks)} && export REDQUORUM_KVROCKS
     for entry in fish ip:iproute2 lua5.4 man:man-db nft:nftables pkg-config redis-cli:redis-tools tmux valgrind zsh; do

@@ -49,7 +49,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: redquorum-node}
       containers:
         - name: redis
-          image: redis:8.2-alpine
+          image: redis:8.8-alpine
           command: [redis-server]
           args: [
             --dir, /data,
