@@ -7,7 +7,6 @@ mod machine;
 mod plot;
 mod run;
 mod tables;
-mod ticks;
 
 use std::error::Error;
 use std::process::ExitCode;
@@ -63,8 +62,6 @@ fn compare(arguments: Vec<String>) -> Result<(), Box<dyn Error>> {
     rows.extend(tokio.block_on(faults(settings))?);
     step("etcd");
     rows.extend(tokio.block_on(etcd::compare(settings))?);
-    step("a common tick");
-    let ticks = tokio.block_on(ticks::compare(settings))?;
     step("leftover keys");
     let nodes = Nodes::start()?;
     let leftovers = tokio.block_on(left_behind(&nodes, settings))?;
@@ -81,7 +78,6 @@ fn compare(arguments: Vec<String>) -> Result<(), Box<dyn Error>> {
         contention: contention::measure(&nodes, &clients, HOLD, settings)?,
         leftovers,
     };
-    println!("\nticks\n{ticks}");
     for (name, table) in tables::all(&run) {
         println!("\n{name}");
         publish(name, &table)?;

@@ -2,19 +2,13 @@
 //!
 //! To add a scenario, write a file with a `run` function and list it in [`SCENARIOS`].
 
-mod burst;
 mod capacity;
 mod cli;
 mod cold_start;
 mod confirm;
-mod held_keys;
 mod idle;
 mod latency;
-#[cfg(feature = "metrics")]
-mod metrics;
 mod open_loop;
-mod primitives;
-mod renewal;
 mod server_cost;
 mod wide_area;
 
@@ -28,21 +22,14 @@ type Outcome = Result<(), Box<dyn Error>>;
 type Scenario = fn(&Settings) -> Outcome;
 
 const SCENARIOS: &[(&str, Scenario)] = &[
-    ("capacity", capacity::run),
     ("latency", latency::run),
-    ("held-keys", held_keys::run),
-    ("renewal", renewal::run),
+    ("capacity", capacity::run),
     ("open-loop", open_loop::run),
-    ("burst", burst::run),
     ("idle", idle::run),
     ("server-cost", server_cost::run),
-    #[cfg(feature = "metrics")]
-    ("metrics", metrics::run),
     ("confirm", confirm::run),
     ("wide-area", wide_area::run),
     ("cold-start", cold_start::run),
-    ("turns", primitives::turns),
-    ("queue-faults", primitives::queue_faults),
 ];
 
 fn main() -> ExitCode {

@@ -1,8 +1,7 @@
 //! Measures redquorum beside the *baseline*, and beside other clients, on real servers.
 //!
-//! It uses only the public interface of the library, as a service would. The one exception is `protocol.rs`, which times the
-//! protocol by itself. The benchmark measures by itself how long each step took and which task held a lock: it does not ask
-//! the libraries.
+//! It uses only the public interface of the library, as a service would. The benchmark measures by itself
+//! how long each step took and which task held a lock: it does not ask the libraries.
 //!
 //! The baseline is what the `redis` crate itself costs: see [`baseline`]. Clients that are compared are measured in turn, in the
 //! same process, on the same servers, round after round. So a busy moment of the machine slows both sides. A figure is the

@@ -19,7 +19,7 @@ use crate::nodes::N;
 const MAX_RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The limit of callers that leave it to the client to give up.
-pub const PATIENT: Duration = Duration::from_secs(60);
+const PATIENT: Duration = Duration::from_secs(60);
 
 /// What the callers ask for, and what limits the capacity.
 #[derive(Clone, Copy)]

@@ -259,7 +259,7 @@ fn micros(nanos: u64) -> f64 {
 }
 
 /// The processor time that this process used. The servers are other processes, and are not counted.
-pub fn processor_time() -> Duration {
+fn processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or_default())
 }

@@ -51,18 +51,6 @@ impl Nodes {
         self.healthy[..n].iter().map(Server::url).collect()
     }
 
-    /// The addresses of `n` healthy nodes, for a user who may not run `command`.
-    pub fn urls_without(&self, n: usize, command: &str) -> Vec<String> {
-        let user = format!("without-{command}");
-        let url = |server: &Server| {
-            server.command(&["ACL", "SETUSER", &user, "on", ">secret", "~*", "&*", "+@all"]);
-            // This fails if the server lacks the command anyway.
-            let _ = server.try_command(&["ACL", "SETUSER", &user, &format!("-{command}")]);
-            server.url_with(Some(&user), Some("secret"), 0)
-        };
-        self.healthy[..n].iter().map(url).collect()
-    }
-
     /// The addresses of `n` nodes, of which the last will hang.
     pub fn urls_with_hung(&self, n: usize) -> Vec<String> {
         self.urls(n - 1).into_iter().chain([self.frozen.url()]).collect()

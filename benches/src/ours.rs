@@ -15,10 +15,6 @@ pub enum How {
     Once,
     /// With a fencing token.
     Fenced,
-    /// Auto-renewed until it is released.
-    Renewed,
-    /// `acquire`, mixed with refused attempts on [`held_key`]s. These are this share of all attempts, in percent.
-    AmongHeld(u32),
 }
 
 /// A client of this library.
@@ -60,14 +56,6 @@ impl Locker for Ours {
             How::Plain => self.redlock.acquire(key).await,
             How::Once => self.redlock.try_acquire(key).await,
             How::Fenced => self.redlock.lock(key).fenced().await,
-            How::Renewed => self.redlock.lock(key).keep_alive().await,
-            How::AmongHeld(percent) => {
-                while rand::random_ratio(percent, 100) {
-                    let held = held_key(rand::random_range(0..HELD_KEYS));
-                    assert!(self.redlock.try_acquire(held).await.is_err(), "the scenario holds these keys");
-                }
-                self.redlock.acquire(key).await
-            }
         };
         acquired.ok()
     }
@@ -76,12 +64,4 @@ impl Locker for Ours {
         // Counted as a cycle, however the release ended: only its time matters.
         let _ = held.release().await;
     }
-}
-
-/// How many keys [`How::AmongHeld`] expects to be held.
-pub const HELD_KEYS: usize = 10_000;
-
-/// The name of one of those keys.
-pub fn held_key(number: usize) -> String {
-    format!("bench:held:{number}")
 }
