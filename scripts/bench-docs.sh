@@ -1,21 +1,24 @@
 #!/usr/bin/env bash
-# Measures every table and plot of docs/benchmarks.md in one run, and writes them into that page. Use an idle machine.
+# Measures every table and plot of docs/benchmarks.md and docs/design/measurements.md in one run, and writes them into
+# those pages. Use an idle machine.
 #
-#   scripts/bench-docs.sh [SECONDS]   SECONDS is the length of a round, 0.5 by default
-#   scripts/bench-docs.sh --quick     only shows that everything works, and writes target/bench/page/benchmarks.md instead
+#   scripts/bench-docs.sh [SECONDS]   SECONDS is the length of a round, 0.4 by default
+#   scripts/bench-docs.sh --quick     only shows that everything works, and writes the pages to target/bench/page/ instead
 #   scripts/bench-docs.sh --build     only fetches and builds, which needs no idle machine
 
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/tools.sh
 
-[ $# != 0 ] || set -- 0.5
+[ $# != 0 ] || set -- 0.4
 figures=target/bench
-scenarios=(open-loop wide-area cold-start capacity server-cost idle confirm)
 
+for program in ip nft python3 unshare; do
+    command -v $program >/dev/null || { echo "bench-docs: install $program first" >&2 && exit 1; }
+done
 need etcd
 need protoc libprotobuf
-REDQUORUM_REDIS_SERVER=$(scripts/servers.sh default)
+REDQUORUM_REDIS_SERVER=$(scripts/servers.sh shipped)
 REDQUORUM_VALKEY=${REDQUORUM_VALKEY:-$(scripts/servers.sh valkey)}
 REDQUORUM_CLI=$(realpath -m "${CARGO_TARGET_DIR:-target}")/release/redquorum
 export REDQUORUM_REDIS_SERVER REDQUORUM_VALKEY REDQUORUM_CLI
@@ -31,10 +34,20 @@ built=$SECONDS
 [ "$1" != --build ] || exit 0
 
 rm -rf "$figures"
-peers -- "$@"
-own -- "${scenarios[@]}" "$@"
+peers --bench sick-node --bench calls --bench peers --bench overload -- "$@"
+own -- open-loop capacity confirm "$@"
+
+# The rest mostly sleep, so they can overlap. Only the short TTLs of wide-area must not meet the 1,000 handshakes of idle.
+own -- server-cost "$@" &
+server_cost=$!
+own -- wide-area "$@"
+own -- idle "$@" &
+idle=$!
+own -- cold-start "$@"
+wait "$server_cost"
+wait "$idle"
 
 output=docs
 [[ " $* " != *" --quick "* ]] || output=$figures/page
-python3 scripts/bench_page.py docs/benchmarks.md "$figures" "$output"
-echo "Wrote $output/benchmarks.md: $built s of builds, $((SECONDS - built)) s of measurements."
+python3 scripts/bench_page.py docs "$figures" "$output"
+echo "Wrote the pages in $output: $built s of builds, $((SECONDS - built)) s of measurements."

@@ -7,7 +7,7 @@ cd "$(dirname "$0")/.."
 
 need etcd
 need protoc libprotobuf
-REDQUORUM_REDIS_SERVER=$(scripts/servers.sh default)
+REDQUORUM_REDIS_SERVER=$(scripts/servers.sh shipped)
 REDQUORUM_VALKEY=${REDQUORUM_VALKEY:-$(scripts/servers.sh valkey)}
 export REDQUORUM_REDIS_SERVER REDQUORUM_VALKEY
 

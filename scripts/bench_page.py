@@ -1,7 +1,7 @@
-"""Puts the tables and plots of a benchmark run into the benchmark page: bench_page.py PAGE FIGURES OUTPUT
+"""Puts the tables and plots of a benchmark run into the manual: bench_page.py DOCS FIGURES OUTPUT
 
-The text between `<!-- begin NAME -->` and `<!-- end NAME -->` becomes FIGURES/NAME.md. The page and its plots are written into the
-folder OUTPUT, but only if the run has exactly the page's figures: the page never mixes two runs.
+The text between `<!-- begin NAME -->` and `<!-- end NAME -->` becomes FIGURES/NAME.md. The pages and their plots are written into the
+folder OUTPUT, but only if the run has exactly the pages' figures, so that they never mix two runs.
 """
 
 import re
@@ -10,22 +10,25 @@ import sys
 from pathlib import Path
 
 TABLE = re.compile(r"(<!-- begin ([a-z-]+) -->\n).*?(<!-- end \2 -->)", re.DOTALL)
-PLOT = re.compile(r"\]\(benchmarks/([a-z-]+\.svg)\)")
+PLOT = re.compile(r"\]\((?:\.\./)?benchmarks/([a-z-]+\.svg)\)")
+PAGES = ["benchmarks.md", "design/measurements.md"]
 
 
-def refresh(page: Path, figures: Path, output: Path) -> None:
-    text = page.read_text(encoding="utf-8")
-    plots = set(PLOT.findall(text))
-    wanted = {f"{table[2]}.md" for table in TABLE.finditer(text)} | plots
+def refresh(docs: Path, figures: Path, output: Path) -> None:
+    texts = {page: (docs / page).read_text(encoding="utf-8") for page in PAGES}
+    plots = {plot for text in texts.values() for plot in PLOT.findall(text)}
+    wanted = {f"{table[2]}.md" for text in texts.values() for table in TABLE.finditer(text)} | plots
     measured = {path.name for path in figures.iterdir() if path.is_file()}
     if missing := wanted - measured:
-        sys.exit(f"{page} is unchanged: the run left no {', '.join(sorted(missing))} in {figures}")
+        sys.exit(f"The pages are unchanged: the run left no {', '.join(sorted(missing))} in {figures}")
     if unused := measured - wanted:
-        sys.exit(f"{page} is unchanged: it has no place for {', '.join(sorted(unused))}")
+        sys.exit(f"The pages are unchanged: they have no place for {', '.join(sorted(unused))}")
 
-    text = TABLE.sub(lambda table: table[1] + (figures / f"{table[2]}.md").read_text(encoding="utf-8") + table[3], text)
-    (output / "benchmarks").mkdir(parents=True, exist_ok=True)
-    (output / page.name).write_text(text, encoding="utf-8")
+    for page, text in texts.items():
+        text = TABLE.sub(lambda table: table[1] + (figures / f"{table[2]}.md").read_text(encoding="utf-8") + table[3], text)
+        (output / page).parent.mkdir(parents=True, exist_ok=True)
+        (output / page).write_text(text, encoding="utf-8")
+    (output / "benchmarks").mkdir(exist_ok=True)
     for plot in plots:
         shutil.copy(figures / plot, output / "benchmarks")
 

@@ -22,10 +22,9 @@ macro_rules! document {
         /// [addresses.md]: crate::docs::addresses
         /// [addresses.md#replicated-groups]: crate::docs::addresses#replicated-groups
         /// [benchmarks.md]: crate::docs::benchmarks
-        /// [benchmarks.md#failover]: crate::docs::benchmarks#failover
+        /// [benchmarks.md#method]: crate::docs::benchmarks#method
         /// [benchmarks.md#peak-rate]: crate::docs::benchmarks#peak-rate
         /// [benchmarks.md#other-clients]: crate::docs::benchmarks#other-clients
-        /// [benchmarks.md#what-a-client-costs-a-server]: crate::docs::benchmarks#what-a-client-costs-a-server
         /// [cli.md#bench]: crate::docs::cli#bench
         /// [cli.md#configuration]: crate::docs::cli#configuration
         /// [cli.md#exit-codes]: crate::docs::cli#exit-codes
@@ -48,6 +47,10 @@ macro_rules! document {
         /// [design/groups.md#maintenance-without-a-pause]: crate::docs::design::groups#maintenance-without-a-pause
         /// [design/groups.md#the-stop-hook]: crate::docs::design::groups#the-stop-hook
         /// [design/guard.md]: crate::docs::design::guard
+        /// [design/measurements.md]: crate::docs::design::measurements
+        /// [design/measurements.md#failover]: crate::docs::design::measurements#failover
+        /// [design/measurements.md#method]: crate::docs::design::measurements#method
+        /// [design/measurements.md#what-a-client-costs-a-server]: crate::docs::design::measurements#what-a-client-costs-a-server
         /// [design/primitives.md]: crate::docs::design::primitives
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
         /// [design/waiting.md]: crate::docs::design::waiting
@@ -160,6 +163,8 @@ document! {
         groups "../docs/design/groups.md"
         /// Renewal, the client's thread and resuming.
         guard "../docs/design/guard.md"
+        /// Overload, distance, memory and the cost to a server.
+        measurements "../docs/design/measurements.md"
         /// How the primitives are built from leases.
         primitives "../docs/design/primitives.md"
         /// Quorums of two node lists.

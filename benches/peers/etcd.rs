@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, LockClient, LockOptions};
-use harness::{Port, Server};
+use harness::Port;
 use redquorum_bench::locker::Locker;
 use redquorum_bench::measure::{Entrant, interleave};
 use redquorum_bench::nodes::Nodes;
@@ -21,7 +21,7 @@ const VOLATILE: &str = "no persistence";
 pub async fn compare(settings: &Settings) -> Result<Vec<Row>, Box<dyn Error>> {
     let cluster = Cluster::start()?;
     let (etcd, version) = cluster.connect().await?;
-    let (durable, volatile) = (Nodes::start_with(|| Server::builder().aof()), Nodes::start()?);
+    let (durable, volatile) = (Nodes::start_durable(), Nodes::start()?);
     let mut entrants = vec![Entrant::new(&format!("etcd {version}"), DURABLE, MEMBERS, etcd)];
     for (situation, nodes) in [(DURABLE, &durable), (VOLATILE, &volatile)] {
         entrants.push(Entrant::new(

@@ -93,7 +93,7 @@ async fn latency(settings: &Settings) -> Result<Vec<Row>, Box<dyn Error>> {
         std::env::var_os("REDQUORUM_VALKEY").ok_or("REDQUORUM_VALKEY is not set; use `make bench-peers`")?;
     let valkey = Nodes::start_with(|| Server::builder().binary(&valkey));
     let version = valkey.healthy()[0].version();
-    let (plain, durable) = (Nodes::start()?, Nodes::start_with(|| Server::builder().aof()));
+    let (plain, durable) = (Nodes::start()?, Nodes::start_durable());
 
     let everybody = Everybody::connect(&plain.urls(N), None).await?;
     let mut entrants = everybody.entrants(HEALTHY);
@@ -103,11 +103,7 @@ async fn latency(settings: &Settings) -> Result<Vec<Row>, Box<dyn Error>> {
         entrants.push(Entrant::new(OURS, situation, N, Ours::connect(&urls, How::Plain).await?));
     }
     entrants.push(Entrant::new(OURS, FENCED, N, everybody.ours.used(How::Fenced)));
-    let mut rows = Vec::new();
-    for tasks in [1, 64] {
-        rows.extend(interleave(&plain, RUNTIMES[0], &entrants, tasks, settings).await);
-    }
-    Ok(rows)
+    Ok(interleave(&plain, RUNTIMES[0], &entrants, 1, settings).await)
 }
 
 async fn faults(settings: &Settings) -> Result<Vec<Row>, String> {

@@ -1,8 +1,9 @@
 //! The wait for contended keys while one node is dead or half works, or one client is cut off, beside rslock
-//! (`make bench-sick-node`). `REDQUORUM_ROWS=client` measures only the rows whose names contain that word, and their baseline.
+//! (`make bench-sick-node`).
 //!
 //! Free keys would hide such a fault, since they need only a quorum. Contended ones also need the node that keeps their queue.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::Ipv4Addr;
 use std::process::ExitCode;
@@ -27,6 +28,7 @@ const KEYS: usize = 10;
 const CALLS_PER_SECOND: f64 = 10.0 * KEYS as f64;
 const WORK: Duration = Duration::from_millis(20);
 const RSLOCK_PAUSE_MS: u64 = 20;
+const LOSS_PERCENT: u32 = 30;
 
 /// This client connects to a second address of the servers, so that a firewall rule can single it out.
 const CUT_OFF_CLIENT: usize = 0;
@@ -37,9 +39,7 @@ type Fallible<T> = Result<T, Box<dyn Error>>;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
     Dead,
-    LosesPackets {
-        percent: u32,
-    },
+    LosesPackets,
     Throttled,
     /// Only the calls of the other clients count.
     CutOffClient,
@@ -49,12 +49,30 @@ impl Fault {
     fn name(self) -> String {
         match self {
             Self::Dead => "one node is dead".to_owned(),
-            Self::LosesPackets { percent } => format!("one node loses {percent} % of its packets"),
+            Self::LosesPackets => format!("one node loses {LOSS_PERCENT} % of its packets"),
             Self::Throttled => "one node runs for 10 ms in 100".to_owned(),
             Self::CutOffClient => "another client reaches only one node".to_owned(),
         }
     }
 }
+
+#[derive(Clone, Copy)]
+struct Case {
+    fault: Fault,
+    nodes: usize,
+}
+
+/// The table's rows, in groups that are measured at the same time for rslock. Its callers pile up beside a node that half
+/// works, and their retries would take CPU time from the other groups.
+const GROUPS: [&[Case]; 3] = [
+    &[
+        Case { fault: Fault::Dead, nodes: 3 },
+        Case { fault: Fault::Dead, nodes: 5 },
+        Case { fault: Fault::CutOffClient, nodes: 3 },
+    ],
+    &[Case { fault: Fault::LosesPackets, nodes: 3 }, Case { fault: Fault::LosesPackets, nodes: 5 }],
+    &[Case { fault: Fault::Throttled, nodes: 3 }, Case { fault: Fault::Throttled, nodes: 5 }],
+];
 
 struct Waits {
     /// In microseconds.
@@ -80,37 +98,25 @@ fn run() -> Fallible<()> {
     let network = Network::enter_as_program()?;
     println!("sick-node, on {}", redquorum_bench::nodes::version()?);
     let unit = if settings.quick { Duration::from_millis(300) } else { Duration::from_secs(10) };
-    let bench = Bench { network, settling: unit, measured: 3 * unit, limit: unit };
-    let mut table = Table::new(["wait p99, if", "nodes", "redquorum", "rslock", "redquorum ÷ dead", "goal"]);
-    let filter = std::env::var("REDQUORUM_ROWS").unwrap_or_default();
-    for nodes in [3, 5] {
-        let mut beside_dead = f64::NAN;
-        let loses = |percent| Fault::LosesPackets { percent };
-        let mut faults = vec![loses(10), loses(30), Fault::Throttled];
-        if nodes == 3 {
-            faults.push(Fault::CutOffClient);
-        }
-        faults.retain(|fault| fault.name().contains(&filter));
-        if !faults.is_empty() {
-            faults.insert(0, Fault::Dead);
-        }
-        for fault in faults {
-            step(&format!("{nodes} nodes: {}", fault.name()));
-            let ours =
-                bench.measure(nodes, fault, async |urls| Ok(Ours::connect(urls, How::Plain).await?))?;
-            let rslock = bench.measure(nodes, fault, async |urls| {
-                Ok(Rslock::connect_with_nodelay(urls)?.with_endless_retries(RSLOCK_PAUSE_MS))
-            })?;
-            let mut row = vec![fault.name(), nodes.to_string(), bench.cell(&ours), bench.cell(&rslock)];
-            if let Fault::Dead = fault {
-                beside_dead = ours.p99;
-                row.extend([String::new(), String::new()]);
-            } else {
-                let ratio = ours.p99 / beside_dead;
-                row.extend([format!("{ratio:.2}"), Goal::AtMost(2.0).judge(&[ratio])]);
-            }
-            table.push(row);
-        }
+    let bench = Bench { network, settling: unit, measured: 2 * unit, limit: unit };
+    let cases = GROUPS.concat();
+    step("redquorum");
+    let ours = bench.measure_together(&cases, async |urls| Ok(Ours::connect(urls, How::Plain).await?))?;
+    let mut rslock = Vec::new();
+    for group in GROUPS {
+        step(&format!("rslock: {}", group[0].fault.name()));
+        rslock.extend(bench.measure_together(group, async |urls| {
+            Ok(Rslock::connect_with_nodelay(urls)?.with_endless_retries(RSLOCK_PAUSE_MS))
+        })?);
+    }
+
+    let mut table = Table::new(["wait p99, if", "nodes", "redquorum", "rslock", "goal: redquorum ÷ dead"]);
+    let mut beside_dead = BTreeMap::new();
+    for ((case, ours), rslock) in cases.iter().zip(&ours).zip(&rslock) {
+        // The first case of each size has the dead node.
+        let ratio = ours.p99 / *beside_dead.entry(case.nodes).or_insert(ours.p99);
+        let goal = format!("{ratio:.2} {}", Goal::AtMost(2.0).judge(&[ratio]));
+        table.push([case.fault.name(), case.nodes.to_string(), bench.cell(ours), bench.cell(rslock), goal]);
     }
     Ok(publish("sick-node", &table)?)
 }
@@ -126,11 +132,23 @@ impl Bench {
         }
     }
 
+    /// Measures the cases at the same time, each on servers of its own.
+    fn measure_together<L: Locker>(
+        &self,
+        cases: &[Case],
+        connect: impl AsyncFn(&[String]) -> Fallible<L> + Sync,
+    ) -> Result<Vec<Waits>, String> {
+        let measure = |case| self.measure(case, &connect).map_err(|error| error.to_string());
+        thread::scope(|scope| {
+            let threads: Vec<_> = cases.iter().map(|&case| scope.spawn(move || measure(case))).collect();
+            threads.into_iter().map(|thread| thread.join().map_err(|_| "a measurement panicked")?).collect()
+        })
+    }
+
     /// The waits of clients that have connected before the fault.
     fn measure<L: Locker>(
         &self,
-        nodes: usize,
-        fault: Fault,
+        Case { fault, nodes }: Case,
         connect: impl AsyncFn(&[String]) -> Fallible<L>,
     ) -> Fallible<Waits> {
         let servers = ServerSet::start_with(nodes, |_| Server::builder().host("127.0.0.1"));
@@ -153,8 +171,8 @@ impl Bench {
                 sick.kill9();
                 waits()
             }
-            Fault::LosesPackets { percent } => {
-                let _loss = self.network.lose_packets(sick.port(), percent)?;
+            Fault::LosesPackets => {
+                let _loss = self.network.lose_packets(sick.port(), LOSS_PERCENT)?;
                 waits()
             }
             Fault::Throttled => while_throttled(sick, waits),

@@ -1,5 +1,6 @@
 //! The tables of the comparison.
 
+use redquorum_bench::contention;
 use redquorum_bench::nodes::N;
 use redquorum_bench::results::{DEAD, HEALTHY, HUNG, Row};
 use redquorum_bench::table::{self, Table, count, time};
@@ -8,7 +9,7 @@ use crate::etcd;
 use crate::machine::Machine;
 use crate::run::Run;
 
-/// The tables, by their names in `docs/benchmarks.md`.
+/// The tables, by their names in the manual.
 pub fn all(run: &Run) -> [(&'static str, Table); 6] {
     [
         ("machine", machine(run)),
@@ -22,33 +23,10 @@ pub fn all(run: &Run) -> [(&'static str, Table); 6] {
 
 /// Every client on five healthy nodes, and then this library in its other set-ups.
 fn latency(run: &Run) -> Table {
-    let mut table = Table::new([
-        "five nodes",
-        "acquire p50",
-        "acquire p99",
-        "cycle p50",
-        "CPU",
-        "cycles/s, 64 tasks",
-        "CPU, 64 tasks",
-    ]);
-    let is_shown = |row: &&Row| !matches!(&*row.situation, HUNG | DEAD);
-    for row in run.rows.iter().filter(|row| row.nodes == N && row.tasks == 1).filter(is_shown) {
-        let many_tasks = run.row(&row.who, &row.situation, N, 64);
-        // The page compares this rate in another table.
-        let rate = if row.who == "rslock" {
-            r#"see "Peak rate""#.to_owned()
-        } else {
-            cell(many_tasks, |row| count(row.rate))
-        };
-        table.push([
-            table::client(row),
-            time(row.acquire.p50),
-            time(row.acquire.p99),
-            time(row.cycle.p50),
-            time(row.cpu),
-            rate,
-            cell(many_tasks, |row| time(row.cpu)),
-        ]);
+    let mut table = Table::new(["five nodes", "acquire p50", "acquire p99", "cycle p50", "CPU"]);
+    for row in run.rows.iter().filter(|row| row.nodes == N && !matches!(&*row.situation, HUNG | DEAD)) {
+        let times = [row.acquire.p50, row.acquire.p99, row.cycle.p50, row.cpu].map(time);
+        table.push([table::client(row)].into_iter().chain(times));
     }
     table
 }
@@ -109,8 +87,11 @@ fn machine(run: &Run) -> Table {
     line(
         "rounds",
         format!(
-            "{} of {} s per client, {} s under contention or load",
-            run.rounds, run.section, run.contention_section
+            "{} of {} s per client, {} of {} s under contention",
+            run.rounds,
+            run.section,
+            contention::ROUNDS,
+            run.contention_section
         ),
     );
     table

@@ -20,7 +20,7 @@ const MIN_SECTION: Duration = Duration::from_secs(2);
 
 #[tokio::main]
 pub async fn run(settings: &Settings) -> crate::Outcome {
-    let settings = Settings { section: settings.section.max(MIN_SECTION), ..*settings };
+    let settings = Settings { section: settings.section.max(MIN_SECTION), rounds: 3, ..*settings };
     let nodes = Nodes::start()?;
     let (primary, link) = (&nodes.healthy()[0], Proxy::start(&nodes.healthy()[0]));
     link.requests(Mode::Delay(ONE_WAY));

@@ -60,17 +60,6 @@ impl Baseline {
         Ok(Self { connections: connections.into(), script: script.into() })
     }
 
-    /// The same commands one after the other, each awaited by itself. This is what the `redis` crate alone needs for them.
-    pub async fn in_turn(&self, key: &str) -> RedisResult<()> {
-        let owner = owner();
-        for command in [set(key, &owner), self.release_command(key, &owner)] {
-            for connection in &*self.connections {
-                connection.clone().send_packed_command(&command).await?;
-            }
-        }
-        Ok(())
-    }
-
     fn release_command(&self, key: &str, owner: &str) -> Cmd {
         let mut release = Cmd::with_capacity(5, 100 + key.len());
         release.arg("EVALSHA").arg(&*self.script).arg(1).arg(key).arg(owner);

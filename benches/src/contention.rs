@@ -23,6 +23,8 @@ pub const PROCESSES: usize = 4;
 pub const TASKS: usize = 2;
 /// How long each holds the lock.
 pub const HOLD: Duration = Duration::from_millis(1);
+/// Fewer than for other figures, because each is ten times as long.
+pub const ROUNDS: usize = 3;
 
 /// This library, with waiting in the queue.
 pub const QUEUED: &str = OURS;
@@ -53,7 +55,7 @@ pub fn measure(
             timeline: Vec::new(),
         })
         .collect();
-    for round in 0..settings.rounds {
+    for round in 0..ROUNDS {
         for contention in &mut contentions {
             run(nodes, contention, round, settings.contention)?;
         }
@@ -202,7 +204,7 @@ fn commands(nodes: &Nodes) -> u64 {
         let of = |name: &str| nodes.healthy().iter().map(|server| server.commandstats(name)).sum::<u64>();
         names.iter().map(|name| of(name)).sum()
     };
-    count(&["evalsha", "eval", "delifeq", "delex", "set"]).saturating_sub(count(&["publish"]))
+    count(&["evalsha", "eval", "delifeq", "delex", "set", "msetex"]).saturating_sub(count(&["publish"]))
 }
 
 impl Contention {

@@ -22,6 +22,11 @@ impl Nodes {
         Ok(Self::start_with(Server::builder))
     }
 
+    /// Starts servers that store each write as those of `docker-compose.yml` do: `appendfsync always`.
+    pub fn start_durable() -> Self {
+        Self::start_with(|| Server::builder().aof())
+    }
+
     /// Starts servers of another kind.
     pub fn start_with(server: impl Fn() -> ServerBuilder) -> Self {
         Self {

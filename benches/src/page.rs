@@ -1,4 +1,5 @@
-//! The tables and plots of `docs/benchmarks.md`. A run leaves them in `target/bench/`, where `make bench-docs` collects them.
+//! The tables and plots of `docs/benchmarks.md` and `docs/design/measurements.md`. A run leaves them in `target/bench/`, where
+//! `make bench-docs` collects them.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -12,7 +13,7 @@ pub fn folder() -> io::Result<PathBuf> {
     Ok(folder)
 }
 
-/// Prints a table, and saves it for the page's section between `<!-- begin NAME -->` and `<!-- end NAME -->`.
+/// Prints a table, and saves it for a page's section between `<!-- begin NAME -->` and `<!-- end NAME -->`.
 pub fn publish(name: &str, table: &Table) -> io::Result<()> {
     println!("{table}");
     fs::write(folder()?.join(format!("{name}.md")), table.markdown())

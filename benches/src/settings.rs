@@ -34,7 +34,7 @@ impl Settings {
         }
         let default = if quick { Self::quick() } else { Self::full() };
         // A starved task waits for seconds. In the time of the other measurements there would be too few of them.
-        let contention = seconds.map_or(default.contention, |seconds| seconds * 8);
+        let contention = seconds.map_or(default.contention, |seconds| seconds * 10);
         Ok(Self { section: seconds.unwrap_or(default.section), contention, ..default })
     }
 

@@ -5,35 +5,41 @@ use std::error::Error;
 use redquorum_bench::goal::Goal;
 use redquorum_bench::locker::Locker;
 use redquorum_bench::measure::{Entrant, interleave};
-use redquorum_bench::nodes::Nodes;
 use redquorum_bench::results::{HEALTHY, RUNTIMES, ratio};
 use redquorum_bench::settings::{Settings, step};
 use redquorum_bench::table::{Table, client, count};
 
 use crate::clients::{Client, Way};
+use crate::servers::Persistence::{self, Fsync, Off};
+use crate::servers::Servers;
 
 /// The ways that are compared with rslock.
 const WAYS: [Way; 4] = [Way::RslockSpawned, Way::Ours, Way::OursInBackground, Way::OursOnCurrentRuntime];
 
 struct Load {
     nodes: usize,
+    persistence: Persistence,
     tasks: usize,
     /// The lowest multiples of rslock's rate: by default, and with the release in the background.
     goals: Option<[f64; 2]>,
 }
 
-const LOADS: [Load; 4] = [
-    Load { nodes: 1, tasks: 1, goals: None },
-    Load { nodes: 1, tasks: 64, goals: Some([0.85, 0.9]) },
-    Load { nodes: 5, tasks: 1, goals: Some([0.8, 1.3]) },
-    Load { nodes: 5, tasks: 64, goals: Some([1.8, 2.3]) },
+const LOADS: [Load; 6] = [
+    Load { nodes: 1, persistence: Off, tasks: 1, goals: None },
+    Load { nodes: 1, persistence: Off, tasks: 64, goals: Some([0.85, 0.9]) },
+    Load { nodes: 5, persistence: Off, tasks: 1, goals: Some([0.8, 1.3]) },
+    Load { nodes: 5, persistence: Off, tasks: 64, goals: Some([1.8, 2.3]) },
+    Load { nodes: 5, persistence: Fsync, tasks: 1, goals: None },
+    Load { nodes: 5, persistence: Fsync, tasks: 64, goals: None },
 ];
 
-pub async fn compare(nodes: &Nodes, settings: &Settings) -> Result<Table, Box<dyn Error>> {
+pub async fn compare(servers: &Servers, settings: &Settings) -> Result<Table, Box<dyn Error>> {
     let heads = ["nodes", "tasks", "rslock, calls/s"].into_iter().chain(WAYS.map(Way::name));
     let mut table = Table::new(heads.chain(["goal", "goal in the background"]));
     for load in LOADS {
-        step(&format!("loopback: {} nodes, {} tasks", load.nodes, load.tasks));
+        let nodes = servers.with(load.persistence);
+        let name = load.persistence.label(&load.nodes.to_string());
+        step(&format!("loopback: {} tasks, nodes: {name}", load.tasks));
         let mut entrants = Vec::new();
         for way in [Way::Rslock].into_iter().chain(WAYS) {
             let client = way.connect(&nodes.urls(load.nodes)).await?;
@@ -46,7 +52,7 @@ pub async fn compare(nodes: &Nodes, settings: &Settings) -> Result<Table, Box<dy
         let rslock = &rows[0];
         let ratios: Vec<_> = rows[1..].iter().map(|row| ratio(row, rslock, |round| round.rate)).collect();
 
-        let mut cells = vec![load.nodes.to_string(), load.tasks.to_string(), count(rslock.rate)];
+        let mut cells = vec![name, load.tasks.to_string(), count(rslock.rate)];
         cells.extend(ratios.iter().map(|ratio| format!("{ratio:.2}")));
         let goals = load.goals.into_iter().flatten().zip(&ratios[1..]);
         cells.extend(goals.map(|(least, ratio)| Goal::AtLeast(least).judge(&[*ratio])));

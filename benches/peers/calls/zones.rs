@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::clients::{Client, Way};
 use crate::network;
+use crate::servers::{Persistence, Servers};
 
 const CALL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -19,18 +20,26 @@ const WAYS: [Way; 5] = [Way::Baseline, Way::Rslock, Way::RslockSpawned, Way::Our
 struct Layout {
     name: &'static str,
     round_trips_ms: &'static [f64],
+    persistence: Persistence,
     /// For the median time of a call as a multiple of rslock's: by default, and with the release in the background.
     goals: Option<[Goal; 2]>,
 }
 
-const LAYOUTS: [Layout; 3] = [
-    Layout { name: "one node: 1", round_trips_ms: &[1.0], goals: None },
+const LAYOUTS: [Layout; 4] = [
+    Layout { name: "one node: 1", round_trips_ms: &[1.0], persistence: Persistence::Off, goals: None },
     Layout {
         name: "five: 0.3, 0.3, 1, 1, 2",
         round_trips_ms: &[0.3, 0.3, 1.0, 1.0, 2.0],
+        persistence: Persistence::Off,
         goals: Some([Goal::AtMost(0.59), Goal::AtMost(0.33)]),
     },
-    Layout { name: "five: 1 each", round_trips_ms: &[1.0; 5], goals: None },
+    Layout {
+        name: "five: 0.3, 0.3, 1, 1, 2",
+        round_trips_ms: &[0.3, 0.3, 1.0, 1.0, 2.0],
+        persistence: Persistence::Fsync,
+        goals: None,
+    },
+    Layout { name: "five: 1 each", round_trips_ms: &[1.0; 5], persistence: Persistence::Off, goals: None },
 ];
 
 /// The times of one call, from its beginning.
@@ -39,12 +48,13 @@ struct Sample {
     returned: Duration,
 }
 
-pub async fn compare(nodes: &Nodes, settings: &Settings) -> Result<Table, Box<dyn Error>> {
+pub async fn compare(servers: &Servers, settings: &Settings) -> Result<Table, Box<dyn Error>> {
     let mut table = Table::new(["round trips in ms", ""].into_iter().chain(WAYS.map(Way::name)));
     for layout in LAYOUTS {
-        step(layout.name);
-        let samples = measure(nodes, &layout, settings).await?;
-        for (name, percent) in [(layout.name, 50), ("", 99)] {
+        let name = layout.persistence.label(layout.name);
+        step(&name);
+        let samples = measure(servers.with(layout.persistence), &layout, settings).await?;
+        for (name, percent) in [(name.as_str(), 50), ("", 99)] {
             let cells = samples.iter().map(|samples| {
                 let work_started = percentile_ms(samples, percent, |sample| sample.work_started);
                 let returned = percentile_ms(samples, percent, |sample| sample.returned);
