@@ -55,6 +55,15 @@ impl RedlockBuilder {
         runtime.wait(inner.finish_building()).unwrap_or(Err(BuildError::NoRuntime))?;
         Ok(Redlock { inner, runtime: Arc::new(runtime) })
     }
+
+    /// Builds a client for synchronous code without waiting for any node, as [`RedlockBuilder::build_lazy`] does for async code.
+    ///
+    /// # Errors
+    ///
+    /// As with [`RedlockBuilder::build_lazy`].
+    pub fn build_blocking_lazy(self) -> Result<Redlock, BuildError> {
+        self.connect_in_background().build_blocking()
+    }
 }
 
 /// # Connecting

@@ -237,11 +237,7 @@ impl RedlockBuilder {
     }
 
     /// Lets [`build`](Self::build) and `build_blocking` return without waiting for any node, as [`build_lazy`](Self::build_lazy) does.
-    ///
-    /// `build_lazy` has no blocking form. So before `build_blocking`, keep this call, with `#[allow(deprecated)]`.
-    #[deprecated(
-        note = "replace `lazy().build().await` with `build_lazy()`; before `build_blocking()`, keep it"
-    )]
+    #[deprecated(note = "end the builder with `build_lazy()` or `build_blocking_lazy()` instead")]
     pub fn lazy(self) -> Self {
         self.connect_in_background()
     }
