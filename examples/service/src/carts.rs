@@ -1,7 +1,8 @@
 //! A handler that reads, changes and writes a value, with a time limit.
 //!
 //! A late write would undo the next holder's change. So the database enforces the limit, and the work keeps its lock until
-//! the database has replied. Unlike a fencing token, that does not help if the process is paused or loses its connection.
+//! the database has replied. It also rolls back the transaction of a process that is paused. Unlike a fencing token, that does
+//! not help if the process pauses before it has set the limits, or loses its connection.
 //!
 //! A dead host sends no reply, so the work waits until TCP gives up. Shorten that only for fenced work: a commit can outlive its
 //! connection.
@@ -23,6 +24,7 @@ impl Shop {
         let mut connection = self.pool.get().await?;
         let transaction = connection.transaction().await?;
         transaction.batch_execute("SET LOCAL statement_timeout = '5s'").await?;
+        transaction.batch_execute("SET LOCAL idle_in_transaction_session_timeout = '5s'").await?;
 
         let stored = transaction.query_opt(LOAD, &[&cart]).await?;
         let mut products: Vec<i64> = stored.map(|row| row.get("products")).unwrap_or_default();

@@ -185,7 +185,8 @@ impl LockGuard {
     /// greater than that of every earlier fenced holder of this key, and stays the same until the lock ends.
     ///
     /// Send it with every write. Let the resource, such as your database, store the greatest token that it has seen,
-    /// and refuse a write with a smaller one.
+    /// and refuse a write with a smaller one. If the work reads first, **the read must store the token** too, as
+    /// [read, then write](crate::docs::fencing#read-then-write) shows. A read that only compares it protects nothing.
     ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {

@@ -8,6 +8,7 @@ mod billing;
 mod caller;
 mod copy;
 mod database;
+mod fencing;
 mod fleet;
 mod pooler;
 mod process;
