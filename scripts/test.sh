@@ -131,7 +131,10 @@ service_drills() {
 
 containers() {
     local cli=${CARGO_TARGET_DIR:-target}/debug/redquorum
-    scripts/compose-test.sh "$cli demo --real && scripts/image-test.sh $cli"
+    local sample="cargo test ${workspace[*]} --test compose"
+    # Built first, so that it meets new nodes. Its second run meets what the first has left.
+    $sample --no-run || return
+    scripts/compose-test.sh "$sample && $sample && $cli demo --real && scripts/image-test.sh $cli"
 }
 
 quick_steps() {

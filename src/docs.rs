@@ -2,7 +2,7 @@
 //!
 //! | Part | Pages |
 //! | --- | --- |
-//! | Start | [concepts], [guide], [migrating] |
+//! | Start | [concepts], [guide], [service_tests], [migrating] |
 //! | Tasks | [jobs], [primitives], [fencing], [failover], [operations], [troubleshooting] |
 //! | Reference | [cli], [addresses], [defaults], [errors], [limits], [safety], [security], [servers], [acl], [keys], [metrics], [clients], [benchmarks], [changelog] |
 //! | Contributing | [design], [testing] |
@@ -71,7 +71,6 @@ macro_rules! document {
         /// [guide.md#limit-how-long-work-holds-a-lock]: crate::docs::guide#limit-how-long-work-holds-a-lock
         /// [guide.md#release-in-the-background]: crate::docs::guide#release-in-the-background
         /// [guide.md#skip-the-work-if-the-lock-is-held]: crate::docs::guide#skip-the-work-if-the-lock-is-held
-        /// [guide.md#testing-your-service]: crate::docs::guide#testing-your-service
         /// [guide.md#the-client]: crate::docs::guide#the-client
         /// [guide.md#under-overload]: crate::docs::guide#under-overload
         /// [guide.md#work-that-must-not-be-cancelled]: crate::docs::guide#work-that-must-not-be-cancelled
@@ -119,6 +118,7 @@ macro_rules! document {
         /// [servers.md]: crate::docs::servers
         /// [servers.md#expiring-credentials]: crate::docs::servers#expiring-credentials
         /// [servers.md#idle-traffic]: crate::docs::servers#idle-traffic
+        /// [service-tests.md]: crate::docs::service_tests
         /// [testing.md]: crate::docs::testing
         /// [troubleshooting.md]: crate::docs::troubleshooting
         /// [troubleshooting.md#a-lock-was-lost]: crate::docs::troubleshooting#a-lock-was-lost
@@ -180,7 +180,7 @@ document! {
     failover "../docs/failover.md"
     /// Using fencing tokens, and why they rise.
     fencing "../docs/fencing.md"
-    /// Running work under a lock, waiting, errors, and testing your service.
+    /// Running work under a lock, waiting, errors and shutdown.
     guide "../docs/guide.md"
     /// Running a job once per period.
     jobs "../docs/jobs.md"
@@ -202,6 +202,8 @@ document! {
     security "../docs/security.md"
     /// Compatible servers and hosted services.
     servers "../docs/servers.md"
+    /// Testing your service, on in-memory nodes or against Compose.
+    service_tests "../docs/service-tests.md"
     /// How the project is tested.
     testing "../docs/testing.md"
     /// Causes and fixes, by symptom.

@@ -17,7 +17,7 @@
 //! [`Redlock::connect`] uses the default settings, and [`Redlock::builder`] changes them.
 //!
 //! A node is an independent server, or a whole Sentinel group, cluster or hosted primary: see [failover](docs::failover). Tests
-//! need [no server](docs::guide#testing-your-service).
+//! need [no server](docs::service_tests).
 //!
 //! # Which call
 //!
@@ -34,7 +34,7 @@
 //! - **If you take a guard without `keep_alive`, its lock expires after one TTL** (time to live, 10 s by default). The same
 //!   goes for a semaphore's permit. To renew all of a client's guards, call [`RedlockBuilder::keep_alive`].
 //! - Skipping prevents overlap, not repetition: a later call runs the work again. For a daily job, use [`LockRequest::once_per`].
-//! - Work that hangs keeps its lock. For a [time limit](LockRequest#time-limits), **stop the work where it runs, or fence it.**
+//! - Work that hangs keeps its lock. Give it a [time limit](LockRequest#time-limits) that stops it where it runs.
 //!
 //! # What a held lock means
 //!
@@ -190,4 +190,8 @@ mod manual {
 
     #[doc = include_str!("../docs/primitives.md")]
     struct Primitives;
+
+    #[cfg(feature = "testing")]
+    #[doc = include_str!("../docs/service-tests.md")]
+    struct ServiceTests;
 }

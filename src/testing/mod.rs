@@ -20,7 +20,7 @@
 //! # }
 //! ```
 //!
-//! [The guide](crate::docs::guide#testing-your-service) covers faults and paused time.
+//! [The manual](crate::docs::service_tests) covers faults, paused time, and why these nodes must not serve in production.
 //! As a template, `tests/memory/users_service.rs` in the repository has a small service with all its tests.
 
 use std::fmt;

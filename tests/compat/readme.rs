@@ -27,8 +27,8 @@ struct QuickStart {
 
 impl QuickStart {
     fn new(nodes: String) -> Self {
-        let source =
-            README.split("```").find_map(|block| block.strip_prefix("rust,no_run")).expect("a program");
+        let mut blocks = README.split("```").filter_map(|block| block.strip_prefix("rust,no_run"));
+        let source = blocks.find(|block| block.contains("fn main")).expect("a program");
         let folder = tempfile::tempdir().expect("a folder");
         let sleep = folder.path().join("sleep");
         fs::write(&sleep, SLEEP).expect("written");

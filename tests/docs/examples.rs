@@ -28,6 +28,13 @@ fn the_migration_diff_results_in_code_that_compiles() {
     assert_eq!(result, include_str!("migrated.rs"));
 }
 
+/// Rustdoc does not compile a test function, so the sample is also a test of its own.
+#[test]
+fn the_sample_tests_are_those_that_run_on_the_compose_nodes() {
+    let page = fs::read_to_string(top().join("docs/service-tests.md")).expect("the page");
+    assert!(page.contains(&format!("```rust,no_run\n{}```", include_str!("../compose.rs"))));
+}
+
 /// A block that rustdoc ignores names a file of the service in its first line, and quotes whole lines of that file.
 #[test]
 fn excerpts_equal_the_example_service() {

@@ -40,8 +40,6 @@ async fn other_calls(key: &str, duration: Duration) -> Result<()> {
     let redlock = redquorum::testing::MemoryCluster::new(3).builder().build_lazy()?;
     let _request = redlock.lock(key).wait(duration);
     let guard = redlock.lock(key).fenced().await?;
-    let _token: u64 = guard.fencing_token().expect("fenced").as_u64();
-    let _token = redlock.lock_all([key]).fenced().await?.fencing_token(key);
     let parts = guard.into_parts().await?;
     let _guard: LockGuard = redlock.resume(parts).keep_alive().await?;
     if let Some(holder) = redlock.inspect(key).await?.value() {

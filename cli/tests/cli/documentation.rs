@@ -180,7 +180,7 @@ fn bench_output_matches_the_manual() {
     let (calls, printed) = console("redquorum bench");
     assert_eq!(calls, "redquorum bench\n");
     let mut drawn =
-        block(README, "sh\n", "redquorum run").lines().filter(|call| call.starts_with("redquorum bench "));
+        block(README, "sh\n", "redquorum doctor").lines().filter(|call| call.starts_with("redquorum bench "));
     let count: u32 = harness::repeats(100, 1_000);
     let call = drawn.next().expect("a call").replacen("bench", &format!("bench --count {count}"), 1);
     let output = home.shell(&call);
@@ -200,7 +200,7 @@ fn bench_output_matches_the_manual() {
 #[test]
 fn readme_commands_work() {
     let home = Home::new();
-    let calls = block(README, "sh\n", "redquorum run");
+    let calls = block(README, "sh\n", "redquorum doctor");
     let nodes = home.cluster.urls().join(",");
     let mut seen = 0;
     // `bench` has its own test.

@@ -56,7 +56,7 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// # If the work hangs
     ///
-    /// It keeps its lock. **Stop the work where it runs, or fence it:** for PostgreSQL, set `statement_timeout`, as
+    /// It keeps its lock. **Stop the work where it runs:** for PostgreSQL, set `statement_timeout`, as
     /// [time limits](Self#time-limits) shows. A Tokio timeout inside the work would free the lock while the statement goes on.
     /// [`max_hold`](Self::max_hold) ends the lock, but neither the work nor this call.
     ///

@@ -38,7 +38,7 @@ impl Redlock {
     ///
     /// - For a daily job, or any other that must run once per period, use [`once_per`](LockRequest::once_per). Skipping a held
     ///   lock prevents overlap, not repetition.
-    /// - Work that hangs keeps its lock. For a [time limit](LockRequest#time-limits), **stop the work where it runs, or fence it.**
+    /// - Work that hangs keeps its lock. Give it a [time limit](LockRequest#time-limits) that stops it where it runs.
     /// - **If you await a request without `keep_alive`, its lock expires after one TTL,** 10 s by default.
     pub fn lock(&self, key: impl AsRef<[u8]>) -> LockRequest {
         LockRequest::of(self.clone(), key.as_ref().into(), Kind::Plain, |acquired| acquired.first)
@@ -53,7 +53,8 @@ impl Redlock {
 /// # Time limits
 ///
 /// [`wait`](Self::wait) limits only the wait for the lock. Work that hangs keeps its lock for ever, so give it a limit too:
-/// **stop the work where it runs, or fence it.** A statement runs in the database:
+/// **stop the work where it runs,** or let the receiver refuse its late writes. For example, let the database cancel a slow
+/// statement:
 ///
 /// ```no_run
 /// # use std::io::Result;
@@ -71,6 +72,8 @@ impl Redlock {
 ///     let transaction = pool.begin().await?;
 ///     // PostgreSQL cancels a statement that stalls. Its error then ends the work, and frees the lock.
 ///     transaction.execute("SET LOCAL statement_timeout = '5s'").await?;
+///     // It also rolls the transaction back if this process pauses.
+///     transaction.execute("SET LOCAL idle_in_transaction_session_timeout = '5s'").await?;
 ///     let balance = read_balance(&transaction).await?;
 ///     write_balance(&transaction, balance + 500).await?;
 ///     transaction.commit().await
@@ -80,8 +83,9 @@ impl Redlock {
 /// # }
 /// ```
 ///
-/// That limit applies to each statement. A commit that stalls can take longer, and keeps the lock meanwhile. If its connection
-/// breaks, it can even finish after the release, which only fencing makes safe.
+/// The first limit applies to each statement. A commit that stalls can take longer, and keeps the lock meanwhile. If its connection
+/// breaks, it can even finish after the release. Only [fencing](crate::docs::fencing) makes that safe, or a pause before the limits
+/// are set.
 ///
 /// **`tokio::time::timeout` inside the work can lose an update, and so can [`max_hold`](Self::max_hold).** Both free the lock while
 /// a statement, an HTTP call or a thread goes on. Use them only if the work just reads, or if its writes are

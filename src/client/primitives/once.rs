@@ -37,7 +37,8 @@ pub enum Once<T> {
     },
     /// The job has succeeded before in this period. [`OnceRequest::success`] tells when and where.
     AlreadyDone,
-    /// Someone else held the lock when the wait ended. That run may still fail, or belong to another period.
+    /// Someone else held the lock when the wait ended. That run may still fail, or belong to another period. The default wait of
+    /// 30 s ends like this too, so call [`wait_forever`](OnceRequest::wait_forever) to stand by for a longer job.
     InProgress,
 }
 
@@ -97,7 +98,7 @@ impl LockRequest {
     ///             guard.mark_done().await;
     ///         }
     ///         OnceStart::AlreadyDone => {}
-    ///         // Only if you limit the wait. That run may still fail, so the day stays open.
+    ///         // Occurs unless you call `wait_forever`. That run may still fail, so the day stays open.
     ///         OnceStart::InProgress => break,
     ///     }
     ///     close_day(&day).await?;
