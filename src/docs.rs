@@ -28,9 +28,12 @@ macro_rules! document {
         /// [cli.md#bench]: crate::docs::cli#bench
         /// [cli.md#configuration]: crate::docs::cli#configuration
         /// [cli.md#exit-codes]: crate::docs::cli#exit-codes
+        /// [cli.md#list-revoke]: crate::docs::cli#list-revoke
+        /// [cli.md#run]: crate::docs::cli#run
         /// [cli.md#scheduled-jobs]: crate::docs::cli#scheduled-jobs
         /// [cli.md#when-the-lock-is-lost]: crate::docs::cli#when-the-lock-is-lost
         /// [clients.md]: crate::docs::clients
+        /// [clients.md#sharing-locks]: crate::docs::clients#sharing-locks
         /// [concepts.md]: crate::docs::concepts
         /// [concepts.md#the-restart-delay]: crate::docs::concepts#the-restart-delay
         /// [concepts.md#which-ttl]: crate::docs::concepts#which-ttl
@@ -39,8 +42,11 @@ macro_rules! document {
         /// [design.md]: crate::docs::design
         /// [design.md#2-rules]: crate::docs::design#2-rules
         /// [design/admission.md]: crate::docs::design::admission
+        /// [design/admission.md#sizing-and-corner-cases]: crate::docs::design::admission#sizing-and-corner-cases
         /// [design/connections.md]: crate::docs::design::connections
         /// [design/data-loss.md]: crate::docs::design::data_loss
+        /// [design/data-loss.md#closed-connections]: crate::docs::design::data_loss#closed-connections
+        /// [design/data-loss.md#when-the-client-notices]: crate::docs::design::data_loss#when-the-client-notices
         /// [design/fencing.md]: crate::docs::design::fencing
         /// [design/fencing.md#implausible-counters]: crate::docs::design::fencing#implausible-counters
         /// [design/groups.md]: crate::docs::design::groups
@@ -51,12 +57,26 @@ macro_rules! document {
         /// [design/measurements.md#failover]: crate::docs::design::measurements#failover
         /// [design/measurements.md#method]: crate::docs::design::measurements#method
         /// [design/measurements.md#what-a-client-costs-a-server]: crate::docs::design::measurements#what-a-client-costs-a-server
+        /// [design/guard.md#corner-cases]: crate::docs::design::guard#corner-cases
+        /// [design/guard.md#exit-without-close]: crate::docs::design::guard#exit-without-close
+        /// [design/other-clients.md]: crate::docs::design::other_clients
+        /// [design/permissions.md]: crate::docs::design::permissions
         /// [design/primitives.md]: crate::docs::design::primitives
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
+        /// [design/reconfiguration.md#stale-clients]: crate::docs::design::reconfiguration#stale-clients
+        /// [design/run.md#cron-syntax]: crate::docs::design::run#cron-syntax
+        /// [design/run.md#nested-calls]: crate::docs::design::run#nested-calls
+        /// [design/run.md#retention-of-a-named-period]: crate::docs::design::run#retention-of-a-named-period
+        /// [design/run.md#signals-and-terminals]: crate::docs::design::run#signals-and-terminals
+        /// [design/trust.md]: crate::docs::design::trust
+        /// [design/trust.md#features-enabled-in-shared-crates]: crate::docs::design::trust#features-enabled-in-shared-crates
         /// [design/waiting.md]: crate::docs::design::waiting
-        /// [design/waiting.md#callers-that-give-up]: crate::docs::design::waiting#callers-that-give-up
-        /// [design/waiting.md#the-end-of-a-wait]: crate::docs::design::waiting#the-end-of-a-wait
+        /// [design/waiting.md#corner-cases]: crate::docs::design::waiting#corner-cases
+        /// [design/waiting.md#delays-after-a-fault]: crate::docs::design::waiting#delays-after-a-fault
+        /// [design/waiting.md#exceptions-to-the-order]: crate::docs::design::waiting#exceptions-to-the-order
+        /// [design/waiting.md#queues-that-stay-on-an-erratic-node]: crate::docs::design::waiting#queues-that-stay-on-an-erratic-node
         /// [design/wire.md]: crate::docs::design::wire
+        /// [design/wire.md#unsupported-servers]: crate::docs::design::wire#unsupported-servers
         /// [errors.md]: crate::docs::errors
         /// [failover.md]: crate::docs::failover
         /// [failover.md#how-long-locking-pauses]: crate::docs::failover#how-long-locking-pauses
@@ -64,6 +84,7 @@ macro_rules! document {
         /// [failover.md#why-confirmation-is-needed]: crate::docs::failover#why-confirmation-is-needed
         /// [fencing.md]: crate::docs::fencing
         /// [fencing.md#exactly-once]: crate::docs::fencing#exactly-once
+        /// [fencing.md#read-then-write]: crate::docs::fencing#read-then-write
         /// [fencing.md#retention]: crate::docs::fencing#retention
         /// [fencing.md#the-guarantee]: crate::docs::fencing#the-guarantee
         /// [guide.md]: crate::docs::guide
@@ -77,7 +98,6 @@ macro_rules! document {
         /// [jobs.md]: crate::docs::jobs
         /// [jobs.md#every-n-minutes]: crate::docs::jobs#every-n-minutes
         /// [jobs.md#guarantees]: crate::docs::jobs#guarantees
-        /// [jobs.md#minimum-hold]: crate::docs::jobs#minimum-hold
         /// [jobs.md#monitoring]: crate::docs::jobs#monitoring
         /// [jobs.md#remote-work]: crate::docs::jobs#remote-work
         /// [keys.md]: crate::docs::keys
@@ -87,7 +107,6 @@ macro_rules! document {
         /// [limits.md#a-shared-server]: crate::docs::limits#a-shared-server
         /// [limits.md#changing-nodes]: crate::docs::limits#changing-nodes
         /// [limits.md#fencing]: crate::docs::limits#fencing
-        /// [limits.md#locks]: crate::docs::limits#locks
         /// [limits.md#primitives]: crate::docs::limits#primitives
         /// [limits.md#replicated-groups]: crate::docs::limits#replicated-groups
         /// [limits.md#scheduled-jobs]: crate::docs::limits#scheduled-jobs
@@ -100,10 +119,14 @@ macro_rules! document {
         /// [migrating.md#behaviour-that-differs]: crate::docs::migrating#behaviour-that-differs
         /// [migrating.md#deploy-it]: crate::docs::migrating#deploy-it
         /// [operations.md#alerts]: crate::docs::operations#alerts
+        /// [operations.md#change-permissions]: crate::docs::operations#change-permissions
         /// [operations.md#change-the-nodes]: crate::docs::operations#change-the-nodes
         /// [operations.md#raise-a-ttl]: crate::docs::operations#raise-a-ttl
+        /// [operations.md#renew-a-ca]: crate::docs::operations#renew-a-ca
+        /// [operations.md#renew-a-password]: crate::docs::operations#renew-a-password
         /// [operations.md#restarts]: crate::docs::operations#restarts
         /// [operations.md#server-settings]: crate::docs::operations#server-settings
+        /// [operations.md#three-nodes-or-five]: crate::docs::operations#three-nodes-or-five
         /// [primitives.md]: crate::docs::primitives
         /// [primitives.md#leader-election]: crate::docs::primitives#leader-election
         /// [primitives.md#pass-a-lock-to-another-process]: crate::docs::primitives#pass-a-lock-to-another-process
@@ -117,9 +140,11 @@ macro_rules! document {
         /// [security.md#tls]: crate::docs::security#tls
         /// [servers.md]: crate::docs::servers
         /// [servers.md#expiring-credentials]: crate::docs::servers#expiring-credentials
+        /// [servers.md#hosted-services]: crate::docs::servers#hosted-services
         /// [servers.md#idle-traffic]: crate::docs::servers#idle-traffic
         /// [service-tests.md]: crate::docs::service_tests
         /// [testing.md]: crate::docs::testing
+        /// [testing.md#hosted-services]: crate::docs::testing#hosted-services
         /// [troubleshooting.md]: crate::docs::troubleshooting
         /// [troubleshooting.md#a-lock-was-lost]: crate::docs::troubleshooting#a-lock-was-lost
         /// [troubleshooting.md#a-node-does-not-start]: crate::docs::troubleshooting#a-node-does-not-start
@@ -133,7 +158,7 @@ macro_rules! document {
 }
 
 document! {
-    /// ACL permissions, and what is lost without each.
+    /// The ACL permissions that a client needs.
     acl "../docs/acl.md"
     /// The forms and options of a node's address.
     addresses "../docs/addresses.md"
@@ -143,7 +168,7 @@ document! {
     changelog "../CHANGELOG.md"
     /// The command line.
     cli "../docs/cli.md"
-    /// Comparison and coexistence with other clients.
+    /// Sharing locks with other clients.
     clients "../docs/clients.md"
     /// One lock on a timeline, and which TTL to choose.
     concepts "../docs/concepts.md"
@@ -165,10 +190,18 @@ document! {
         guard "../docs/design/guard.md"
         /// Overload, distance, memory and the cost to a server.
         measurements "../docs/design/measurements.md"
+        /// How other lock libraries behave, and their equivalent calls.
+        other_clients "../docs/design/other-clients.md"
+        /// What the client gives up without each ACL permission.
+        permissions "../docs/design/permissions.md"
         /// How the primitives are built from leases.
         primitives "../docs/design/primitives.md"
         /// Quorums of two node lists.
         reconfiguration "../docs/design/reconfiguration.md"
+        /// How `redquorum run` stops its command.
+        run "../docs/design/run.md"
+        /// Defences against faulty servers and other users.
+        trust "../docs/design/trust.md"
         /// The wait queue.
         waiting "../docs/design/waiting.md"
         /// Commands, batches and scripts.
@@ -186,7 +219,7 @@ document! {
     jobs "../docs/jobs.md"
     /// The keys that clients write on the nodes.
     keys "../docs/keys.md"
-    /// Corner cases.
+    /// The supported conditions, and what to do near their edges.
     limits "../docs/limits.md"
     /// Metrics and logs.
     metrics "../docs/metrics.md"

@@ -19,6 +19,8 @@
 //! A node is an independent server, or a whole Sentinel group, cluster or hosted primary: see [failover](docs::failover). Tests
 //! need [no server](docs::service_tests).
 //!
+//! If all your data is in one database, use its row lock instead: you need [no distributed lock](docs::safety#is-this-the-right-lock).
+//!
 //! # Which call
 //!
 //! Start a request with [`Redlock::lock`], set any options, and end it with one of these. Each renews the lock.

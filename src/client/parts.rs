@@ -21,7 +21,11 @@ use crate::runtime::epoch::Epoch;
 /// - On the same machine and boot, the client knows the original deadline and rejects the parts after it. That needs
 ///   Linux with `/proc`; elsewhere, the same machine counts as another.
 /// - Another machine relies on a quorum still having the key, and accepts only [portable](LockParts::is_portable)
-///   parts.
+///   parts. If you cannot resume them on the original machine, let the lock expire and acquire it again.
+/// - Both processes need the same node lists, or the resume may fail, and the lock then stays until its TTL ends. So release
+///   transferred locks before each step of a [change of nodes](crate::docs::operations#change-the-nodes).
+/// - Do not cancel the resume. Dropping its future releases the lock, and the parts cannot be resumed again.
+/// - If the key was on just a majority, one node that fails before the resume ends the lock.
 ///
 /// With the `serde` feature the parts are serializable. They contain no password, but whoever has them can hold or
 /// release the lock.

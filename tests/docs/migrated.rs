@@ -1,6 +1,5 @@
 use std::error::Error;
 use std::io;
-use std::time::Duration;
 
 use redquorum::Redlock;
 
@@ -9,6 +8,5 @@ pub async fn connect(url: &str) -> Result<Redlock, Box<dyn Error>> {
 }
 
 pub async fn back_up(locks: &Redlock, copy: impl AsyncFnOnce() -> io::Result<u64>) -> io::Result<u64> {
-    let request = locks.lock("backup").max_hold(Duration::from_secs(600));
-    request.run(async |_guard| copy().await).await
+    locks.lock("backup").run(async |_guard| copy().await).await
 }

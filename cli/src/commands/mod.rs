@@ -85,6 +85,8 @@ pub enum Command {
     /// Gives a tour of locks, failures and primitives, on in-memory nodes
     Demo {
         /// Uses your nodes. Local proxies inject the faults, so other clients are not affected
+        ///
+        /// It needs at least three nodes, without TLS. Its keys begin with `redquorum-demo:`, and are deleted at the end.
         #[arg(long)]
         real: bool,
     },

@@ -32,6 +32,8 @@ pub struct Args {
     pub check: bool,
 
     /// Also writes the nodes to this file, in the Prometheus text format
+    ///
+    /// The metrics are redquorum_node_votes, redquorum_node_round_trip_seconds and redquorum_nodes_needed.
     #[arg(long, value_name = "FILE")]
     pub metrics: Option<PathBuf>,
 }

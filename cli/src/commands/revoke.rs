@@ -19,13 +19,16 @@ use crate::output::{Output, json};
 /// The lock is free when its current TTL ends, or when that holder releases it. No key is deleted or shortened, so there is never a second holder. A
 /// `redquorum run` that holds the lock stops its command at its next extension.
 ///
-/// A value that looks like no lock's owner, such as a counter, is left alone unless --holder names it.
+/// A value that looks like no lock's owner, such as a counter, is left alone unless --holder names it, and the exit code is 64.
+/// Other random text, such as a session token, is overwritten. For such a value, commands that restore it are printed.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = "Exit codes: 0 revoked   75 another holder   76 not held   69 unconfirmed   64 no revocable lock"
 )]
 pub struct Args {
     /// Revokes only this holder, as `status --json` shows it [default: the current one]
+    ///
+    /// If the lock has another holder by then, the exit code is 75.
     #[arg(long, value_name = "VALUE")]
     pub holder: Option<String>,
 

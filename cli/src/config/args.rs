@@ -54,7 +54,7 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
     pub reply_timeout: Option<Duration>,
 
-    /// Root certificates for rediss:// addresses, as a PEM file [default: the system's] [env: REDQUORUM_TLS_ROOTS]
+    /// Root certificates for rediss:// addresses, as a PEM file. They replace the system's [env: REDQUORUM_TLS_ROOTS]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub tls_roots: Option<PathBuf>,
 

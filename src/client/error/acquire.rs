@@ -58,7 +58,8 @@ pub enum AcquireError {
     NodesTooYoung {
         /// The key on the servers.
         key: Key,
-        /// The time until enough nodes vote; `None` if that is not known yet.
+        /// Enough nodes vote after at least this time; `None` if that is not known yet. It assumes that the nodes which have not
+        /// replied will vote, so a retry can fail again.
         remaining: Option<Duration>,
         /// Each node's reply.
         report: Report,

@@ -66,7 +66,21 @@ impl<G: Guard> LockRequest<G> {
     /// server's graceful shutdown does not. Work that outlasts the deadline of `close` loses its lock, and goes on for as long as
     /// the runtime does. A closing client grants no more locks, so take all that the work needs before it starts.
     ///
-    /// actix-web ends its workers' runtimes before you can call `close`. The [guide](crate::docs::guide) has a recipe for it.
+    /// actix-web ends its workers' runtimes, and the work on them, before you can call `close`. So take `Handle::current()` in `main`, and let
+    /// handlers spawn the call there:
+    ///
+    /// ```
+    /// async fn on_main<T: Send + 'static>(main: &tokio::runtime::Handle, call: impl Future<Output = T> + Send + 'static) -> T {
+    ///     let mut task = tokio::task::JoinSet::new(); // dropping it ends only the wait for the lock
+    ///     task.spawn_on(call, main);
+    ///     task.join_all().await.remove(0)
+    /// }
+    /// ```
+    ///
+    /// In a handler, write `on_main(&main, request.run_to_completion(work)).await`.
+    ///
+    /// A database connection ends with the runtime that opened it. If a handler opens a pooled connection on its worker, your work may later
+    /// get that connection, and lose it during shutdown. So give the work a pool of its own, or let all users of the pool go through `on_main`.
     ///
     /// # Errors
     ///

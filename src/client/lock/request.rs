@@ -126,9 +126,20 @@ impl Redlock {
 /// Keep polling a future that you have not dropped. Otherwise it may hold the lock for a TTL without your
 /// knowledge.
 ///
+/// # Compile errors
+///
+/// These errors usually appear where a task is spawned, or an axum handler is registered.
+///
+/// | The error says | Cause | Fix |
+/// | --- | --- | --- |
+/// | "borrowed data escapes" (E0521) | Work under `run_to_completion` borrows, for example `&self` | Move a clone into an `async move` closure |
+/// | "implementation of `AsyncFnOnce` is not general enough" | The closure is defined before the call of `run`, so its parameter got one fixed lifetime | Write the closure inside the call, or state the type: `async \|guard: &LockGuard\|` |
+/// | "implementation of `Send` is not general enough" | Your function takes `impl AsyncFn`, and the closure borrows | Take `impl AsyncFnOnce`. To call the work repeatedly, take `impl Fn() -> F` with `F: Future` |
+/// | "cannot be sent between threads safely", and names `CallOnceFuture` | Your function takes an `impl AsyncFnOnce` and spawns it. Stable Rust has no way to declare that closure's future `Send` | Take `impl FnOnce() -> F + Send` with `F: Future + Send`, or spawn in the caller |
+///
 /// # Fairness
 ///
-/// Waiters get the lock in order of arrival, across processes, with [a few exceptions](crate::docs::guide#waiting):
+/// Waiters get the lock in order of arrival, across processes, with [a few exceptions](crate::docs::limits#waiting):
 /// for example, a newcomer can win between a release and the next waiter's claim. With
 /// [`RedlockBuilder::without_wait_queue`] there is no order.
 ///
@@ -271,7 +282,19 @@ impl<G> LockRequest<G> {
     /// is dropped first, or `close` has an earlier deadline, they expire with their TTL. An earlier `into_parts` fails.
     ///
     /// With [`try_run`](Self::try_run), this limits how often something happens. It does not make a scheduled job run once, since an
-    /// instance whose timer fires later finds the lock free. Use [`once_per`](LockRequest::once_per) for that.
+    /// instance whose timer fires later finds the lock free. Use [`once_per`](LockRequest::once_per) for that, and for
+    /// times longer than the TTL.
+    ///
+    /// This logs a reminder at most once in five seconds, across all processes. The lock is kept even if the work fails, and the
+    /// skipped calls are not repeated if the holder crashes. So use it only where a missed run does no harm.
+    ///
+    /// ```no_run
+    /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::Error> {
+    /// let request = redlock.lock("reminder").hold_at_least(std::time::Duration::from_secs(5));
+    /// request.try_run(async |_guard| Ok::<_, redquorum::Error>(eprintln!("disk nearly full"))).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn hold_at_least(mut self, duration: Duration) -> Self {
         self.target.options.min_hold = duration;
         self

@@ -30,7 +30,7 @@ pub enum Lost {
     Expired,
     /// Too few nodes still have this lock's key, for example after a flush, a restart or an eviction.
     Forgotten,
-    /// The lock was revoked, or the nodes lost it and another client has taken it.
+    /// The lock was revoked, or the nodes lost it and another client has taken it or is asking for it.
     TakenOver,
     /// The lock reached its `max_hold` limit.
     MaxHoldReached,

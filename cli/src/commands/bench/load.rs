@@ -37,6 +37,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 #[command(next_help_heading = "Open-loop load")]
 pub struct LoadArgs {
     /// Starts this many requests a second; separate several rates by commas
+    ///
+    /// The percentiles cover only granted requests. A rate is called sustained if every request was granted, and at least 95 % of
+    /// the rate was achieved. One run can make at most 2,000,000 requests, for which it needs up to 1 GB of memory.
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = parse_rate, allow_negative_numbers = true, conflicts_with_all = ["count", "contenders", "slow"])]
     pub rate: Vec<u32>,
 

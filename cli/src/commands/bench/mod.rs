@@ -67,6 +67,9 @@ pub struct Args {
     pub html: Option<PathBuf>,
 
     /// Writes every request, with each node's time, to this CSV file
+    ///
+    /// The columns are part, scheduled_ms, started_ms, latency_ms and outcome. Further columns (n1_ms, n2_ms, …) give the time
+    /// until each node granted the lock, or are empty if no grant was seen.
     #[arg(long, value_name = "FILE")]
     pub csv: Option<PathBuf>,
 

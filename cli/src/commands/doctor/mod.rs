@@ -51,6 +51,9 @@ pub struct Args {
 
     /// Runs only these checks, separated by commas; exits with 1 if one cannot be made. For monitoring,
     /// `availability` selects all that keeps a node from granting locks
+    ///
+    /// `availability` tries keys of its own, so its user needs all keys under the prefix. If an ACL allows only your locks' names, it
+    /// exits with 2 although your locks work. Nor can it tell whether an ACL forbids those names.
     #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = PossibleValuesParser::new(names(CHECKS.iter()).chain([availability::NAME])), hide_possible_values = true)]
     pub only: Vec<String>,
 

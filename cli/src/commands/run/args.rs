@@ -27,8 +27,8 @@ use crate::exit::Failure;
 /// Linux this includes processes that left the group. Remote work, as of psql or ssh, can go on.
 ///
 /// The command finds the key in REDQUORUM_KEY, the TTL in milliseconds in REDQUORUM_TTL_MS, and with --fenced
-/// the fencing token in REDQUORUM_FENCING_TOKEN. Send the token with each write, so that the resource can
-/// refuse a late one.
+/// the fencing token in REDQUORUM_FENCING_TOKEN. Let the resource store the token with each write, and with a
+/// read on which a write depends, so that it can refuse a late write.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = MORE, after_long_help = RUN_EXAMPLES, override_usage = "redquorum run [OPTIONS] <KEY> -- <COMMAND>...")]
 pub struct Args {
@@ -48,7 +48,7 @@ pub struct Args {
     #[arg(short, long, value_name = "SIGNAL", default_value = "TERM", value_parser = SignalName, hide_possible_values = true)]
     pub signal: String,
 
-    /// How long before the end of validity the command is asked to stop [default: a quarter of the TTL]
+    /// How long before the end of validity the command is asked to stop; at most half the TTL [default: a quarter of the TTL]
     #[arg(short, long, value_name = "TIME", value_parser = parse_duration)]
     pub grace: Option<Duration>,
 
@@ -65,10 +65,15 @@ pub struct Args {
     pub pass_nodes: bool,
 
     /// Writes the outcome to this file, in the Prometheus text format
+    ///
+    /// The metrics are exit_code, acquired, lost, wait_seconds, held_seconds and end_time_seconds, each with the prefix
+    /// redquorum_run_.
     #[arg(long, value_name = "FILE")]
     pub metrics: Option<PathBuf>,
 
     /// Exit code if another client holds the lock
+    ///
+    /// Use 0 with care: the holder may have crashed, and then nobody does the work.
     #[arg(short = 'E', long, alias = "conflict-exit-code", value_name = "CODE", default_value_t = crate::exit::HELD)]
     pub held_code: u8,
 
@@ -81,18 +86,26 @@ pub struct Args {
     pub reason: Option<String>,
 
     /// If the command ends sooner than this, the lock is left to expire with its TTL, which must be longer
+    ///
+    /// With --nonblock, this limits how often the command runs.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub hold_at_least: Option<Duration>,
 
     /// Also locks this key: all keys or none, without deadlock. May be repeated
+    ///
+    /// With --fenced, REDQUORUM_FENCING_TOKENS has one token for each key, separated by spaces, the main key's first.
     #[arg(long, value_name = "KEY", group = "kind", help_heading = KINDS)]
     pub also: Vec<String>,
 
     /// Lets up to N commands run at a time, at most 256. Each finds its number, from 0, in REDQUORUM_SLOT
+    ///
+    /// A `run` without this flag does not count towards N, even under the same name.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256), group = "kind", help_heading = KINDS)]
     pub permits: Option<u16>,
 
     /// Shares the lock with other --shared commands, as a reader
+    ///
+    /// It cannot be combined with --reason or --fenced.
     #[arg(long, conflicts_with_all = ["fenced", "reason"], group = "kind", help_heading = KINDS)]
     pub shared: bool,
 
@@ -115,6 +128,8 @@ pub struct Args {
     pub once: Option<String>,
 
     /// The time zone of --schedule or --every, such as Europe/Berlin. It must be the scheduler's [default: TZ, or else the host's zone]
+    ///
+    /// Zones other than UTC need tzdata.
     #[arg(long, value_name = "ZONE", value_parser = parse_zone, requires = "calendar", conflicts_with = "once", help_heading = JOBS)]
     pub zone: Option<TimeZone>,
 
@@ -123,10 +138,14 @@ pub struct Args {
     pub attempts: Option<u32>,
 
     /// Runs the command even if the period has succeeded or has no attempt left
+    ///
+    /// A failure does not undo an earlier success.
     #[arg(long, requires = "period", help_heading = JOBS)]
     pub again: bool,
 
     /// How long a period is remembered [default: three times the longest period, and at least 7d]
+    ///
+    /// A value that is too short for the schedule is refused. With --once, the default is guessed from the period's ID.
     #[arg(long, value_name = "TIME", value_parser = parse_retention, requires = "period", help_heading = JOBS)]
     pub retention: Option<Retention>,
 

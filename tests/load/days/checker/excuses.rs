@@ -1,7 +1,8 @@
 //! All that the checker lets pass although an ideal lock would do better, each with the limit that it stands for.
 //!
 //! An [`Excuse`] waives one failed check, and the score counts it. An *allowance* is the time or the number of turns that a check
-//! grants to every call. A name in quotes is a section of `docs/limits.md`. Add nothing here that the documentation does not state.
+//! grants to every call. A name in quotes is a section of `docs/limits.md`, with the design pages that it links.
+//! Add nothing here that the documentation does not state.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::score::{Check, Conditions};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Excuse {
-    /// Until the holder has healed the nodes that lack its key, even one restart can end a lock (`docs/safety.md`).
+    /// Until the holder has healed the nodes that lack its key, even one restart can end a lock (`docs/design/guard.md`).
     DataLossOnBareQuorum,
     /// Without a majority, no lock is granted, and a held one survives only briefly (`docs/safety.md`).
     MajorityAway,
