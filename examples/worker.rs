@@ -38,7 +38,7 @@ async fn example() -> Result<(), Error> {
     println!("done: {report}");
 
     // A limit ends the lock of work that hangs. It would not stop a statement or a thread: stop such work where it runs,
-    // or fence it.
+    // or let the receiver refuse its late writes.
     let request = redlock.lock("nightly-report").max_hold(2 * TTL);
     match request.run(async |_guard| std::future::pending::<Result<(), Error>>().await).await {
         Err(Error::Lost { reason: Lost::MaxHoldReached, .. }) => println!("dropped the work that hung"),

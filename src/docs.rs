@@ -18,7 +18,6 @@ macro_rules! document {
         ///
         /// [acl.md]: crate::docs::acl
         /// [acl.md#replicated-groups]: crate::docs::acl#replicated-groups
-        /// [acl.md#without-scripts]: crate::docs::acl#without-scripts
         /// [addresses.md]: crate::docs::addresses
         /// [addresses.md#replicated-groups]: crate::docs::addresses#replicated-groups
         /// [benchmarks.md]: crate::docs::benchmarks
@@ -51,8 +50,11 @@ macro_rules! document {
         /// [design/fencing.md#implausible-counters]: crate::docs::design::fencing#implausible-counters
         /// [design/groups.md]: crate::docs::design::groups
         /// [design/groups.md#maintenance-without-a-pause]: crate::docs::design::groups#maintenance-without-a-pause
+        /// [design/groups.md#moving-the-slot]: crate::docs::design::groups#moving-the-slot
         /// [design/groups.md#the-stop-hook]: crate::docs::design::groups#the-stop-hook
         /// [design/guard.md]: crate::docs::design::guard
+        /// [design/guard.md#setting-up-the-process]: crate::docs::design::guard#setting-up-the-process
+        /// [design/keys.md]: crate::docs::design::keys
         /// [design/measurements.md]: crate::docs::design::measurements
         /// [design/measurements.md#failover]: crate::docs::design::measurements#failover
         /// [design/measurements.md#method]: crate::docs::design::measurements#method
@@ -61,9 +63,11 @@ macro_rules! document {
         /// [design/guard.md#exit-without-close]: crate::docs::design::guard#exit-without-close
         /// [design/other-clients.md]: crate::docs::design::other_clients
         /// [design/permissions.md]: crate::docs::design::permissions
+        /// [design/permissions.md#without-scripts]: crate::docs::design::permissions#without-scripts
         /// [design/primitives.md]: crate::docs::design::primitives
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
         /// [design/reconfiguration.md#stale-clients]: crate::docs::design::reconfiguration#stale-clients
+        /// [design/run.md]: crate::docs::design::run
         /// [design/run.md#cron-syntax]: crate::docs::design::run#cron-syntax
         /// [design/run.md#nested-calls]: crate::docs::design::run#nested-calls
         /// [design/run.md#retention-of-a-named-period]: crate::docs::design::run#retention-of-a-named-period
@@ -71,11 +75,13 @@ macro_rules! document {
         /// [design/trust.md]: crate::docs::design::trust
         /// [design/trust.md#features-enabled-in-shared-crates]: crate::docs::design::trust#features-enabled-in-shared-crates
         /// [design/waiting.md]: crate::docs::design::waiting
+        /// [design/waiting.md#a-client-without-a-quorum]: crate::docs::design::waiting#a-client-without-a-quorum
         /// [design/waiting.md#corner-cases]: crate::docs::design::waiting#corner-cases
         /// [design/waiting.md#delays-after-a-fault]: crate::docs::design::waiting#delays-after-a-fault
         /// [design/waiting.md#exceptions-to-the-order]: crate::docs::design::waiting#exceptions-to-the-order
         /// [design/waiting.md#queues-that-stay-on-an-erratic-node]: crate::docs::design::waiting#queues-that-stay-on-an-erratic-node
         /// [design/wire.md]: crate::docs::design::wire
+        /// [design/wire.md#hosted-servers-that-refuse-locks]: crate::docs::design::wire#hosted-servers-that-refuse-locks
         /// [design/wire.md#unsupported-servers]: crate::docs::design::wire#unsupported-servers
         /// [errors.md]: crate::docs::errors
         /// [failover.md]: crate::docs::failover
@@ -188,6 +194,8 @@ document! {
         groups "../docs/design/groups.md"
         /// Renewal, the client's thread and resuming.
         guard "../docs/design/guard.md"
+        /// Every key that a client writes.
+        keys "../docs/design/keys.md"
         /// Overload, distance, memory and the cost to a server.
         measurements "../docs/design/measurements.md"
         /// How other lock libraries behave, and their equivalent calls.

@@ -410,7 +410,8 @@ mod tests {
     /// No lock can have the name of a helper key that the manual lists.
     #[test]
     fn lock_names_with_an_auxiliary_key_suffix_are_refused() {
-        let rows = include_str!("../../docs/keys.md").lines().filter(|line| !line.contains("| Channel |"));
+        let rows =
+            include_str!("../../docs/design/keys.md").lines().filter(|line| !line.contains("| Channel |"));
         let names = rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0));
         let helpers: Vec<_> = names.filter(|name| name.contains("redquorum:")).collect();
         for name in &helpers {
@@ -418,7 +419,10 @@ mod tests {
             assert!(matches!(key, Err(InvalidRequest::ReservedKey { .. })), "{name}");
         }
         for suffix in RESERVED_SUFFIXES {
-            assert!(helpers.iter().any(|name| name.ends_with(suffix)), "{suffix} is not in docs/keys.md");
+            assert!(
+                helpers.iter().any(|name| name.ends_with(suffix)),
+                "{suffix} is not in docs/design/keys.md"
+            );
         }
     }
 

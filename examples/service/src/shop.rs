@@ -67,7 +67,7 @@ async fn end_abandoned_statements(connection: &Client) -> Result<(), HookError> 
 
 /// Stops waiting for a step that hangs, whose lock would otherwise be renewed for ever.
 ///
-/// **Stop the work where it runs, or fence it.** This stops nothing: the step's call or statement may take effect after the
+/// **This stops nothing:** the step's call or statement may take effect after the
 /// release. So use it only if a fencing token or a unique key refuses that late write. Otherwise follow `carts.rs`.
 pub async fn with_timeout<T>(step: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     tokio::time::timeout(STEP_LIMIT, step).await?

@@ -84,8 +84,8 @@ impl Redlock {
 /// ```
 ///
 /// The first limit applies to each statement. A commit that stalls can take longer, and keeps the lock meanwhile. If its connection
-/// breaks, it can even finish after the release. Only [fencing](crate::docs::fencing) makes that safe, or a pause before the limits
-/// are set.
+/// breaks, it can even finish after the release. And a process that pauses before it has set the limits goes on without its lock.
+/// Only [fencing](crate::docs::fencing) makes those two cases safe.
 ///
 /// **`tokio::time::timeout` inside the work can lose an update, and so can [`max_hold`](Self::max_hold).** Both free the lock while
 /// a statement, an HTTP call or a thread goes on. Use them only if the work just reads, or if its writes are
@@ -128,7 +128,12 @@ impl Redlock {
 ///
 /// # Compile errors
 ///
-/// These errors usually appear where a task is spawned, or an axum handler is registered.
+/// The work's error type must implement `From<redquorum::Error>`. Some calls return a more specific error, such as the `ReleaseError` of
+/// `release`. To use `?` on those too, add [`impl_from_errors!`](crate::impl_from_errors). If you cannot change the type, as with axum's
+/// `StatusCode`, let the closure return `Ok::<_, redquorum::Error>(work().await)`. The outer `Result` is then the lock's, and the inner
+/// one your work's.
+///
+/// The following errors usually appear where a task is spawned, or an axum handler is registered.
 ///
 /// | The error says | Cause | Fix |
 /// | --- | --- | --- |

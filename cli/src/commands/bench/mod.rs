@@ -42,7 +42,7 @@ use what_if::{ONE_NODE, WhatIf};
 /// most, by a proxy in this process. That last part ends after 5 s, or after twice the time of the first.
 ///
 /// With --rate, requests start on a schedule instead, and latency counts from the scheduled start. That shows outages and
-/// overload. Ctrl-C then reports what was measured.
+/// overload: without it, a server that stalls for a second delays just one request. Ctrl-C then reports what was measured.
 ///
 /// With several nodes, both predict the latency without each node and give a lower bound for the TTL. It uses keys of its own, and leaves none behind.
 #[derive(clap::Args, Clone, Debug)]
