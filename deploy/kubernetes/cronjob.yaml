@@ -9,14 +9,20 @@ spec:
   startingDeadlineSeconds: 3600
   jobTemplate:
     spec:
-      # Ends a job that hangs. A pod that is stopped or fails leaves the period due, and Kubernetes starts another.
+      # Ends a job that hangs. The period stays due, but Kubernetes starts no other pod after this deadline.
       activeDeadlineSeconds: 7200
+      # Until then, it replaces a pod that is stopped or fails.
       backoffLimit: 3
       template:
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
           enableServiceLinks: false
+          # By default, the resolver repeats a lost query only after 5 s. That can be too late for a lock's renewal.
+          dnsConfig:
+            options:
+              - {name: timeout, value: "1"}
+              - {name: attempts, value: "5"}
           securityContext:
             runAsNonRoot: true
             seccompProfile: {type: RuntimeDefault}
@@ -32,13 +38,15 @@ spec:
                   value: /etc/redquorum-secret/password
                 - name: REDQUORUM_NODES
                   value: >-
-                    redis://redquorum-0.redquorum
-                    redis://redquorum-1.redquorum
-                    redis://redquorum-2.redquorum
-                    redis://redquorum-3.redquorum
-                    redis://redquorum-4.redquorum
+                    redis://locks@redquorum-0.redquorum
+                    redis://locks@redquorum-1.redquorum
+                    redis://locks@redquorum-2.redquorum
+                    redis://locks@redquorum-3.redquorum
+                    redis://locks@redquorum-4.redquorum
               resources:
+                # Add what your job needs.
                 requests: {cpu: 100m, memory: 64Mi}
+                limits: {memory: 256Mi}
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true

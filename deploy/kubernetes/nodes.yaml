@@ -53,7 +53,19 @@ spec:
           command: [redis-server]
           args: [
             --dir, /data,
-            --requirepass, $(REDISCLI_AUTH),
+            # Nobody can log in as the default user. It keeps its permissions, because some versions replay
+            # the append-only file with them, and would otherwise skip held locks.
+            --user, default, "off", "~*", "&*", +@all,
+            --user, admin, "on", ">$(REDISCLI_AUTH)", "~*", "&*", +@all,
+            # The rule of docs/acl.md, for every prefix. Another server that inherits this pod's address refuses a
+            # named user. Without a password of its own, it would accept the default user, and vote.
+            --user, locks, "on", ">$(LOCKS_PASSWORD)", "~*", resetchannels, "&*redquorum:wake:*", -@all,
+            +ping, +client|setname, +client|tracking, +client|caching, +select, +info, +time, +config|get,
+            +get, +getrange, +mget, +set, +del, +eval, +evalsha, +script|load, +subscribe, +publish,
+            +exists, +expire, +pexpire, +pttl, +hdel, +hget, +hincrby, +hkeys, +hset,
+            +zadd, +zcard, +zpopmin, +zrange, +zrank, +zrem, +zrevrange, +zscore,
+            # These two need Redis 8.4 or newer.
+            +delex, +msetex,
             --appendonly, "yes",
             --appendfsync, always,
             --aof-load-truncated, "no",
@@ -62,17 +74,22 @@ spec:
             --maxmemory-policy, noeviction,
           ]
           env:
+            # redis-cli reads this variable, in the probe and under `kubectl exec`.
             - name: REDISCLI_AUTH
+              valueFrom:
+                secretKeyRef: {name: redquorum-admin, key: password}
+            - name: LOCKS_PASSWORD
               valueFrom:
                 secretKeyRef: {name: redquorum, key: password}
           ports:
             - {name: redis, containerPort: 6379}
           readinessProbe:
             exec:
-              command: [redis-cli, -e, ping]
-            # Keep this above the longest restart delay of your clients (10 s by default). Unlike minReadySeconds,
+              command: [redis-cli, --user, admin, -e, ping]
+            # A node must vote before it is Ready. Keep this above the time for which DNS caches the pod's old address
+            # (usually 30 s), plus the longest restart delay of your clients (10 s by default). Unlike minReadySeconds,
             # it paces node drains as well as rollouts.
-            initialDelaySeconds: 30
+            initialDelaySeconds: 45
           resources:
             requests: {cpu: 100m, memory: 384Mi}
             limits: {memory: 384Mi}

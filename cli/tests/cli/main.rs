@@ -19,6 +19,7 @@ mod group_doctor;
 mod groups;
 mod holders;
 mod jobs;
+mod kubernetes;
 mod launch;
 mod login;
 mod loss;
