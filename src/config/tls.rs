@@ -124,7 +124,7 @@ fn parse_roots(pem: &[u8]) -> Result<RootCertStore, String> {
 
 fn parse_identity(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
     let chain = certificates(chain).ok_or("the client certificate is not a certificate in PEM format")?;
-    let key = PrivateKeyDer::from_pem_slice(key)
+    let key = PrivateKeyDer::from_pem_slice(&without_byte_order_marks(key))
         .map_err(|_| "the client key is not an unencrypted private key in PEM format")?;
     CertifiedKey::from_der(chain, key, &*TlsOptions::crypto()?).map_err(|error| {
         match TlsOptions::explain(&error) {
@@ -135,6 +135,12 @@ fn parse_identity(chain: &[u8], key: &[u8]) -> Result<CertifiedKey, String> {
 }
 
 fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
-    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
-    CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>().ok().filter(|found| !found.is_empty())
+    let pem = without_byte_order_marks(pem);
+    CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>().ok().filter(|found| !found.is_empty())
+}
+
+/// The parser silently skips a section whose first line has a mark. A bundle has one for each marked file that went into it.
+fn without_byte_order_marks(pem: &[u8]) -> Vec<u8> {
+    // PEM sections are ASCII, so the conversion can only change a comment. The file before a mark may lack its last line break.
+    String::from_utf8_lossy(pem).replace('\u{feff}', "\n").into_bytes()
 }

@@ -63,14 +63,9 @@ impl Tls {
                 .map_err(|failure| failure.next("name the private key with --tls-key"))?,
             builder: Redlock::builder(),
         };
-        // Building a client validates the files without connecting. The parser's message is not shown, because it may
-        // quote a line of the private key.
-        #[cfg(feature = "tls")]
-        redis::Client::build_with_tls("rediss://localhost", tls.certificates()).map_err(|_| {
-            Failure::config("the file of tls-roots, tls-cert or tls-key is damaged, or the key is encrypted")
-        })?;
         #[cfg(feature = "tls")]
         let tls = tls.with_certificates();
+        tls.builder.check_inputs()?;
         Ok(tls)
     }
 
@@ -108,13 +103,5 @@ impl Tls {
             };
         }
         self
-    }
-
-    fn certificates(&self) -> redis::TlsCertificates {
-        let [root_cert, cert, key] =
-            [&self.roots, &self.cert, &self.key].map(|file| Some(file.as_ref()?.contents.clone()));
-        let client_tls =
-            cert.zip(key).map(|(client_cert, client_key)| redis::ClientTlsConfig { client_cert, client_key });
-        redis::TlsCertificates { root_cert, client_tls }
     }
 }

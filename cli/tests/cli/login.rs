@@ -113,3 +113,31 @@ fn a_running_job_survives_the_rotation_of_its_password() {
     let (code, _, report) = diagnose(&urls, &[&flags[..], &["--ignore", "one-node"]].concat());
     assert_eq!(code, 0, "{report:#}");
 }
+
+#[test]
+fn pem_files_may_have_byte_order_marks_and_a_damaged_one_is_named() {
+    if !cfg!(feature = "tls") || !Server::supports_tls() {
+        return harness::skip("needs TLS");
+    }
+    let (server, scratch) = (good().tls().args(["--tls-auth-clients", "yes"]).start(), Scratch::new());
+    for name in ["ca.pem", "server.pem", "server.key"] {
+        let text = std::fs::read_to_string(server.ca().with_file_name(name)).expect("a file");
+        std::fs::write(scratch.path(name), format!("\u{feff}{text}")).expect("a copy");
+    }
+    let call = |args: &[&str]| {
+        let flags = ["--tls-roots", "ca.pem", "--tls-cert", "server.pem", "--tls-key", "server.key"];
+        let mut command = cli_with(&[server.url()], &flags);
+        command.args(args).current_dir(scratch.dir());
+        run_to_end(command)
+    };
+    let output = call(&["run", "job", "--", "true"]);
+    assert_eq!(code(&output), 0, "{output:?}");
+
+    let key = scratch.read("server.key");
+    std::fs::write(scratch.path("server.key"), &key[..100]).expect("cut the key short");
+    for args in [&["config"][..], &["doctor"], &["run", "job", "--", "true"]] {
+        let output = call(args);
+        assert!(code(&output) == 78 && err(&output).contains("the client key is not"), "{output:?}");
+        assert!(err(&output).contains("server.key") && !err(&output).contains(&key[40..60]), "{output:?}");
+    }
+}

@@ -6,6 +6,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, ConnectionInfo, RedisResult};
 
 use super::builder::RedlockBuilder;
+use crate::client::error::BuildError;
 use crate::client::nodes::address::NodeAddress;
 use crate::node::Address;
 use crate::node::redis::{Asker, ask_all, diagnostic_connection, permission_probes, resolve_primaries};
@@ -27,6 +28,12 @@ pub struct SeedReport {
 }
 
 impl RedlockBuilder {
+    /// Fails if an input that was read when it was given, such as a certificate, is unusable. It needs no nodes.
+    #[doc(hidden)]
+    pub fn check_inputs(&self) -> Result<(), BuildError> {
+        self.error.clone().map_or(Ok(()), Err)
+    }
+
     /// Connects to a server of `node` with this builder's TLS settings. The connection ends once it has received 36 MiB,
     /// and cuts a string of more than 32 MiB short.
     #[doc(hidden)]

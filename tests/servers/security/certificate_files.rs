@@ -105,3 +105,21 @@ async fn a_file_that_is_unusable_from_the_start_fails_the_build() {
         assert!(reason.contains(cause) && !reason.contains("Zebra"), "{reason}");
     }
 }
+
+/// Windows editors begin a file with a byte order mark, and `cat` moves it into the middle of a bundle.
+#[tokio::test]
+async fn byte_order_marks_in_keys_certificates_and_bundles_are_ignored() {
+    if !tls_is_there() {
+        return;
+    }
+    let (server, other) = (server(), server());
+    let marked = |path: PathBuf| format!("\u{feff}{}", fs::read_to_string(path).expect("a file"));
+    let [root, chain, key] = files(&server).map(marked);
+    let bundle = marked(other.ca().to_owned()) + &root;
+    let combined = format!("{}{chain}", key.trim_end());
+
+    for (roots, chain, key) in [(&root, &chain, &key), (&bundle, &combined, &combined)] {
+        let builder = builder([server.url()]).tls_root_certificates(roots.as_bytes());
+        builder.tls_client_certificate(chain.as_bytes(), key.as_bytes()).build().await.expect("connected");
+    }
+}
