@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use clients::{NEVER, SOON, connected, held_on_all, ms, soon, until_waiting, without_timeouts};
 use futures::future::{join_all, try_join_all};
-use harness::{Mode, Proxy, Server, ServerSet, eventually, faketime, set_clock, stop_clock};
+use harness::{Mode, Proxy, Server, ServerSet, eventually, faketime, server_where, set_clock, stop_clock};
 use redis::Value;
 use redquorum::{AcquireError, Redlock};
 use tokio::task::JoinHandle;
@@ -287,5 +287,31 @@ async fn a_release_wakes_a_waiter_on_a_node_that_kept_no_queue_at_the_grant() {
         guard.release().await.expect("released");
         soon(waiter).await.expect("it had its turn");
         eventually(SOON, &format!("a wake-up for {key}"), || wake_ups(&cluster) > before).await;
+    }
+}
+
+/// Valkey 9 splits a long message to the connection that published it, and one part then looks like a reply. With many I/O
+/// threads, 128 bytes are long, and otherwise 16 KiB.
+#[tokio::test]
+async fn a_hand_over_within_one_client_keeps_its_connection_on_valkey_9() {
+    let Some(valkey) = server_where(|version| version.at_least((u32::MAX, 0), (9, 1))) else {
+        return harness::skip("needs Valkey 9.1");
+    };
+    for (io_threads, name_length) in [("8", 100), ("8", 64 * 1024), ("4", 15_000), ("1", 15_000)] {
+        let server = Server::builder().binary(&valkey).args(["--io-threads", io_threads]).start();
+        let redlock = client([server.url()]).await;
+        let key = "k".repeat(name_length);
+        let guard = held_on_all(&redlock, &key).await;
+        let waiter = take_turn(&redlock, &key);
+        until_waiting(&redlock, &key, 1).await;
+        let connections = server.total_connections_received();
+
+        let released = guard.release().await;
+
+        assert!(released.is_ok(), "{io_threads} threads, {name_length} bytes");
+        soon(waiter).await.expect("served");
+        clients::all_vote(&redlock).await;
+        let reconnections = server.total_connections_received() - connections;
+        assert_eq!(reconnections, 0, "{io_threads} threads, {name_length} bytes");
     }
 }

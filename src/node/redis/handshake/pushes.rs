@@ -27,8 +27,13 @@ use crate::protocol::lock::message::{Key, Owner, OwnerHex, ServerMessage};
 /// How long after the reply to `PUBLISH` the test message may arrive.
 const TEST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Publishes the test message on the channel `ARGV[1]`.
-const PUBLISH_SCRIPT: &str = "return redis.call('PUBLISH', ARGV[1], '')";
+/// Valkey 9 with many I/O threads splits a message to its own sender from 128 bytes on, and one part then looks like a reply
+/// (valkey-io/valkey#4231). Its default settings split only from 16 KiB on. A test of that length would cost all its users their
+/// wake-ups.
+const TEST_MESSAGE: &[u8] = &[b' '; 256];
+
+/// Publishes the message `ARGV[2]` on the channel `ARGV[1]`.
+const PUBLISH_SCRIPT: &str = "return redis.call('PUBLISH', ARGV[1], ARGV[2])";
 
 /// The state that a connection's push handler shares with its session.
 #[derive(Debug, Default)]
@@ -91,7 +96,8 @@ impl Pushes {
         let channel = channel(settings);
         let subscribe = query(connection, command!("SUBSCRIBE", &channel));
         // Some services reject a script without a key.
-        let publish = command!("EVAL", PUBLISH_SCRIPT, 1, names::none(&settings.prefix), &channel);
+        let publish =
+            command!("EVAL", PUBLISH_SCRIPT, 1, names::none(&settings.prefix), &channel, TEST_MESSAGE);
         Ok(match try_join(subscribe, query(connection, publish)).await? {
             (Err(error), _) => Subscription::Absent(server_error::describe(&error, address)),
             (_, Err(error)) if error.code() == Some("LOADING") => return Err(error),
@@ -108,7 +114,7 @@ impl Pushes {
         settings: &Settings,
         address: &Address,
     ) -> RedisResult<Subscription> {
-        let published = query(connection, command!("PUBLISH", channel(settings), "")).await?;
+        let published = query(connection, command!("PUBLISH", channel(settings), TEST_MESSAGE)).await?;
         Ok(self.await_test_message(published, address).await)
     }
 
