@@ -43,6 +43,7 @@ macro_rules! document {
         /// [design/admission.md]: crate::docs::design::admission
         /// [design/admission.md#sizing-and-corner-cases]: crate::docs::design::admission#sizing-and-corner-cases
         /// [design/connections.md]: crate::docs::design::connections
+        /// [design/connections.md#when-dns-fails]: crate::docs::design::connections#when-dns-fails
         /// [design/data-loss.md]: crate::docs::design::data_loss
         /// [design/data-loss.md#closed-connections]: crate::docs::design::data_loss#closed-connections
         /// [design/data-loss.md#when-the-client-notices]: crate::docs::design::data_loss#when-the-client-notices
@@ -145,6 +146,7 @@ macro_rules! document {
         /// [security.md#hardening]: crate::docs::security#hardening
         /// [security.md#tls]: crate::docs::security#tls
         /// [servers.md]: crate::docs::servers
+        /// [servers.md#self-hosted-servers]: crate::docs::servers#self-hosted-servers
         /// [servers.md#expiring-credentials]: crate::docs::servers#expiring-credentials
         /// [servers.md#hosted-services]: crate::docs::servers#hosted-services
         /// [servers.md#idle-traffic]: crate::docs::servers#idle-traffic

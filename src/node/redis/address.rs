@@ -101,6 +101,16 @@ impl Address {
         Self { info: self.info.clone().set_addr(addr), ..self.clone() }
     }
 
+    /// The host and port; `None` for a Unix socket.
+    pub(crate) fn endpoint(&self) -> Option<Endpoint> {
+        match self.info.addr() {
+            ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
+                Endpoint::new(host, *port)
+            }
+            _ => None,
+        }
+    }
+
     /// This address with the given credentials and no database, for connecting to a Sentinel.
     pub(crate) fn with_login(&self, user: Option<&str>, password: Option<&str>) -> Self {
         let anonymous = redis::RedisConnectionInfo::default().set_skip_set_lib_name();

@@ -101,13 +101,17 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                 backoff.handle_connected();
                 logged = None;
                 last = None;
-                match Session::new(&mut inbox, link, &mut history, &settings).run(&shutdown).await {
+                let ended = Session::new(&mut inbox, link, &mut history, &settings).run(&shutdown).await;
+                if ended.has_left_server() {
+                    connector.handle_left();
+                }
+                match ended {
                     Ended::ClientGone => return,
-                    Ended::Closed(reason) => {
+                    Ended::Closed(reason) | Ended::Left(reason) => {
                         calls_wait = true;
                         (reason, Failure::Away)
                     }
-                    Ended::Unconfirmed(_) => {
+                    Ended::Unconfirmed(_) | Ended::Unanswered(_) => {
                         calls_wait = true;
                         pause = Duration::ZERO;
                         continue;

@@ -94,6 +94,12 @@ impl Reconnect {
     }
 }
 
+/// The pause before a host name is looked up again, after this many lookups in a row have failed. It is that of connection
+/// attempts, so a client at a last address notices a new one as soon as a disconnected client would.
+pub fn lookup_pause(failures: u32, random: u64) -> Duration {
+    Reconnect { refusals: failures, ..Reconnect::default() }.pause(random)
+}
+
 /// Decides when to drop a connection to a replica. After a failover the node's name may lead to the new primary while
 /// the old connection stays open. Reconnections back off while they keep finding a replica.
 ///

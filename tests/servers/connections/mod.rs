@@ -4,6 +4,7 @@ mod broken_links;
 mod cold_start;
 mod default_timeouts;
 mod dns;
+mod dns_outages;
 mod leftovers;
 mod max_clients;
 mod replies;

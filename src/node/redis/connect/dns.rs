@@ -5,8 +5,11 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
 use futures::FutureExt;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use super::blocking::Blocking;
+use crate::protocol::nodes::reconnect::{NAME_EVERY, lookup_pause};
 
 /// A connection's host name, and the IP address that it resolved to.
 #[derive(Clone, Debug)]
@@ -15,37 +18,65 @@ pub(crate) struct Peer {
     pub(crate) port: u16,
     /// The IP address of the connection. There are several if it is unknown which of the resolved addresses is in use.
     pub(crate) addresses: Vec<IpAddr>,
+    /// The resolver that has not answered, if the connection was made to the name's last address.
+    pub(crate) unanswered: Option<Resolver>,
 }
 
 impl Peer {
     /// Returns `None` if `host` is an IP address, which cannot change.
     pub(super) fn of(host: &str, addresses: &[SocketAddr]) -> Option<Self> {
         let port = addresses.first().filter(|_| host.parse::<IpAddr>().is_err())?.port();
-        Some(Self { host: host.into(), port, addresses: addresses.iter().map(SocketAddr::ip).collect() })
+        let addresses = addresses.iter().map(SocketAddr::ip).collect();
+        Some(Self { host: host.into(), port, addresses, unanswered: None })
     }
 
     /// Resolves the host name again, and returns whether it still has this address.
     pub(crate) async fn is_current(&self) -> io::Result<bool> {
         let found = Resolver::default().resolve(&self.host, self.port).boxed().await?;
-        Ok(found.iter().any(|found| self.addresses.contains(&found.ip())))
+        Ok(self.is_among(&found))
+    }
+
+    /// Waits for the answer that the connection has done without, and returns whether it lacks this address. The next connection
+    /// then gets that answer, and need not wait for a slow resolver again.
+    pub(crate) async fn is_refuted_by_first_answer(&mut self) -> bool {
+        let Some(mut resolver) = self.unanswered.take() else { return false };
+        let answer = resolver.until_answered(&self.host, self.port).boxed().await;
+        if self.is_among(&answer) {
+            return false;
+        }
+        resolver.lookups.lock().await.kept = Some((answer, Instant::now()));
+        true
+    }
+
+    fn is_among(&self, addresses: &[SocketAddr]) -> bool {
+        addresses.iter().any(|address| self.addresses.contains(&address.ip()))
     }
 }
 
 /// Resolves a host name, with at most one lookup in progress. A slow lookup may outlast the connection attempt that
-/// started it, and the next attempt then waits for it.
-#[derive(Debug, Default)]
+/// started it, and the next attempt then waits for it. Clones share that lookup, and must not be used concurrently.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Resolver {
-    lookup: Blocking<Vec<SocketAddr>>,
-    /// The host and port of the last lookup.
-    name: (String, u16),
+    lookups: Arc<Mutex<Lookups>>,
     /// Whether the last lookup failed.
     pub(crate) is_unknown: bool,
+}
+
+/// The lookups of one host and port.
+#[derive(Debug, Default)]
+struct Lookups {
+    name: (String, u16),
+    running: Blocking<Vec<SocketAddr>>,
+    /// How many have failed in a row.
+    failures: u32,
+    /// An answer that serves instead of the next lookup, and when it arrived.
+    kept: Option<(Vec<SocketAddr>, Instant)>,
 }
 
 impl Resolver {
     /// Whether a lookup has been started, and its result has not been read.
     pub(crate) fn is_pending(&self) -> bool {
-        self.lookup.is_pending()
+        self.lookups.try_lock().is_ok_and(|lookups| lookups.running.is_pending())
     }
 
     /// Resolves a host name to at least one address.
@@ -54,21 +85,38 @@ impl Resolver {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
-        let host = host.to_owned();
-        // After a failover the host is different, so discard any pending lookup of the previous
-        // one.
-        if std::mem::replace(&mut self.name, (host.clone(), port)) != self.name {
-            self.lookup = Blocking::default();
+        let name = (host.to_owned(), port);
+        let mut lookups = self.lookups.lock().await;
+        // After a failover the host is different, so discard any pending lookup of the previous one.
+        if lookups.name != name {
+            *lookups = Lookups { name: name.clone(), ..Lookups::default() };
         }
-        let found = self
-            .lookup
-            .run("redquorum-names", move || Ok((host.as_str(), port).to_socket_addrs()?.collect()))
-            .await;
+        if let Some((answer, arrived)) = lookups.kept.take()
+            && arrived.elapsed() < NAME_EVERY
+        {
+            return Ok(answer);
+        }
+        let found =
+            lookups.running.run("redquorum-names", move || Ok(name.to_socket_addrs()?.collect())).await;
         let found = found.and_then(|addresses: Vec<_>| match addresses.is_empty() {
             true => Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address")),
             false => Ok(addresses),
         });
         self.is_unknown = found.is_err();
+        lookups.failures = if self.is_unknown { lookups.failures.saturating_add(1) } else { 0 };
         found
+    }
+
+    /// Repeats the lookup, with backoff, until it succeeds.
+    pub(crate) async fn until_answered(&mut self, host: &str, port: u16) -> Vec<SocketAddr> {
+        loop {
+            let failures = self.lookups.lock().await.failures;
+            if failures > 0 && !self.is_pending() {
+                tokio::time::sleep(lookup_pause(failures, rand::random())).await;
+            }
+            if let Ok(answer) = self.resolve(host, port).boxed().await {
+                return answer;
+            }
+        }
     }
 }

@@ -7,6 +7,7 @@ mod blocking;
 mod bounded_stream;
 pub(super) mod bounds;
 pub(super) mod dns;
+pub(super) mod fallback;
 pub(super) mod io;
 #[cfg(feature = "tls-isolated-no-provider")]
 mod tls;
@@ -122,8 +123,8 @@ impl Dialer {
         let mut addresses = self.addresses.clone();
         if addresses.is_empty() {
             addresses = self.resolver.resolve(host, port).await?;
+            unread.note_progress();
         }
-        unread.note_progress();
         let attempts = addresses.into_iter().map(|address| Box::pin(TcpStream::connect(address)));
         let (stream, _) = select_ok(attempts).await?;
         self.is_accepted = true;

@@ -84,6 +84,11 @@ impl Locator {
         state.members = members;
     }
 
+    /// Whether no seed can be asked until a lookup returns.
+    pub(crate) fn awaits_lookups(&self) -> bool {
+        self.names.try_lock().is_ok_and(|names| names.iter().all(Name::awaits_lookup))
+    }
+
     /// The server to connect to. `address` has the current credentials.
     pub(crate) async fn primary(&self, settings: &Settings, address: &Address) -> Result<Named, Failed> {
         let hint = self.state().hint.take();
@@ -177,6 +182,7 @@ impl Locator {
             };
         };
         let mut seeds = poll.finish();
+        names.iter_mut().for_each(|name| name.remember(&seeds));
         self.state().update_silent(&seeds, is_over);
         if verdict == Verdict::Tied {
             let _ = tokio::time::timeout(timeout, resolve_primaries(&mut seeds)).await;

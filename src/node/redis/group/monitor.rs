@@ -21,6 +21,8 @@ pub(crate) enum Leave {
     Replaced,
     /// Confirmations keep failing, and a new connection may reach another server. The cause has been logged.
     Unconfirmed(ServerMessage),
+    /// The same, but for lack of replies. The network may be at fault, so nothing speaks against this server.
+    Unanswered(ServerMessage),
 }
 
 /// Schedules and runs one connection's confirmations. Dropping it marks the node as unconfirmed.
@@ -99,7 +101,10 @@ impl<'a> Monitor<'a> {
             let reason = self.failure.clone().unwrap_or_else(|| "the primary does not reply".into());
             self.publish(Some(reason.clone()));
             if link.discovered.is_none() && self.schedule.should_reconnect(now) {
-                return Err(Leave::Unconfirmed(reason));
+                return Err(match self.failure {
+                    Some(_) => Leave::Unconfirmed(reason),
+                    None => Leave::Unanswered(reason),
+                });
             }
         }
         Ok(())

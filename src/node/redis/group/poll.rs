@@ -1,16 +1,21 @@
 //! Queries all seeds of a group concurrently. Each IP address of a seed's host name counts as a
 //! seed.
 
+use std::net::SocketAddr;
+
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 
-use super::seed::{Asker, Reply, Server};
+use super::seed::{Asker, Reply, Server, not_at_last_address};
 use crate::node::redis::connect::dns::Resolver;
+use crate::node::redis::connect::fallback::{Located, locate};
 use crate::node::redis::failure::Failed;
 use crate::node::redis::sanitize::shown;
 use crate::node::topology::{Endpoint, MAX_SEEDS};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
+use crate::protocol::nodes::last_address::{LastAddresses, Sighting};
+use crate::protocol::nodes::reconnect::Failure;
 
 /// A seed's host and port before DNS resolution. Its lookup may continue after the poll ends.
 #[derive(Debug)]
@@ -19,11 +24,35 @@ pub(super) struct Name {
     /// Whether the seed is in the node's address, as opposed to being a remembered replica.
     pub(super) is_configured: bool,
     resolver: Resolver,
+    /// The resolver's last answer.
+    addresses: Vec<SocketAddr>,
+    last: LastAddresses<SocketAddr>,
 }
 
 impl Name {
     pub(super) fn new(endpoint: Endpoint, is_configured: bool) -> Self {
-        Self { endpoint, is_configured, resolver: Resolver::default() }
+        Self {
+            endpoint,
+            is_configured,
+            resolver: Resolver::default(),
+            addresses: Vec::new(),
+            last: LastAddresses::default(),
+        }
+    }
+
+    /// Whether this seed cannot be asked until a lookup returns.
+    pub(super) fn awaits_lookup(&self) -> bool {
+        self.resolver.is_pending() && self.last.is_empty()
+    }
+
+    /// Records which processes have replied at this name's addresses.
+    pub(super) fn remember(&mut self, seeds: &[Seed]) {
+        for seed in seeds {
+            let Some(reply) = seed.reply() else { continue };
+            for address in seed.server.addresses.iter().filter(|address| self.addresses.contains(address)) {
+                self.last.handle_connected(*address, reply.run);
+            }
+        }
     }
 }
 
@@ -36,8 +65,11 @@ pub(crate) struct Seed {
 }
 
 enum Event {
-    Resolved(Result<Vec<Server>, Failed>),
-    Replied(Result<Reply, Failed>),
+    Resolved(Vec<Server>),
+    /// The name did not resolve, and these are the servers of its last answer.
+    Remembered(Vec<Server>),
+    /// The seed has replied, or it or its lookup has failed.
+    Ended(Result<Reply, Failed>),
 }
 
 /// One round of queries to the seeds. Dropping it cancels the outstanding ones.
@@ -55,7 +87,7 @@ impl<'a> Poll<'a> {
         let mut poll = Self { asker, seeds: Vec::new(), events: FuturesUnordered::new() };
         for name in names {
             let server = Server::new(name.endpoint.clone());
-            poll.add(server, name.is_configured, resolve(name, asker).map(Event::Resolved));
+            poll.add(server, name.is_configured, resolve(name, asker));
         }
         poll
     }
@@ -77,16 +109,26 @@ impl<'a> Poll<'a> {
     pub(super) async fn advance(&mut self) -> bool {
         let Some((index, event)) = self.events.next().await else { return false };
         let Some(seed) = self.seeds[index].take() else { return true };
-        let result = match event {
-            Event::Resolved(Ok(servers)) => {
-                servers.into_iter().for_each(|server| self.ask(server, seed.is_configured));
-                return true;
+        match event {
+            Event::Resolved(servers) => {
+                servers.into_iter().for_each(|server| self.ask(server, seed.is_configured))
             }
-            Event::Resolved(Err(failed)) => Err(failed),
-            Event::Replied(result) => result,
-        };
-        self.seeds[index] = Some(Seed { result: Some(result), ..seed });
+            Event::Remembered(servers) => {
+                servers.into_iter().for_each(|server| self.ask_again(server, seed.is_configured))
+            }
+            Event::Ended(result) => self.seeds[index] = Some(Seed { result: Some(result), ..seed }),
+        }
         true
+    }
+
+    /// Queries a server at its last address. One that could not be recognised counts as a failed seed, so that the others need
+    /// the same majority as before.
+    fn ask_again(&mut self, server: Server, is_configured: bool) {
+        if server.required_run.is_some() {
+            self.ask(server, is_configured);
+        } else {
+            self.add(server, is_configured, async { Event::Ended(Err(not_at_last_address())) });
+        }
     }
 
     /// Queries a server, unless it is already being queried under another host name.
@@ -97,11 +139,7 @@ impl<'a> Poll<'a> {
         }
         let asker = self.asker;
         let asked = server.clone();
-        self.add(
-            server,
-            is_configured,
-            async move { Event::Replied(asker.ask(&asked, is_configured).await) },
-        );
+        self.add(server, is_configured, async move { Event::Ended(asker.ask(&asked, is_configured).await) });
     }
 
     fn add(&mut self, server: Server, is_configured: bool, event: impl Future<Output = Event> + Send + 'a) {
@@ -111,19 +149,52 @@ impl<'a> Poll<'a> {
     }
 }
 
-async fn resolve(name: &mut Name, asker: Asker<'_>) -> Result<Vec<Server>, Failed> {
-    let lookup = name.resolver.resolve(&name.endpoint.host, name.endpoint.port).boxed();
-    let mut addresses = match tokio::time::timeout(asker.timeout, lookup).await {
-        Ok(addresses) => addresses.map_err(|error| {
-            Failed::refused(ServerMessage::new(NodeFault::Unresolved, shown(&error.to_string())))
-        })?,
-        Err(_) => return Err(Failed::away(format!("the name was not resolved within {:?}", asker.timeout))),
-    };
-    // Name servers rotate their records, and all clients should ask the same seeds.
-    addresses.sort();
-    addresses.dedup();
-    addresses.truncate(MAX_SEEDS);
-    Ok(Server::behind(&name.endpoint, addresses))
+async fn resolve(name: &mut Name, asker: Asker<'_>) -> Event {
+    let Name { endpoint, is_configured, resolver, addresses, last } = name;
+    let (endpoint, is_configured) = (&*endpoint, *is_configured);
+    let identify = move |address| identify(endpoint, address, is_configured, asker).boxed();
+    let lookup = locate(resolver, endpoint, last, asker.timeout, &identify).boxed();
+    let located = tokio::time::timeout(asker.timeout, lookup).await;
+    match located {
+        Ok(Ok(Located::Resolved(mut answer))) => {
+            // Name servers rotate their records, and all clients should ask the same seeds.
+            answer.sort();
+            answer.dedup();
+            answer.truncate(MAX_SEEDS);
+            addresses.clone_from(&answer);
+            Event::Resolved(Server::behind(endpoint, answer))
+        }
+        Ok(Ok(Located::Remembered(..))) => {
+            let mut servers = Server::behind(endpoint, addresses.clone());
+            for server in &mut servers {
+                server.required_run = server.addresses.iter().find_map(|address| last.run_at(*address));
+            }
+            Event::Remembered(servers)
+        }
+        Ok(Err(error)) => Event::Ended(Err(Failed::refused(ServerMessage::new(
+            NodeFault::Unresolved,
+            shown(&error.to_string()),
+        )))),
+        Err(_) => {
+            let failed = Failed::away(format!("the name was not resolved within {:?}", asker.timeout));
+            Event::Ended(Err(failed.with_fault(NodeFault::LookupTimeout)))
+        }
+    }
+}
+
+async fn identify(
+    endpoint: &Endpoint,
+    address: SocketAddr,
+    is_configured: bool,
+    asker: Asker<'_>,
+) -> Sighting {
+    let mut server = Server::new(endpoint.clone());
+    server.addresses = vec![address];
+    match asker.ask(&server, is_configured).await {
+        Ok(reply) => reply.run.map_or(Sighting::Unidentified, Sighting::Identified),
+        Err(failed) if failed.failure == Failure::Away => Sighting::Unreachable,
+        Err(_) => Sighting::Unidentified,
+    }
 }
 
 /// Queries every configured seed, and waits for all results.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join_all;
 use redis::aio::MultiplexedConnection;
-use redis::{Cmd, ConnectionAddr, ProtocolVersion, Value};
+use redis::{Cmd, Value};
 
 use super::seed::{Asker, Server};
 use crate::node::redis::address::Address;
@@ -63,7 +63,7 @@ pub(super) async fn uptimes(
     let asker = Asker { address, options: &settings.connection, prefix: &settings.prefix, timeout: limit };
     // Without discovery, a replica's certificate may only be valid for the node's host name, so try
     // that name too.
-    let name = own_endpoint(address).filter(|_| is_verified && !is_discovered);
+    let name = address.endpoint().filter(|_| is_verified && !is_discovered);
     let servers = endpoints.map(Server::new).flat_map(|replica| {
         let mut renamed = name.clone().map(Server::new);
         renamed.iter_mut().for_each(|server| server.addresses.clone_from(&replica.addresses));
@@ -87,20 +87,11 @@ pub(super) async fn uptimes(
 /// Whether the replicas reach the primary at the same address as this client. Otherwise a proxy or NAT lies in between, and
 /// the replicas' addresses may mean other machines here, which must not be sent the password.
 async fn shares_network(primary: &MultiplexedConnection, address: &Address) -> bool {
-    let Some(Endpoint { host, port }) = own_endpoint(address) else { return false };
+    let Some(Endpoint { host, port }) = address.endpoint() else { return false };
     let own = Resolver::default().resolve(&host, port).boxed().await.unwrap_or_default();
     let Some(text) = query(primary, list()).await.ok().and_then(text) else { return false };
     let local = |line| field(line, "laddr")?.parse::<SocketAddr>().ok();
     !text.is_empty() && text.lines().all(|line| local(line).is_some_and(|local| own.contains(&local)))
-}
-
-fn own_endpoint(address: &Address) -> Option<Endpoint> {
-    match address.with_protocol(ProtocolVersion::RESP2).addr() {
-        ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
-            Endpoint::new(host, *port)
-        }
-        _ => None,
-    }
 }
 
 async fn info(asker: Asker<'_>, replica: Server) -> Option<Info> {

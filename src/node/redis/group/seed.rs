@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use redis::{AsyncConnectionConfig, Cmd, ProtocolVersion, RedisError, RedisResult
 use crate::config::ConnectionOptions;
 use crate::node::redis::address::Address;
 use crate::node::redis::connect::Dialer;
+use crate::node::redis::connect::fallback::run_in;
 use crate::node::redis::failure::Failed;
 use crate::node::redis::names;
 use crate::node::redis::probe::info::Info;
@@ -33,12 +34,20 @@ pub(crate) struct Server {
     is_one_of_several: bool,
     /// Its cluster node ID. This is known only for a seed that reported itself as the primary.
     id: Option<Id>,
+    /// The run ID that a connection must find. It is set if `addresses` come from memory, since the name did not resolve.
+    pub(crate) required_run: Option<Id>,
 }
 
 impl Server {
     pub(crate) fn new(endpoint: Endpoint) -> Self {
         let address = endpoint.host.parse().ok().map(|ip| SocketAddr::new(ip, endpoint.port));
-        Self { addresses: address.into_iter().collect(), endpoint, is_one_of_several: false, id: None }
+        Self {
+            addresses: address.into_iter().collect(),
+            endpoint,
+            is_one_of_several: false,
+            id: None,
+            required_run: None,
+        }
     }
 
     /// Groups a host name's addresses into servers. One IPv4 and one IPv6 address are treated as a
@@ -46,12 +55,17 @@ impl Server {
     pub(super) fn behind(endpoint: &Endpoint, addresses: Vec<SocketAddr>) -> Vec<Self> {
         let ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
         let is_one_of_several = ipv4 > 1 || addresses.len() - ipv4 > 1;
-        let server = |addresses| Self { endpoint: endpoint.clone(), addresses, is_one_of_several, id: None };
+        let server = |addresses| Self { addresses, is_one_of_several, ..Self::new(endpoint.clone()) };
         if is_one_of_several {
             addresses.into_iter().map(|address| server(vec![address])).collect()
         } else {
             vec![server(addresses)]
         }
+    }
+
+    /// The command that reads a seed's run ID. Only a seed with a host name may have to be recognised later.
+    fn run_query(&self) -> Option<Cmd> {
+        self.endpoint.host.parse::<IpAddr>().is_err().then(|| command!("INFO", "server"))
     }
 
     pub(super) fn shares_address(&self, other: &Self) -> bool {
@@ -98,6 +112,8 @@ pub(crate) struct Reply {
     pub(crate) id: Option<Id>,
     /// A remembered replica's present and previous replication ID.
     pub(crate) histories: [Option<Arc<str>>; 2],
+    /// The seed's run ID.
+    pub(crate) run: Option<Id>,
 }
 
 /// The settings for querying one node's seeds.
@@ -121,7 +137,13 @@ impl Asker<'_> {
             }
         };
         let timed_out = |_| Err(Failed::away(format!("no reply within {:?}", self.timeout)));
-        tokio::time::timeout(self.timeout, asked).await.unwrap_or_else(timed_out)
+        let result = tokio::time::timeout(self.timeout, asked).await.unwrap_or_else(timed_out);
+        match result {
+            _ if seed.required_run.is_none() => result,
+            Ok(reply) if reply.run == seed.required_run => Ok(reply),
+            // An error may be a stranger's too.
+            _ => Err(not_at_last_address()),
+        }
     }
 
     /// Queries a Sentinel. If it requires a password and none is configured for it, retries with
@@ -129,9 +151,11 @@ impl Asker<'_> {
     async fn ask_sentinel(self, seed: &Server, sentinel: &Sentinel) -> Result<Reply, Failed> {
         let ask = async |login: &Address| {
             let questions = ["GET-MASTER-ADDR-BY-NAME", "MASTER"];
-            let questions = questions.map(|question| Some(command!("SENTINEL", question, &sentinel.group)));
-            let [primary, state] = self.send(seed, login, questions).boxed().await?;
-            RedisResult::Ok((primary.unwrap_or(Ok(Value::Nil))?, value(state)))
+            let [primary, state] =
+                questions.map(|question| Some(command!("SENTINEL", question, &sentinel.group)));
+            let [primary, state, server] =
+                self.send(seed, login, [primary, state, seed.run_query()]).boxed().await?;
+            RedisResult::Ok((primary.unwrap_or(Ok(Value::Nil))?, value(state), value(server)))
         };
         let mut login = self.address.with_login(sentinel.user.as_deref(), sentinel.password.as_deref());
         let mut replies = ask(&login).await;
@@ -141,7 +165,7 @@ impl Asker<'_> {
             login = self.address.with_login(user, password);
             replies = ask(&login).await;
         }
-        let (primary, state) = replies.map_err(|error| sentinel_failure(&error, &login, sentinel))?;
+        let (primary, state, server) = replies.map_err(|error| sentinel_failure(&error, &login, sentinel))?;
         if primary == Value::Nil {
             let listed = self.send(seed, &login, [Some(command!("INFO", "sentinel"))]).boxed().await;
             let mut info = Info::default();
@@ -171,6 +195,7 @@ impl Asker<'_> {
                 .zip(number("num-other-sentinels").map(|others| others.saturating_add(1))),
             id: None,
             histories: Default::default(),
+            run: run_in(&server, self.address),
         })
     }
 
@@ -182,8 +207,9 @@ impl Asker<'_> {
             Some(command!("GET", names::marker(self.prefix))),
             Some(command!("CLUSTER", "MYID")),
             (!is_configured).then(|| command!("INFO", "replication")),
+            seed.run_query(),
         ];
-        let [marker, id, replication] =
+        let [marker, id, replication, server] =
             self.send(seed, self.address, questions).boxed().await.map_err(failed)?;
         let id = match value(id) {
             Value::BulkString(id) => Some(Id::of(&id)),
@@ -205,6 +231,7 @@ impl Asker<'_> {
             quorum: None,
             id,
             histories: [info.replication, info.former],
+            run: run_in(&value(server), self.address),
         })
     }
 
@@ -227,6 +254,13 @@ impl Asker<'_> {
 /// The reply to an optional command; nil if it failed or was not sent.
 fn value(response: Option<Response>) -> Value {
     response.and_then(Result::ok).unwrap_or(Value::Nil)
+}
+
+/// The failure of a seed whose name does not resolve, and which cannot be recognised at its last address.
+pub(super) fn not_at_last_address() -> Failed {
+    let failed =
+        Failed::away("the name was not resolved, and the seed was not found at its last address".into());
+    failed.with_fault(NodeFault::Unresolved)
 }
 
 fn sentinel_failure(error: &RedisError, login: &Address, sentinel: &Sentinel) -> Failed {

@@ -5,6 +5,7 @@
 
 mod credentials;
 mod exchange;
+mod last_server;
 pub(super) mod pushes;
 
 use std::sync::Arc;
@@ -15,9 +16,11 @@ use redis::{AsyncConnectionConfig, ProtocolVersion, RedisError};
 
 use self::credentials::Fetch;
 pub(super) use self::exchange::Negotiated;
+use self::last_server::{LastServer, not_found, require_run};
 use self::pushes::{Pushes, Subscription};
 use super::address::Address;
 use super::connect::bounds::Unread;
+use super::connect::fallback::Located;
 use super::connect::{Connected, Dialer};
 use super::failure::{Aborted, Failed, HelloSupport, hello_support, is_dropped};
 use super::group::discovery::{Locator, Named, members};
@@ -52,6 +55,8 @@ pub(super) struct Link {
 #[derive(Debug, Default)]
 pub(super) struct Connector {
     dialer: Dialer,
+    last_server: LastServer,
+    route: Route,
     credentials: Fetch,
     locator: Option<Arc<Locator>>,
     /// The cluster node IDs of the seeds that announced the primary. The primary must know one of them, which proves
@@ -65,6 +70,27 @@ pub(super) struct Connector {
     has_found_primary: bool,
     /// A `HELLO` error that also occurred after falling back to RESP2. If it recurs, the fallback is skipped.
     not_about_hello: Option<String>,
+}
+
+/// How the current attempt has found its server.
+#[derive(Clone, Copy, Debug, Default)]
+enum Route {
+    /// By its IP address, or through the resolver.
+    #[default]
+    Direct,
+    /// At the last address of its name, where this process must be running.
+    LastAddress(Id),
+    /// The same for a cluster seed that has named itself as the primary. The searches for the primary watch its name.
+    LastAddressOfSeed(Id),
+}
+
+impl Route {
+    fn required_run(self) -> Option<Id> {
+        match self {
+            Self::Direct => None,
+            Self::LastAddress(run) | Self::LastAddressOfSeed(run) => Some(run),
+        }
+    }
 }
 
 impl Connector {
@@ -87,6 +113,11 @@ impl Connector {
         Self { dialer: Dialer::for_node(address.topology()), ..Self::default() }
     }
 
+    /// Records that the client has left its server on purpose, so that it does not return to that address by itself.
+    pub(super) fn handle_left(&mut self) {
+        self.last_server.last.handle_left();
+    }
+
     pub(super) async fn connect(
         &mut self,
         settings: &Settings,
@@ -104,6 +135,8 @@ impl Connector {
                 return Err(Failed::away(reason).with_fault(NodeFault::Timeout));
             }
         };
+        self.dialer.addresses.clear();
+        self.route = Route::Direct;
         let attempt = async {
             match &settings.address.topology().discovery {
                 Some(discovery) => {
@@ -140,6 +173,7 @@ impl Connector {
             let server = address.at(&primary.endpoint);
             let unread = Arc::<Unread>::default();
             self.dialer.addresses.clone_from(&primary.addresses);
+            self.route = primary.required_run.map_or(Route::Direct, Route::LastAddressOfSeed);
             self.seed_ids.clone_from(&named.seed_ids);
             self.members.clear();
             // Keep asking the seeds while connecting, or a frozen primary would delay the failover by a whole timeout.
@@ -240,13 +274,24 @@ impl Connector {
             }
         };
         match (result, unread.why()) {
-            (Ok(link), _) => {
+            (Ok(mut link), _) => {
                 self.has_connected = true;
                 self.not_about_hello = None;
+                self.last_server.handle_connected(&link);
+                if let (Route::LastAddress(_), Some(peer)) = (self.route, &mut link.connected.peer) {
+                    tracing::warn!(
+                        node = %settings.node, address = %settings.address.name(),
+                        "the name was not resolved in time: reconnected to the same server at its last address"
+                    );
+                    peer.unanswered = Some(self.dialer.resolver.clone());
+                }
                 Ok(link)
             }
             (Err(_), Some(reason)) => Err((Failed::refused(reason.clone()), None)),
-            (Err(Aborted::Unusable(failed)), None) => Err((failed, None)),
+            (Err(Aborted::Unusable(failed)), None) => {
+                self.handle_left();
+                Err((failed, None))
+            }
             (Err(Aborted::Error(error)), None) => Err((
                 Failed::of(&error, address, self.has_connected, self.dialer.resolver.is_unknown),
                 Some(error),
@@ -255,8 +300,11 @@ impl Connector {
     }
 
     fn timed_out(&self, settings: &Settings, limit: Duration) -> Failed {
-        let (fault, hint) = if self.dialer.resolver.is_pending() {
+        let seeds_await_lookups = self.locator.as_ref().is_some_and(|locator| locator.awaits_lookups());
+        let (fault, hint) = if seeds_await_lookups || self.dialer.resolver.is_pending() {
             (NodeFault::LookupTimeout, " (the name lookup has not returned)")
+        } else if self.dialer.resolver.is_unknown {
+            (NodeFault::Unresolved, " (the name lookup has failed, and the last address does not reply)")
         } else if settings.address.is_tls() && !self.has_connected && self.dialer.is_accepted {
             // A plain-text server reads a TLS hello as an incomplete command, and never replies.
             (
@@ -272,6 +320,40 @@ impl Connector {
         Failed { failure, ..Failed::away(format!("no connection within {limit:?}{hint}")).with_fault(fault) }
     }
 
+    /// Chooses the IP addresses to connect to, if the host name has led to a server before. Otherwise the dialer resolves it.
+    async fn locate(
+        &mut self,
+        settings: &Settings,
+        address: &Address,
+        unread: &Arc<Unread>,
+    ) -> Result<(), Aborted> {
+        self.dialer.is_accepted = false;
+        self.dialer.resolver.is_unknown = false;
+        if let Route::LastAddressOfSeed(run) = self.route
+            && self.last_server.last.has_left(run)
+        {
+            return Err(not_found(
+                "the name was not resolved, and the client has left the server at its last address",
+            ));
+        }
+        if !self.dialer.addresses.is_empty() {
+            return Ok(());
+        }
+        let located = self.last_server.locate(&mut self.dialer.resolver, settings, address, unread).await;
+        match located.map_err(RedisError::from)? {
+            Some(Located::Resolved(addresses)) => {
+                self.dialer.addresses = addresses;
+                unread.note_progress();
+            }
+            Some(Located::Remembered(address, run)) => {
+                self.dialer.addresses = vec![address];
+                self.route = Route::LastAddress(run);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
     async fn negotiate(
         &mut self,
         settings: &Settings,
@@ -279,6 +361,8 @@ impl Connector {
         findings: &mut Findings,
         unread: &Arc<Unread>,
     ) -> Result<Link, Aborted> {
+        self.locate(settings, address, unread).boxed().await?;
+        let required_run = self.route.required_run();
         // The loop retries with fewer features. `hello_error` is set when it falls back to RESP2, and `polls` when the
         // subscription test has failed.
         let mut hello_error = None;
@@ -291,7 +375,9 @@ impl Connector {
             let mut connected =
                 match self.dialer.connect(&settings.connection, info, config, unread).boxed().await {
                     Ok(connected) => connected,
-                    Err(error) if address.database() != 0 && lacks_select(&error) => {
+                    Err(error)
+                        if required_run.is_none() && address.database() != 0 && lacks_select(&error) =>
+                    {
                         self.reject_sentinel(settings, address, unread).await?;
                         return Err(error.into());
                     }
@@ -307,6 +393,9 @@ impl Connector {
                         }
                     },
                 };
+            if let Some(run) = required_run {
+                require_run(&mut connected, address, run).boxed().await?;
+            }
             if address.topology().is_cluster() {
                 self.members = connected.io.run(members(&connected.connection, &self.seed_ids)).await?;
             }

@@ -47,8 +47,10 @@ pub(crate) enum Finding {
     Named(NodeName),
     /// The server has closed all of this client's old connections.
     OldConnectionsClosed,
-    /// The session should reconnect, for this reason.
+    /// The session should reconnect in order to reach another server, for this reason.
     Reconnect(&'static str),
+    /// The server no longer refuses scripts. Only a handshake enables them.
+    ScriptsAllowed,
 }
 
 /// The result of a job.
@@ -271,7 +273,7 @@ impl<'a> Prober<'a> {
                 self.due.marker = now;
                 self.probe_by(now);
             }
-            Done::ScriptsAllowed(true) => return Some(Finding::Reconnect("scripts may be used again")),
+            Done::ScriptsAllowed(true) => return Some(Finding::ScriptsAllowed),
             Done::OldConnection(id, Some(true)) => {
                 self.due.old_connections = (now, OLD_CONNECTION_PAUSE);
                 return self.old_connections.handle_closed(id).then_some(Finding::OldConnectionsClosed);

@@ -48,9 +48,12 @@ const CALLS_PER_POLL: usize = 128;
 pub(super) enum Ended {
     /// The server is probably still up, so new calls wait for the next connection.
     Closed(ServerMessage),
-    /// Like `Closed`, but the client disconnected because confirmations kept failing. That has
-    /// already been logged.
+    /// Like `Closed`, but the client disconnected in order to reach another server.
+    Left(ServerMessage),
+    /// Like `Left`, because confirmations kept failing. That has already been logged.
     Unconfirmed(ServerMessage),
+    /// Like `Closed`, because confirmations got no reply. That has already been logged.
+    Unanswered(ServerMessage),
     /// The server violates the protocol. Calls are rejected until the next connection is up.
     GivenUp(ServerMessage),
     /// Like `GivenUp`, but the server has stopped replying.
@@ -62,13 +65,23 @@ impl Ended {
     fn to_reconnect(reason: &str) -> Self {
         Self::Closed(format!("reconnecting, since {reason}").into())
     }
+
+    fn to_leave(reason: &str) -> Self {
+        Self::Left(format!("reconnecting, since {reason}").into())
+    }
+
+    /// Whether the client has left the server on purpose, as opposed to having lost its connection.
+    pub(super) fn has_left_server(&self) -> bool {
+        matches!(self, Self::Left(_) | Self::Unconfirmed(_))
+    }
 }
 
 impl From<Leave> for Ended {
     fn from(leave: Leave) -> Self {
         match leave {
-            Leave::Replaced => Self::to_reconnect("another server is the primary"),
+            Leave::Replaced => Self::to_leave("another server is the primary"),
             Leave::Unconfirmed(reason) => Self::Unconfirmed(reason),
+            Leave::Unanswered(reason) => Self::Unanswered(reason),
         }
     }
 }
@@ -334,7 +347,8 @@ impl<'a> Session<'a> {
                     self.pipeline.late.forget();
                     self.inbox.report_old_connections_closed();
                 }
-                Finding::Reconnect(reason) => return Err(Ended::to_reconnect(reason)),
+                Finding::Reconnect(reason) => return Err(Ended::to_leave(reason)),
+                Finding::ScriptsAllowed => return Err(Ended::to_reconnect("scripts may be used again")),
             }
         }
         self.monitor.as_mut().map_or(Ok(()), |monitor| Ok(monitor.poll(cx)?))
@@ -374,7 +388,7 @@ impl<'a> Session<'a> {
         }
         match self.changes.poll_next_unpin(cx) {
             Poll::Ready(Some(Change::NameMoved)) => {
-                return Err(Ended::to_reconnect("the name leads to another address"));
+                return Err(Ended::to_leave("the name leads to another address"));
             }
             Poll::Ready(Some(Change::Authenticated(address))) => self.link.address = *address,
             _ => {}
@@ -407,14 +421,17 @@ impl<'a> Session<'a> {
         };
         let reason = match &ended {
             Ended::Closed(reason)
+            | Ended::Left(reason)
             | Ended::Unconfirmed(reason)
+            | Ended::Unanswered(reason)
             | Ended::GivenUp(reason)
             | Ended::TimedOut(reason) => reason.clone(),
             Ended::ClientGone => ServerMessage::new(NodeFault::ClientClosed, "client closed"),
         };
         // Update admission first, so that no new call is assigned to this connection while its
         // calls are being failed.
-        let is_closed = matches!(ended, Ended::Closed(_) | Ended::Unconfirmed(_));
+        let is_closed =
+            matches!(ended, Ended::Closed(_) | Ended::Left(_) | Ended::Unconfirmed(_) | Ended::Unanswered(_));
         if is_closed {
             self.inbox.reconnect(reason.clone())
         } else {

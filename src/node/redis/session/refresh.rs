@@ -37,7 +37,10 @@ pub(super) fn changes<'a>(settings: &'a Settings, link: &Link) -> BoxStream<'a, 
 }
 
 /// Resolves once the host name points to a different address. Failed lookups are ignored.
-async fn name_moved(peer: Peer) -> Change {
+async fn name_moved(mut peer: Peer) -> Change {
+    if peer.is_refuted_by_first_answer().await {
+        return Change::NameMoved;
+    }
     let mut watch = NameWatch::default();
     loop {
         tokio::time::sleep(NAME_EVERY).await;

@@ -431,7 +431,8 @@ async fn a_connection_closes_when_its_host_name_resolves_elsewhere() {
         let mut fixture = Fixture::new();
         let (link, server) = link().await;
         tokio::spawn(serve(server, |_| "+PONG\r\n".into()));
-        let peer = Some(Peer { host: "localhost".into(), port: 6379, addresses: vec![address.into()] });
+        let addresses = vec![address.into()];
+        let peer = Some(Peer { host: "localhost".into(), port: 6379, addresses, unanswered: None });
         let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
         let mut running = pin!(
             Session::new(
@@ -452,7 +453,7 @@ async fn a_connection_closes_when_its_host_name_resolves_elsewhere() {
             std::thread::sleep(Duration::from_millis(5));
         }
         let told = ended.map(|ended| match ended {
-            Ended::Closed(error) => error.contains("another address"),
+            Ended::Left(error) => error.contains("another address"),
             _ => false,
         });
         assert_eq!(told, moves.then_some(true), "{address:?}");
@@ -466,7 +467,7 @@ async fn set_after(fixture: &mut Fixture, link: Link, idle: Duration) {
     for pause in [idle, Duration::from_millis(50)] {
         tokio::select! {
             ended = &mut running => match ended {
-                Ended::Closed(error) => panic!("{error}"),
+                Ended::Closed(error) | Ended::Left(error) => panic!("{error}"),
                 _ => panic!("ended"),
             },
             () = tokio::time::sleep(pause) => drop(set(node, mailbox)),

@@ -44,7 +44,10 @@ async fn eligibility_after(replicas: usize, pauses: &[Duration]) -> Vec<Eligibil
     let mut seen = Vec::new();
     for pause in pauses {
         let ended = tokio::time::timeout(*pause, &mut running).await;
-        assert!(matches!(ended, Err(_) | Ok(Ended::Unconfirmed(_))), "the connection was given up");
+        assert!(
+            matches!(ended, Err(_) | Ok(Ended::Unconfirmed(_) | Ended::Unanswered(_))),
+            "the connection was given up"
+        );
         seen.push(settings.node_table.last_eligibility(settings.node));
     }
     seen
