@@ -4,8 +4,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use harness::ServerSet;
+use harness::{Certificate, Server, ServerSet};
 
+use crate::doctor::diagnose;
 use crate::primitives::{call, holding, stop};
 use crate::support::*;
 
@@ -153,4 +154,55 @@ fn a_wait_for_a_full_node_names_the_cause() {
 
     let shown = err(&call(&cluster, "run --wait 10s job -- true", 69));
     assert!(shown.lines().any(|line| line.contains("waiting for lock") && line.contains("OOM")), "{shown}");
+}
+
+/// Checks what `doctor` advises for a node whose server runs, but which it cannot reach.
+#[track_caller]
+fn assert_advice(url: String, flags: &[&str], expected: &str) {
+    let (_, _, report) = diagnose(&[url], flags);
+    let findings = report["findings"].as_array().expect("findings");
+    let advice: Vec<_> = findings.iter().filter_map(|finding| finding["mend"].as_str()).collect();
+    assert!(advice.iter().any(|advice| advice.contains(expected)), "{report:#}");
+    assert!(!advice.iter().any(|advice| advice.contains("start the server")), "{report:#}");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_dead_resolver_gets_advice_on_dns() {
+    use harness::{Group, Lookups, NameServer, Network};
+
+    let Some(network) = Network::enter() else { return };
+    let (dns, group) = (NameServer::start(&network), Group::stable(1, 1));
+    let by_name = |url: String| url.replace("127.0.0.1", "node.redquorum.test");
+    let one_seed_by_name = format!("{}&confirm=0&addr=node.redquorum.test:26379", group.url());
+    for outage in [Lookups::Failed, Lookups::Held] {
+        dns.set(outage);
+        for url in [by_name(group[0].url()), by_name(group.url()), one_seed_by_name.clone()] {
+            assert_advice(url, &["--connect-timeout", "2s"], "DNS");
+        }
+    }
+}
+
+#[test]
+fn a_refused_certificate_gets_advice_on_certificates() {
+    if !cfg!(feature = "tls") || !Server::supports_tls() {
+        return harness::skip("needs TLS");
+    }
+    let file = |server: &Server, name| server.ca().with_file_name(name).display().to_string();
+    let other = Server::builder().tls().start();
+    let [other_roots, cert, key] = ["ca.pem", "server.pem", "server.key"].map(|name| file(&other, name));
+
+    for kind in [Certificate::OtherName, Certificate::Expired] {
+        let server = Server::builder().tls_with(kind).start();
+        for roots in [&file(&server, "ca.pem"), &other_roots] {
+            assert_advice(server.url(), &["--tls-roots", roots], "--tls-roots");
+        }
+    }
+    for protocol in ["TLSv1.2", "TLSv1.3"] {
+        let server =
+            Server::builder().tls().args(["--tls-auth-clients", "yes", "--tls-protocols", protocol]).start();
+        let flags = ["--tls-roots", &file(&server, "ca.pem"), "--tls-cert", &cert, "--tls-key", &key];
+        assert_advice(server.url(), &flags[..2], "--tls-cert");
+        assert_advice(server.url(), &flags, "--tls-cert");
+    }
 }

@@ -19,6 +19,8 @@ pub struct SeedReport {
     pub seed: String,
     /// The primary that it names, spelled alike for all seeds that agree, or why it names none.
     pub primary: Result<String, String>,
+    /// The cause, if it names none.
+    pub fault: Option<NodeFault>,
     /// Whether it tells its configuration epoch or its cluster node ID.
     pub is_verifiable: bool,
     /// A Sentinel's `down-after-milliseconds`.
@@ -81,6 +83,7 @@ impl RedlockBuilder {
             Some(SeedReport {
                 seed: seed.server.to_string(),
                 primary,
+                fault: seed.result.as_ref()?.as_ref().err().map(|failed| failed.reason.fault()),
                 is_verifiable: seed.reply().is_some_and(|reply| reply.epoch.is_some() || reply.id.is_some()),
                 down_after: seed.reply().and_then(|reply| reply.down_after),
                 quorum: seed.reply().and_then(|reply| reply.quorum),

@@ -60,6 +60,7 @@ impl Failed {
             NodeFault::Other if is_unresolved => NodeFault::Unresolved,
             NodeFault::Other if may_need_tls && is_dropped(error) => NodeFault::HangsUp,
             NodeFault::Other if may_need_tls => NodeFault::MayNeedTls,
+            NodeFault::Other if is_protocol_mismatch && address.is_tls() => NodeFault::TlsHangsUp,
             fault => fault,
         };
         let hint = match fault {

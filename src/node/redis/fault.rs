@@ -21,6 +21,10 @@ pub(super) fn says_unknown_command(text: &str) -> bool {
 impl NodeFault {
     /// The fault that an error of the `redis` crate shows by itself.
     pub fn of_error(error: &RedisError) -> Self {
+        #[cfg(feature = "tls-isolated-no-provider")]
+        if let Some(fault) = super::connect::tls::certificate_fault(error) {
+            return fault;
+        }
         // The crate gives this kind to every error in reply to `AUTH`.
         let answers_login = error.kind() == ErrorKind::AuthenticationFailed;
         let detail = error.detail().unwrap_or_default();

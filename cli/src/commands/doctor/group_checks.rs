@@ -3,7 +3,7 @@
 use redquorum::{GroupStatus, Health};
 
 use super::model::{Finding, Fix, Survey};
-use super::node_checks::{advice_on_refusal, each_replica};
+use super::node_checks::{advice_on_dns_or_tls, advice_on_refusal, each_replica};
 use super::probe::{ProbeError, rejects_connections};
 use crate::output::format::strip_errno;
 
@@ -29,7 +29,9 @@ pub fn wrong_address(survey: &Survey) -> Vec<Finding> {
                 Some(fault) if rejects_connections(fault) || fault.stops_all_writes() => {
                     advice_on_refusal(fault)
                 }
-                _ => "correct the address or the permissions, or start the servers that it names",
+                fault => fault
+                    .and_then(advice_on_dns_or_tls)
+                    .unwrap_or("correct the address or the permissions, or start the servers that it names"),
             }),
         }),
         _ => None,
@@ -98,7 +100,11 @@ pub fn seed_failed(survey: &Survey) -> Vec<Finding> {
         Some(Finding {
             node: Some(index),
             what: format!("has a seed, {}, that names no primary: {why}", seed.seed),
-            fix: Fix::advice("correct the address or the seed's settings, or start it"),
+            fix: Fix::advice(
+                seed.fault
+                    .and_then(advice_on_dns_or_tls)
+                    .unwrap_or("correct the address or the seed's settings, or start it"),
+            ),
         })
     });
     found.collect()

@@ -178,6 +178,28 @@ pub fn advice_on_refusal(fault: NodeFault) -> &'static str {
     }
 }
 
+/// What to do if DNS or TLS keeps the client from a server that may well be running.
+pub fn advice_on_dns_or_tls(fault: NodeFault) -> Option<&'static str> {
+    Some(match fault {
+        NodeFault::Unresolved => "correct the host name, or check its DNS record and this machine's resolver",
+        NodeFault::LookupTimeout => {
+            "check this machine's DNS resolver and the route to it, or set a longer connect timeout"
+        }
+        NodeFault::ServerCertificate => {
+            "give the server a current certificate for the host name in the address, and name its CA with --tls-roots"
+        }
+        NodeFault::ClientCertificate => {
+            "give the client a current certificate from a CA that the server trusts, with --tls-cert and --tls-key; the \
+             server's log says why it has ended the handshake"
+        }
+        NodeFault::TlsHangsUp => {
+            "if the server demands a client certificate, give one that it trusts with --tls-cert and --tls-key; otherwise \
+             check that the port has TLS, and that any proxy reaches its server"
+        }
+        _ => return None,
+    })
+}
+
 pub fn unreachable(survey: &Survey) -> Vec<Finding> {
     let found = survey.servers.iter().enumerate().filter_map(|(index, server)| {
         let error = server.error.as_ref()?;
@@ -201,7 +223,7 @@ pub fn unreachable(survey: &Survey) -> Vec<Finding> {
                 "begin the address with rediss:// for a port with TLS, with redis:// for one without; if that is right, \
                  start the server, or check the firewall and the route"
             }
-            _ => "start the server, or check the firewall and the route",
+            _ => advice_on_dns_or_tls(fault).unwrap_or("start the server, or check the firewall and the route"),
         });
         Some(Finding { node: Some(index), what: format!("cannot be reached: {why}"), fix })
     });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use redquorum::{Health, NodeFault, NodeVote};
 
 use super::model::{Finding, Fix, Survey};
-use super::node_checks::{advice_on_refusal, is_replica};
+use super::node_checks::{advice_on_dns_or_tls, advice_on_refusal, is_replica};
 use super::probe::{Clock, ServerInfo};
 use crate::client::nodes::{NodeProbe, lists};
 use crate::output::format::{sanitize, time};
@@ -238,10 +238,11 @@ pub fn refuses_locks(survey: &Survey, named: &[usize]) -> Vec<Finding> {
             });
         }
         let fix = match node.status.fault {
-            Some(NodeFault::Timeout | NodeFault::TlsTimeout | NodeFault::LookupTimeout) => {
+            Some(NodeFault::Timeout | NodeFault::TlsTimeout) => {
                 "set a longer connect timeout, or use a nearer node"
             }
-            fault => advice_on_refusal(fault.unwrap_or(NodeFault::Other)),
+            Some(fault) => advice_on_dns_or_tls(fault).unwrap_or_else(|| advice_on_refusal(fault)),
+            None => advice_on_refusal(NodeFault::Other),
         };
         Some(Finding { node: Some(index), what: format!("takes no locks: {why}"), fix: Fix::advice(fix) })
     });

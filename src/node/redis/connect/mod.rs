@@ -10,7 +10,7 @@ pub(super) mod dns;
 pub(super) mod fallback;
 pub(super) mod io;
 #[cfg(feature = "tls-isolated-no-provider")]
-mod tls;
+pub(super) mod tls;
 
 use std::net::SocketAddr;
 use std::pin::Pin;

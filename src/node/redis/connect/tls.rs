@@ -1,16 +1,20 @@
 //! The TLS handshake, by rustls.
 
+use std::error::Error as StdError;
 use std::io;
 use std::sync::{Arc, Once};
 
 use futures::future::join;
+use redis::RedisError;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    AlertDescription as Alert, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -18,6 +22,7 @@ use tokio_rustls::client::TlsStream;
 use super::blocking::Blocking;
 use crate::config::TlsOptions;
 use crate::node::topology::Topology;
+use crate::protocol::lock::message::NodeFault;
 
 /// Makes TLS connections to one server.
 #[derive(Debug, Default)]
@@ -71,9 +76,48 @@ impl Tls {
             None => config.with_no_client_auth(),
         };
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.map_err(|error| {
-            let cause = error.get_ref().and_then(|inner| TlsOptions::explain(inner.downcast_ref()?));
-            cause.map_or(error, invalid)
+            let Some(inner) = error.get_ref().and_then(|inner| inner.downcast_ref()) else { return error };
+            match TlsOptions::explain(inner) {
+                Some(cause) => {
+                    io::Error::new(io::ErrorKind::InvalidInput, Explained { cause, error: inner.clone() })
+                }
+                None => error,
+            }
         })
+    }
+}
+
+/// An error of rustls, with a clearer text.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}")]
+struct Explained {
+    cause: &'static str,
+    error: Error,
+}
+
+/// Which side has refused the other's certificate, if that is what `error` reports.
+pub(crate) fn certificate_fault(error: &RedisError) -> Option<NodeFault> {
+    let source = error.source()?.downcast_ref::<Arc<dyn StdError + Send + Sync>>()?;
+    let inner = source.downcast_ref::<io::Error>()?.get_ref()?;
+    let error = match inner.downcast_ref::<Explained>() {
+        Some(explained) => &explained.error,
+        None => inner.downcast_ref()?,
+    };
+    match error {
+        Error::InvalidCertificate(_) => Some(NodeFault::ServerCertificate),
+        Error::AlertReceived(
+            Alert::BadCertificate
+            | Alert::CertificateExpired
+            | Alert::CertificateRequired
+            | Alert::CertificateRevoked
+            | Alert::CertificateUnknown
+            | Alert::UnknownCA
+            | Alert::UnsupportedCertificate
+            // OpenSSL's alerts for a certificate with a wrong signature, and for a missing one in TLS 1.2.
+            | Alert::DecryptError
+            | Alert::HandshakeFailure,
+        ) => Some(NodeFault::ClientCertificate),
+        _ => None,
     }
 }
 

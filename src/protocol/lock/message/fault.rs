@@ -17,6 +17,10 @@ pub enum NodeFault {
     /// The address cannot work as written, for another reason.
     Misconfigured,
     LoginRefused,
+    /// The client does not accept the server's TLS certificate.
+    ServerCertificate,
+    /// The server has ended the TLS handshake, as it does without a client certificate that it accepts.
+    ClientCertificate,
     /// The server has no password, and so accepts only local clients.
     ProtectedMode,
     /// The server has reached `maxclients`.
@@ -41,6 +45,8 @@ pub enum NodeFault {
     NoSeedListens,
     /// The address has no TLS, and the server hangs up, as a TLS port or a proxy without its server does.
     HangsUp,
+    /// The address has TLS, and the server hangs up or sends garbage without an alert.
+    TlsHangsUp,
     /// The address has no TLS, and the reply is not that of a Redis server.
     MayNeedTls,
     /// The server accepted the connection, but the TLS handshake or the login timed out. The port may have no TLS.
