@@ -1,3 +1,5 @@
+//! The sample tests of `docs/service-tests.md`, which need the Compose nodes.
+
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 

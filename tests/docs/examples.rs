@@ -32,7 +32,8 @@ fn the_migration_diff_results_in_code_that_compiles() {
 #[test]
 fn the_sample_tests_are_those_that_run_on_the_compose_nodes() {
     let page = fs::read_to_string(top().join("docs/service-tests.md")).expect("the page");
-    assert!(page.contains(&format!("```rust,no_run\n{}```", include_str!("../compose.rs"))));
+    let (_header, sample) = include_str!("../compose.rs").split_once("\n\n").expect("a header");
+    assert!(page.contains(&format!("```rust,no_run\n{sample}```")));
 }
 
 /// A block that rustdoc ignores names a file of the service in its first line, and quotes whole lines of that file.

@@ -10,6 +10,7 @@ use crate::support::*;
 
 const NODES: &str = include_str!("../../../deploy/kubernetes/nodes.yaml");
 const CRONJOB: &str = include_str!("../../../deploy/kubernetes/cronjob.yaml");
+const ACL: &str = include_str!("../../../docs/acl.md");
 const COMPOSE: &str = include_str!("../../../docker-compose.yml");
 
 fn regex(pattern: &str) -> Regex {
@@ -90,6 +91,18 @@ fn in_job_pod(servers: &[Server], arguments: &[&str]) -> Output {
 #[test]
 fn compose_and_kubernetes_name_the_same_image() {
     assert_eq!(capture(NODES, r"image: (\S+)"), capture(COMPOSE, r"REDQUORUM_IMAGE:-([^}]+)"));
+}
+
+/// The CronJob uses only some features, but services log in as the same user.
+#[test]
+fn the_clients_user_has_the_documented_permissions() {
+    let documented = capture(ACL, r"(?m)^user app .* -@all (.*)").split(' ').chain(["+delex", "+msetex"]);
+
+    let arguments = list(NODES, "args");
+    let rule = arguments.iter().skip_while(|argument| *argument != "-@all").skip(1);
+    let granted: Vec<_> = rule.take_while(|argument| !argument.starts_with("--")).collect();
+
+    assert_eq!(granted, documented.collect::<Vec<_>>());
 }
 
 #[test]
