@@ -597,6 +597,25 @@ fn a_port_that_replies_with_a_tls_alert_gets_advice_on_the_scheme() {
 }
 
 #[test]
+fn a_failed_replay_is_reported_with_the_rule_that_prevents_it() {
+    let Some(program) = harness::server_where(harness::Version::replays_as_default_user) else {
+        return harness::skip("needs Redis 7, which scripts/servers.sh matrix installs");
+    };
+    let users = ["--user", "default", "off", "--user", "app", "on", ">secret", "~*", "&*", "+@all"];
+    let server = good().binary(program).args(users).start();
+    let urls = [server.url_with(Some("app"), Some("secret"), 0)];
+    let diagnosis = || diagnose(&urls, &["--only", "failed-replay"]);
+    server.command(&["EVAL", "redis.call('SET', 'a', 1) redis.call('SET', 'b', 1)", "0"]);
+    assert_eq!(diagnosis().0, 0);
+
+    server.restart();
+
+    let (ended, names, value) = diagnosis();
+    assert!(ended != 0 && names.contains("failed-replay") && !server.exists("a"), "{value}");
+    assert!(value.to_string().contains("user default off ~* &* +@all"), "{value}");
+}
+
+#[test]
 fn the_list_flag_shows_every_check() {
     let shown = out(&run_to_end(cli_without_nodes(&["doctor", "--list"])));
     let listed: Value =

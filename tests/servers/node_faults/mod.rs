@@ -3,6 +3,7 @@
 mod cut_off;
 mod data_loss;
 mod different_ttls;
+mod failed_replay;
 mod full_nodes;
 mod minority;
 mod packet_loss;

@@ -236,6 +236,13 @@ pub const CHECKS: &[Check] = &[
         "a file that was cut is loaded without its end: the node forgets what it confirmed, and votes as if it had not"
     ),
     check!(
+        "failed-replay",
+        Warning,
+        Needs::Info("aof_enabled"),
+        node_checks::failed_replay,
+        "the node may have lost locks, fencing counters and job records; clients up to 0.1.9 let it vote as if it had not"
+    ),
+    check!(
         "io-threads",
         Warning,
         Needs::Setting("appendfsync"),

@@ -294,8 +294,8 @@ pub fn promoted(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Whether clients trust the server to keep every write across a crash.
-fn is_durable(server: &ServerInfo) -> bool {
+/// Whether the server's settings promise to keep every write across a crash.
+fn syncs_every_write(server: &ServerInfo) -> bool {
     info(server, "aof_enabled") == Some("1")
         && setting(server, "appendfsync") == Some("always")
         && setting(server, "no-appendfsync-on-rewrite") != Some("yes")
@@ -308,7 +308,7 @@ pub fn io_threads(survey: &Survey) -> Vec<Finding> {
         let threads = setting_number(server, "io-threads").filter(|threads| *threads > 1)?;
         let (_, version) = server.product().filter(|(name, _)| *name == "Redis")?;
         let major = version.split('.').next()?.parse::<u32>().ok()?;
-        (is_durable(server) && major >= 8).then(|| {
+        (syncs_every_write(server) && major >= 8).then(|| {
             let fix = "put \"io-threads 1\" into the server's configuration and restart it";
             (format!("answers on {threads} threads, perhaps before a change is on disk"), Fix::advice(fix))
         })
@@ -317,9 +317,22 @@ pub fn io_threads(survey: &Survey) -> Vec<Finding> {
 
 pub fn aof_load_truncated(survey: &Survey) -> Vec<Finding> {
     each_server(survey, |endpoint, server| {
-        (is_durable(server) && setting(server, "aof-load-truncated") == Some("yes")).then(|| {
+        (syncs_every_write(server) && setting(server, "aof-load-truncated") == Some("yes")).then(|| {
             let what = "starts with an append-only file whose end is missing".to_owned();
             (what, configure(endpoint, server, &[("aof-load-truncated", "no")]))
+        })
+    })
+}
+
+/// Redis 7 and Valkey replay their file with the default user's permissions, and skip what that user may not write.
+pub fn failed_replay(survey: &Survey) -> Vec<Finding> {
+    each_server(survey, |_, server| {
+        let errors = info_number(server, "unexpected_error_replies").filter(|errors| *errors > 0)?;
+        (info(server, "aof_enabled") == Some("1")).then(|| {
+            let what = format!("has failed to replay some writes (unexpected_error_replies:{errors})");
+            let fix = "if its default user is off, that user must keep its permissions: configure \
+                       \"user default off ~* &* +@all\" and restart the server. Otherwise, see the errors in its log";
+            (what, Fix::advice(fix))
         })
     })
 }

@@ -27,7 +27,8 @@ fn sample_replies() -> Vec<Vec<u8>> {
     let own = bulk(OWN);
     let other = bulk("0123456789ABCDEF0123456789ABCDEF");
     let info = "# Server\r\nredis_version:7.2.4\r\nvalkey_version:9.1.0\r\nredis_mode:standalone\r\nrun_id:ab01\r\n\
-                uptime_in_seconds:4711\r\nrole:master\r\nmaster_replid:cd02\r\naof_enabled:1\r\nmaxmemory_policy:noeviction\r\n";
+                uptime_in_seconds:4711\r\nrole:master\r\nmaster_replid:cd02\r\naof_enabled:1\r\nmaxmemory_policy:noeviction\r\n\
+                unexpected_error_replies:0\r\nconnected_slaves:0\r\n";
     let marker = bulk("0123abcd:1700000000000000");
     let wake = bulk(&format!("{OWN}the key"));
     let config =

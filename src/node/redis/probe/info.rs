@@ -38,6 +38,8 @@ pub(crate) struct Info {
     pub(crate) fsync: Option<Arc<str>>,
     /// Whether the append-only file is also synced during a rewrite.
     syncs_in_rewrite: bool,
+    /// How many commands failed while the server loaded its append-only file or replicated. Each may be a lost write.
+    replay_errors: Option<u64>,
     /// Whether it is a node of a cluster, so that the keys of one command must share a slot.
     cluster: bool,
     pub(crate) is_sentinel: bool,
@@ -81,6 +83,7 @@ impl Info {
                 "aof_enabled" => self.append_only = Some(value == "1"),
                 "maxmemory" => self.max_memory = value.parse().ok(),
                 "maxmemory_policy" => self.eviction = Some(word(value)),
+                "unexpected_error_replies" => self.replay_errors = value.parse().ok(),
                 "sync_full" => self.full_syncs = value.parse().ok(),
                 "sync_partial_ok" => self.partial_syncs = value.parse().ok(),
                 _ if is_numbered(field, "slave") && self.replicas.len() < MAX_LISTED => {
@@ -135,9 +138,12 @@ impl Info {
         }
     }
 
-    /// Whether the settings guarantee that every write is synced to disk before the reply.
+    /// Whether the server syncs every write to disk before the reply, and has loaded all of them at its start.
+    ///
+    /// Redis 7 and Valkey replay their file with the default user's permissions, and skip what that user may not write.
     pub(crate) fn is_durable(&self) -> bool {
-        self.append_only == Some(true) && self.fsync.as_deref() == Some("always") && self.syncs_in_rewrite
+        let syncs = self.append_only == Some(true) && self.fsync.as_deref() == Some("always");
+        syncs && self.syncs_in_rewrite && self.replay_errors == Some(0)
     }
 
     pub(crate) fn capabilities(&self) -> Capabilities {
@@ -283,7 +289,7 @@ mod tests {
             [bulk("no-appendfsync-on-rewrite"), bulk(rewrite), bulk("appendfsync"), bulk(fsync)]
         };
         let is_durable = |text: &str, config: &Value| {
-            let mut info = info(text);
+            let mut info = info(&format!("{text}unexpected_error_replies:0"));
             info.read_config(config);
             info.is_durable()
         };
@@ -296,6 +302,18 @@ mod tests {
         assert!(!is_durable("aof_enabled:1\r\n", &Value::Array(config("everysec", "no").to_vec())));
         assert!(!is_durable("aof_enabled:1\r\n", &Value::Array(config("always", "yes").to_vec())));
         assert!(!is_durable("aof_enabled:1\r\n", &Value::Nil));
+    }
+
+    #[test]
+    fn durability_requires_a_replay_without_errors() {
+        let config = ["no-appendfsync-on-rewrite", "no", "appendfsync", "always"].map(bulk);
+        for (stats, expected) in
+            [("unexpected_error_replies:0", true), ("unexpected_error_replies:2", false), ("", false)]
+        {
+            let mut info = info(&format!("aof_enabled:1\r\n{stats}"));
+            info.read_config(&Value::Array(config.to_vec()));
+            assert_eq!(info.is_durable(), expected, "{stats}");
+        }
     }
 
     #[test]

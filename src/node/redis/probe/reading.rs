@@ -20,7 +20,7 @@ use crate::protocol::nodes::lists_in_use::Record;
 pub(crate) struct Plan {
     /// The prefix of the marker and the counters, if the client needs them.
     pub(crate) prefix: Option<Arc<[u8]>>,
-    /// Whether to read the persistence and memory settings too, as on a new connection.
+    /// Whether to read the persistence and memory settings and the statistics too, as on a new connection.
     pub(crate) whole: bool,
     /// Whether to ask for an invalidation message when the marker changes.
     pub(crate) tracked: bool,
@@ -105,6 +105,7 @@ pub(crate) async fn read(
         Some(command!("INFO", "server")),
         whole.then(|| command!("INFO", "persistence")),
         whole.then(|| command!("INFO", "memory")),
+        whole.then(|| command!("INFO", "stats")),
         // Use a single pattern for the settings, because servers before Redis 7.0 accept only one.
         whole.then(|| command!("CONFIG", "GET", "*appendfsync*")),
         plan.tries_write.as_deref().map(writes::trial),
@@ -121,6 +122,7 @@ pub(crate) async fn read(
         server,
         persistence,
         memory,
+        stats,
         config,
         trial,
     ] = query_some(connection, commands).await?;
@@ -134,7 +136,7 @@ pub(crate) async fn read(
     if prefix.is_some() && probe.marker == MarkerValue::Unread {
         probe.forbidden.push("GET of the marker");
     }
-    for section in [replication, server, persistence, memory] {
+    for section in [replication, server, persistence, memory, stats] {
         let section = probe.unless_withheld("INFO", section)?;
         probe.info.read(&section);
     }

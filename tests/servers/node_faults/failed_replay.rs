@@ -1,0 +1,60 @@
+//! A server that syncs every write, but skips what scripts wrote when it loads its append-only file.
+//!
+//! Redis 7 and Valkey replay that file with the default user's permissions (valkey-io/valkey#3983).
+
+use std::path::PathBuf;
+
+use clients::{NEVER, SOON};
+use harness::{Server, eventually};
+use redquorum::{AcquireError, Health, Redlock};
+
+fn affected_program() -> Option<PathBuf> {
+    let program = harness::server_where(harness::Version::replays_as_default_user);
+    if program.is_none() {
+        harness::skip("needs Redis 7, which scripts/servers.sh matrix installs");
+    }
+    program
+}
+
+/// Restarts the server cleanly, and waits until the client has probed the new process.
+async fn restart(server: &Server, redlock: &Redlock) {
+    // The first probe's increment may follow the handshake.
+    eventually(SOON, "the probe counter exists", || server.exists("redquorum:beat")).await;
+    server.stop();
+    server.restart();
+    let run_id = server.info("server", "run_id");
+    eventually(SOON, "the client reconnects", || {
+        let node = redlock.nodes().remove(0);
+        node.health == Health::Up && node.run_id.as_deref() == run_id.as_deref()
+    })
+    .await;
+}
+
+/// Returns a rival's result for a write lock after a restart, during which a reader held it. A script writes each read lock.
+async fn try_after_restart(program: PathBuf, default_user: &[&str]) -> Result<(), AcquireError> {
+    let rule = [&["--user", "default"], default_user].concat();
+    let app = ["--user", "app", "on", ">secret", "~*", "&*", "+@all"];
+    let server = Server::builder().binary(program).aof().args(rule).args(app).start();
+    let url = server.url_with(Some("app"), Some("secret"), 0);
+    let connect = async || clients::connected(Redlock::builder().node(url.clone()).ttl(NEVER)).await;
+    let (holder, rival) = (connect().await, connect().await);
+    let _reader = holder.rw_lock("k").read().await.expect("free");
+
+    restart(&server, &rival).await;
+
+    rival.rw_lock("k").try_write().await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_that_reports_a_failed_replay_waits_for_the_restart_delay() {
+    let Some(program) = affected_program() else { return };
+    let tried = try_after_restart(program, &["off"]).await;
+    assert!(matches!(tried, Err(AcquireError::NodesTooYoung { .. })), "{tried:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disabled_default_user_with_all_permissions_keeps_the_lock() {
+    let Some(program) = affected_program() else { return };
+    let tried = try_after_restart(program, &["off", "~*", "&*", "+@all"]).await;
+    assert!(matches!(tried, Err(AcquireError::Held { .. })), "{tried:?}");
+}
