@@ -60,6 +60,31 @@ async fn a_late_client_causes_no_second_pause() {
     }
 }
 
+/// The late client is the only one that knows of the demotion, so only it can warn new clients.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_failback_a_late_client_replaces_the_successors_marker() {
+    let group = Group::start(2, 0);
+    let name = Proxy::start(&group[0]);
+    let late = builder(name.url() + "?confirm=0").probe_interval(ms(200)).build().await.expect("connected");
+    fail_over(&group);
+    let has_left = || matches!(&late.nodes()[0].health, Health::Down(why) if why.contains("must lead to"));
+    eventually(TIMEOUT, "the client rejects the replica", has_left).await;
+    name.refuse();
+    name.reset();
+    eventually(TIMEOUT, "the client cannot connect", || !has_left()).await;
+    let (seconds, micros): (u64, u64) = redis::from_redis_value(group[1].command(&["TIME"])).expect("a time");
+    group[1].command(&["SET", "redquorum:node", &format!("prompt:{}", seconds * 1_000_000 + micros)]);
+    let successors = marker(&group[1]);
+    eventually(TIMEOUT, "the new marker is replicated", || marker(&group[0]) == successors).await;
+
+    group[1].kill9();
+    group[0].command(&["REPLICAOF", "NO", "ONE"]);
+    name.accept();
+
+    until_connected_to(&late, &group[0]).await;
+    eventually(SOON, "the marker is replaced", || marker(&group[0]) != successors).await;
+}
+
 /// Failed attempts are at most 2 s apart, whereas a connection to a replica is kept for ever longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_confirm_0_a_client_keeps_trying_the_name_and_keeps_its_lock() {

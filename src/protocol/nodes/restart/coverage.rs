@@ -23,10 +23,14 @@ pub(super) struct Snapshot {
 pub(super) fn is_loss_covered(before: Snapshot, after: Snapshot) -> bool {
     let Some(marker) = after.marker else { return false };
     let is_new_marker = before.marker.is_none_or(|known| known.id != marker.id);
+    if before.role != Some(Role::Replica) {
+        return is_new_marker && before.time <= Some(marker.since);
+    }
     let is_other_server = before.run.is_some() && after.run.is_some() && before.run != after.run;
     let may_be_promoted = after.role != Some(Role::Replica) && !is_other_server;
-    if before.role != Some(Role::Replica) || may_be_promoted {
-        return is_new_marker && before.time <= Some(marker.since);
+    if may_be_promoted {
+        // Even a marker that is new to this client may be a copy of the last primary's, which has granted locks since.
+        return false;
     }
     if is_new_marker {
         // A replica grants nothing, so only what the last primary granted can be lost.

@@ -69,3 +69,25 @@ fn a_marker_that_may_predate_a_failover_is_replaced() {
         assert!(replaces_marker(known(false), probes), "{what}");
     }
 }
+
+/// The client left the replica before the successor's marker arrived there. The successor may have granted locks since.
+#[test]
+fn a_failback_outdates_the_marker_of_the_failover_before() {
+    let unsynced = server(OLD, Role::Replica, b"history", probe(0).marker);
+    let successors = marker(b"successor's", DAY + Duration::from_secs(7));
+    assert!(replaces_marker(known(false), &[unsynced, server(OLD, Role::Primary, b"third", successors)]));
+}
+
+/// The marker was written for the first of two failovers, and the server granted locks between them.
+#[test]
+fn after_two_demotions_the_marker_must_be_younger_than_the_last_primary() {
+    let between = marker(b"between", DAY + Duration::from_secs(7));
+    let original = probe(0).marker;
+    let probes = [
+        server(OLD, Role::Replica, b"second", original),
+        server(OLD, Role::Primary, b"third", original),
+        server(OLD, Role::Replica, b"third", original),
+        server(NEW, Role::Primary, b"fourth", between),
+    ];
+    assert!(replaces_marker(known(false), &probes));
+}
