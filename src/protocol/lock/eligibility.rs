@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::protocol::lock::message::{Reply, Uncounted};
+use crate::protocol::lock::message::{NodeFault, Owner, Reply, ServerMessage, Uncounted};
 use crate::protocol::lock::{Instant, NodeId};
 
 /// How often a client probes each node.
@@ -103,6 +103,16 @@ impl Eligibility {
             None | Some(Uncounted::TooYoung { .. }) => reply,
             Some(why) => Reply::Refused(why.to_string().into()),
         }
+    }
+
+    /// The refusal that replaces an unconfirmed server's denial of an extension, since the true primary may have the key
+    /// (rule G2). `None` for any other reply, and for the tombstone of `owner`, which proves a revocation on any server.
+    pub fn discount_denial(self, reply: &Reply, owner: Owner) -> Option<Reply> {
+        if self != Self::Unconfirmed || !reply.denies_ownership() || reply.revokes(owner) {
+            return None;
+        }
+        let why = "it lacks the key, but its replicas have not confirmed it as their primary";
+        Some(Reply::Refused(ServerMessage::new(NodeFault::Unconfirmed, why)))
     }
 
     /// Like [`Eligibility::weigh`], for an extension. The restart delay does not apply: a node that lost other keys can

@@ -81,6 +81,7 @@ impl Kind {
             NodeFault::SlotMigrating => Some(Self::SlotMigrating),
             NodeFault::ClusterDown => Some(Self::ClusterDown),
             NodeFault::WritesNeedReplicas => Some(Self::WritesNeedReplicas),
+            NodeFault::Unconfirmed => Some(Self::Unconfirmed),
             NodeFault::ReadOnly => Some(Self::Demoted),
             NodeFault::LoginRefused => Some(Self::LoginRefused),
             NodeFault::ProtectedMode => Some(Self::ProtectedMode),

@@ -321,10 +321,7 @@ impl Round {
 
     /// Whether a node has the tombstone of this owner.
     pub fn is_revoked(&self, owner: Owner) -> bool {
-        let revoked = Some(HolderValue::Owner(owner));
-        !self
-            .nodes_where(|reply| matches!(reply, Reply::Held(it) if it.value.revoked() == revoked))
-            .is_empty()
+        !self.nodes_where(|reply| reply.revokes(owner)).is_empty()
     }
 
     /// Whether this release round may have hit a revoked key. That is so if a reply shows a tombstone. It is also

@@ -20,6 +20,8 @@ pub(crate) struct GroupInfo {
     pub(crate) replicas: Vec<Replica>,
     /// Why the primary is not confirmed.
     pub(crate) unconfirmed: Option<ServerMessage>,
+    /// When the primary was first confirmed since it took over.
+    pub(crate) first_confirmed: Option<Instant>,
     /// If the address leads to a Sentinel, the groups that it monitors.
     pub(crate) monitored: Option<Vec<Arc<str>>>,
 }

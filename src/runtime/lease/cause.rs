@@ -75,12 +75,15 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, epoch: &Epoch) -> Stri
 }
 
 /// Explains a round in which too few nodes still had the owner, if one of them had just failed over. The client checks its
-/// locks at once after a failover, so a later loss has another cause.
+/// locks as soon as the new primary is confirmed, so a later loss has another cause.
 pub(crate) fn lost_in_failover(round: &Round, epoch: &Epoch) -> Option<String> {
     let table = &epoch.node_table;
     let is_recent = |at| round.started().since(at) < CONFIRMATION_VALIDITY;
-    let has_failed_over =
-        |node| table.group(node).is_group && table.server_info(node).took_over.is_some_and(is_recent);
+    let has_failed_over = |node| {
+        let group = table.group(node);
+        let Some(took_over) = table.server_info(node).took_over else { return false };
+        group.is_group && is_recent(group.first_confirmed.unwrap_or(took_over))
+    };
     let is_lost = !round.quorum().is_reached_without(round.denied());
     let node = round.denied().find(|node| is_lost && has_failed_over(*node))?;
     Some(format!("{node} has failed over, and its new primary lacks this holder's key"))

@@ -11,6 +11,7 @@ mod maintenance;
 mod mistakes;
 mod plain;
 mod sentinel;
+mod stray_primary;
 
 use std::time::Duration;
 

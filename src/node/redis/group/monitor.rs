@@ -183,7 +183,12 @@ impl<'a> Monitor<'a> {
     }
 
     fn handle_verdict(&mut self, verdict: Verdict) {
-        self.schedule.handle_result(verdict.is_ok(), self.settings.clock.now());
+        let Settings { node, node_table, clock, .. } = self.settings;
+        let now = clock.now();
+        self.schedule.handle_result(verdict.is_ok(), now);
+        if verdict.is_ok() {
+            node_table.update_group(*node, |group| *group.first_confirmed.get_or_insert(now));
+        }
         self.failure =
             verdict.map(|confirmation| self.confirmation = confirmation).err().map(|refusal| refusal.reason);
         self.publish(self.failure.clone());

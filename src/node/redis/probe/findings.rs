@@ -149,6 +149,7 @@ impl Findings {
         self.sync_clock();
         if self.is_successor(probe) || matches!(cause, Some(Evidence::Replaced | Evidence::RoleChanged)) {
             self.server_info.took_over = Some(probe.received);
+            self.node_table.update_group(self.node, |group| group.first_confirmed = None);
         }
         self.update_server_info(probe);
         self.update_replicas(probe);

@@ -470,6 +470,12 @@ impl Lease {
         let eligibility = answer.eligibility;
         // A reply that raises the fencing counter needs an eligible node, just as a new grant does.
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
+        if !is_new
+            && matches!(self.request, Purpose::Extend { .. } | Purpose::Resume { .. })
+            && let Some(refusal) = eligibility.discount_denial(&reply, self.owner)
+        {
+            return refusal;
+        }
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
             // The lock's original deadline is unknown, so the lock may have expired before this resume. A group's new

@@ -10,6 +10,7 @@ mod healing;
 mod joint;
 mod reader;
 mod reserved;
+mod unconfirmed;
 mod waiting;
 
 const C1: ConnectionId = ConnectionId(1);

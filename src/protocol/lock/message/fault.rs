@@ -38,6 +38,8 @@ pub enum NodeFault {
     Loading,
     /// A script or a module's command has been running for too long.
     Busy,
+    /// The server lacks a held key, but may not be its group's primary.
+    Unconfirmed,
     Unresolved,
     LookupTimeout,
     NobodyListens,

@@ -96,6 +96,11 @@ impl Reply {
     pub fn denies_ownership(&self) -> bool {
         matches!(self, Self::Held(_) | Self::HeldWithWaiters(_) | Self::Absent | Self::NotOurs)
     }
+
+    /// Whether the node has the tombstone of this owner.
+    pub fn revokes(&self, owner: Owner) -> bool {
+        matches!(self, Self::Held(holder) if holder.value.revoked() == Some(HolderValue::Owner(owner)))
+    }
 }
 
 impl fmt::Display for Reply {

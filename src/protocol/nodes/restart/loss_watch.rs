@@ -25,6 +25,9 @@ pub struct LossWatch {
     /// Whether the node has just become reachable again, and its eligibility has not been evaluated yet.
     has_returned: bool,
     was_connected: bool,
+    /// Whether the node is a group whose primary was last seen unconfirmed. Its denials do not count meanwhile, so the held
+    /// leases must be checked at its next confirmation.
+    awaits_confirmation: bool,
 }
 
 impl LossWatch {
@@ -54,15 +57,17 @@ impl LossWatch {
             return has_returned;
         }
         self.was_known = true;
-        let Some(remaining) = eligibility.remaining(now) else { return false };
+        self.awaits_confirmation |= eligibility == Eligibility::Unconfirmed;
         let is_group = matches!(eligibility, Eligibility::Confirmed { .. });
+        let is_newly_confirmed = is_group && std::mem::take(&mut self.awaits_confirmation);
+        let Some(remaining) = eligibility.remaining(now) else { return is_newly_confirmed };
         let jitter = if is_group { CONFIRMATION_JITTER } else { Duration::ZERO };
         let ends = now.after(remaining);
         let is_new = ends > self.checked.after(jitter);
         if is_new {
             self.checked = ends;
         }
-        is_new
+        is_new || is_newly_confirmed
     }
 }
 
@@ -102,6 +107,15 @@ mod tests {
             )
         });
         assert_eq!(checks, [true, false, false, false, true]);
+    }
+
+    #[test]
+    fn a_check_that_an_unconfirmed_primary_may_have_answered_is_repeated() {
+        let mut watch = LossWatch::default();
+        let confirmed = Eligibility::Confirmed { from: at(14_000), extends_from: at(4_000) };
+        let checks = [confirmed, Eligibility::Unconfirmed, confirmed, confirmed]
+            .map(|eligibility| watch.handle_eligibility(eligibility, at(2_000)));
+        assert_eq!(checks, [true, false, true, false]);
     }
 
     #[test]
