@@ -64,6 +64,7 @@ impl Request {
     /// Call this when the client's admission names the request's [ticket](Request::ticket).
     pub fn handle_admitted(&mut self, host: &mut impl Host) {
         let Some(ticket) = self.ticket() else { return };
+        self.allow_for_delay(host);
         if let Some(pass) = host.admission(|admission| admission.take(ticket)) {
             self.admission = AdmissionState::held(pass, self.follows_outage());
             self.handle_due_parts(host);

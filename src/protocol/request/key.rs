@@ -102,16 +102,18 @@ enum Activity {
 }
 
 impl KeyRequest {
-    /// Starts acquiring lease `index`, for a request whose wait began at `started`.
+    /// Starts acquiring lease `index`, for a request whose wait began at `started` and allows for a restart delay until
+    /// `delay_end`.
     pub(super) fn start(
         index: usize,
         start: Start,
         started: Instant,
+        delay_end: Instant,
         spec: &Spec,
         host: &mut impl Host,
     ) -> Self {
         let role = spec.target.role(index);
-        let is_single = spec.wait.deadline(started) <= host.now();
+        let is_single = spec.wait.deadline_after(started, delay_end) <= host.now();
         let is_crowded = |crowd: u32| spec.contended || host.attempts_in_flight(role.queue()) >= crowd;
         let contended = match (start, role) {
             (Start::Yielded, _) => true,
@@ -144,6 +146,7 @@ impl KeyRequest {
             queued: None,
             candidates: None,
         };
+        request.handle_delay(delay_end);
         request.advance(spec, host);
         request
     }
@@ -225,6 +228,10 @@ impl KeyRequest {
             self.start = Start::MayWait { refused: true };
         }
         self.strategy.change_wait(wait, started);
+    }
+
+    pub(super) fn handle_delay(&mut self, end: Instant) {
+        self.strategy.handle_delay(end);
     }
 
     pub(super) fn has_failed(&self) -> bool {

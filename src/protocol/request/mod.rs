@@ -10,6 +10,7 @@
 //! | `split_vote` | Who tries again after simultaneous attempts have all failed |
 //! | `queued` | Waiting in a queue |
 //! | `admission` | Waiting for the client's permission to attempt |
+//! | `restart_delay` | Adding a restart delay to a default wait |
 //! | `spec` | What each primitive asks for |
 //! | `host` | What the client around the request provides |
 
@@ -17,6 +18,7 @@ mod admission;
 mod host;
 mod key;
 mod queued;
+mod restart_delay;
 mod retries;
 mod spec;
 mod split_vote;
@@ -57,6 +59,8 @@ const ATTEMPTS_PER_KEY: usize = 2;
 pub struct Request {
     spec: Spec,
     started: Instant,
+    /// The end of the latest restart delay that [`Request::allow_for_delay`] has added to the wait.
+    delay_end: Instant,
     /// The state of each key that has been asked for so far, in key order.
     parts: Vec<Part>,
     /// The number of leading keys that are held: `parts[..held]` have all been acquired.
@@ -114,7 +118,10 @@ impl Request {
         let keys = spec.target.leases();
         let parts = Vec::with_capacity(keys);
         let budget = ATTEMPTS_PER_KEY * keys;
-        let mut request = Self { spec, started, parts, held: 0, budget, phase: Phase::Acquiring, admission };
+        let delay_end = Instant::default();
+        let mut request =
+            Self { spec, started, delay_end, parts, held: 0, budget, phase: Phase::Acquiring, admission };
+        request.allow_for_delay(host);
         if admission == AdmissionState::None {
             request.request_admission(host);
         }
@@ -218,6 +225,7 @@ impl Request {
 
     /// Call this after lease `index` has processed replies or a timeout, with the event that resulted, if any.
     pub fn handle_lease(&mut self, index: usize, event: Option<Event>, host: &mut impl Host) {
+        self.allow_for_delay(host);
         match (event, &self.phase, self.parts.get_mut(index)) {
             (Some(event), Phase::Acquiring | Phase::Refreshing, _) => {
                 self.note_use(index, event, host);
@@ -238,6 +246,7 @@ impl Request {
         signals: Option<&Signals>,
         host: &mut impl Host,
     ) {
+        self.allow_for_delay(host);
         if let Some(Part::Waiting(head)) = self.parts.get_mut(self.held) {
             head.handle_queue(replies, signals, &self.spec, host);
             self.advance(host);
@@ -246,6 +255,7 @@ impl Request {
 
     /// Processes the replies to [`Host::query`], one for each node.
     pub fn handle_query(&mut self, replies: &[Reply], host: &mut impl Host) {
+        self.allow_for_delay(host);
         if let (Phase::Acquiring, Some(Part::Trying(head) | Part::Waiting(head))) =
             (&self.phase, self.parts.get_mut(self.held))
         {
@@ -256,6 +266,7 @@ impl Request {
 
     /// Call this once [`Request::poll_timeout`] has passed.
     pub fn handle_timeout(&mut self, host: &mut impl Host) {
+        self.allow_for_delay(host);
         let now = host.now();
         let ends_backoff = matches!(self.phase, Phase::Acquiring)
             && self.held == 0
@@ -315,7 +326,7 @@ impl Request {
     }
 
     fn deadline(&self) -> Instant {
-        self.spec.wait.deadline(self.started)
+        self.spec.wait.deadline_after(self.started, self.delay_end)
     }
 
     /// The next timeout of part `index`. The request renews its held keys itself, so they expire within a TTL if the
@@ -371,7 +382,7 @@ impl Request {
         }
         // If a restart delay has postponed this key's wait deadline, use the later deadline for the remaining
         // keys too.
-        if key.deadline() > self.spec.wait.deadline(self.started).max(host.now()) {
+        if key.deadline() > self.deadline().max(host.now()) {
             self.spec.wait = Wait::AtMost(key.deadline().since(self.started));
         }
         let random = host.random() as u32;
@@ -484,14 +495,21 @@ impl Request {
             }
             self.budget = self.budget.saturating_sub(1);
             let start = if index == self.held { Start::Leading } else { Start::Following };
-            self.parts.push(Part::Trying(KeyRequest::start(index, start, self.started, &self.spec, host)));
+            self.parts.push(Part::Trying(KeyRequest::start(
+                index,
+                start,
+                self.started,
+                self.delay_end,
+                &self.spec,
+                host,
+            )));
         }
         self.parts.len() > first
     }
 
     /// Asks for the first key that is not held yet. A free key takes one attempt, and a held one may be waited for.
     fn request_next_key(&mut self, start: Start, host: &mut impl Host) {
-        let head = KeyRequest::start(self.held, start, self.started, &self.spec, host);
+        let head = KeyRequest::start(self.held, start, self.started, self.delay_end, &self.spec, host);
         self.parts.push(Part::Waiting(head));
     }
 

@@ -1,6 +1,7 @@
 //! Step-by-step tests of a request. This file has those for one exclusive key.
 
 mod primitives;
+mod restart_delay;
 mod scripted;
 
 use std::time::Duration;
@@ -141,6 +142,29 @@ fn a_waiter_without_a_quorum_passes_its_turn_on_and_sleeps_until_a_node_returns(
     assert!(matches!(run.last_call().operation, Operation::Queue { score: Some(SCORE), .. }));
     run.settle();
     assert!(run.is_acquired());
+}
+
+/// The node gave it no score, and all who have queued since came later.
+#[test]
+fn a_waiter_that_was_reserved_on_arrival_returns_to_the_front_after_standing_aside() {
+    let mut run = Client { contended: vec!["a"], ..Client::new(&[]) }.start(lock(Wait::Unlimited));
+    run.client.suspect = NodeSet::first(3) - NodeSet::first(1);
+    run.reply_all(&Reply::Reserved);
+    run.reply(|call, usual| {
+        Some(if call.node.index() == 0 { usual } else { Reply::NotSent(NotSent::Suspect) })
+    });
+    run.settle();
+    assert_eq!(run.client.observed.last(), Some(&"stood aside"));
+
+    run.run_until(60_000);
+    run.client.suspect = NodeSet::EMPTY;
+    run.signal(Signal::Usable(NodeId::new(1)));
+
+    let returned = &run.last_call().operation;
+    assert!(
+        matches!(returned, Operation::Queue { score: Some(score), .. } if *score < SCORE),
+        "{returned:?}"
+    );
 }
 
 #[test]

@@ -122,9 +122,12 @@ impl SharedPlaces {
         loop {
             let mut place =
                 poll_fn(|cx| caller.poll_borrow(cx, |request| request.request.change_caller(wait))).await;
-            let had_won = place.running.request.has_won();
-            let wait_end = place.running.request.wait_end();
+            // Read first, so that a wait which is over by this time has had its restart delay added.
             let now = epoch.clock.now();
+            let Running { request, host } = &mut *place.running;
+            request.allow_for_delay(host);
+            let had_won = request.has_won();
+            let wait_end = request.wait_end();
             if now >= wait_end && !had_won {
                 // Any news that it had are left for its next caller.
                 place.waker.wake_by_ref();

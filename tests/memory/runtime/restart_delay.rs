@@ -180,3 +180,34 @@ async fn has_quorum_requires_a_majority_that_can_vote() {
     let too_young = cluster.builder().restart_delay(Duration::from_secs(3600)).build().await.unwrap();
     assert!(!too_young.has_quorum(), "connected, and none of them may vote");
 }
+
+/// No waiter attempts during the delay, and the lock is held for longer than their default wait of 30 s.
+#[tokio::test(start_paused = true)]
+async fn a_restart_delay_is_added_to_the_default_wait_of_every_queued_caller() {
+    let cluster = MemoryCluster::new(3);
+    cluster.nodes().iter().for_each(|node| node.set_age(2 * GUARD));
+    let redlock = client(&cluster).await;
+    let holder = client(&cluster).await;
+    let held = holder.lock("k").keep_alive().await.unwrap();
+    let mut callers = tokio::task::JoinSet::new();
+    let served = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
+    for caller in 0..5 {
+        let (redlock, served) = (redlock.clone(), served.clone());
+        callers.spawn(async move {
+            let guard = redlock.acquire("k").await?;
+            served.lock().unwrap().push(caller);
+            guard.release().await.unwrap();
+            Ok::<(), AcquireError>(())
+        });
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+
+    cluster.nodes().iter().for_each(|node| node.set_age(Duration::ZERO));
+    tokio::time::sleep(Duration::from_secs(35)).await;
+    held.release().await.unwrap();
+
+    for result in callers.join_all().await {
+        result.unwrap();
+    }
+    assert!(served.lock().unwrap().is_sorted(), "{served:?}");
+}

@@ -285,6 +285,12 @@ impl WaitStrategy {
         self.deadline = wait.deadline_after(started, self.delay_end);
     }
 
+    /// Postpones a [`Wait::AfterDelay`] for a restart delay that ends at `end`.
+    pub fn handle_delay(&mut self, end: Instant) {
+        self.delay_end = self.delay_end.max(end);
+        self.change_wait(self.wait, self.started);
+    }
+
     /// Whether the last attempt failed for another reason than contention.
     pub fn follows_outage(&self) -> bool {
         self.last.as_ref().is_some_and(|last| last.failure != Failure::Contended)
@@ -447,8 +453,7 @@ impl WaitStrategy {
         if let Failure::TooYoung { until } = failure
             && until != Instant::FAR_FUTURE
         {
-            self.delay_end = self.delay_end.max(until);
-            self.change_wait(self.wait, self.started);
+            self.handle_delay(until);
         }
     }
 
