@@ -145,8 +145,12 @@ impl Endpoint {
 /// The address to display for a node: its host and port, or the whole address without credentials if it has seeds or a
 /// `confirm` option.
 pub fn shown_address(node: &NodeAddress) -> String {
-    let url = node.redacted_url();
-    if node.is_group() || url.contains("confirm=") { url } else { node.to_string() }
+    if node.is_group() || has_confirm(node) { node.redacted_url() } else { node.to_string() }
+}
+
+/// Whether the address has a `confirm` option, even `confirm=0`.
+pub fn has_confirm(node: &NodeAddress) -> bool {
+    node.redacted_url().contains("confirm=")
 }
 
 /// Returns the key as text if it is UTF-8 without characters that need escaping.

@@ -183,6 +183,19 @@ fn doctor_suggests_the_confirm_option_only_where_it_works() {
     assert!(!text(&format!("{}?confirm=0", hidden.url()), &run).contains("replicas"));
 }
 
+/// Azure Cache reports only its role.
+#[test]
+fn a_primary_that_hides_its_replicas_gets_a_warning_until_the_risk_is_accepted() {
+    let hosted = StandIn::start(&[Quirk::Omits("connected_slaves"), Quirk::Omits("master_repl")]);
+    let run = ["--no-restart-delay", "run", "job", "--", "true"];
+    assert!(text(&hosted.url(), &run).contains("cannot check this node for replicas"));
+    assert_finds(&hosted.url(), &[], "has-replicas", &["warning", "hides", "confirm=0"]);
+
+    let accepted = format!("{}?confirm=0", hosted.url());
+    assert!(!text(&accepted, &run).contains("replicas"));
+    assert_eq!(findings(&[accepted], &[], "has-replicas"), [""; 0]);
+}
+
 #[test]
 fn a_group_address_is_shown_with_its_seeds_and_options() {
     let given = "redis+sentinel://app:Zebra@127.0.0.1:23991,127.0.0.1:23992/locks/2?sentinel_pass=Quartz";

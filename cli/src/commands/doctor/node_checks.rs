@@ -8,7 +8,7 @@ use super::model::{Finding, Fix, Survey};
 use super::probe::{
     Administrator, ProbeError, ServerInfo, is_denial, is_unknown, rejects_connections, stops_writes,
 };
-use crate::config::endpoint::Endpoint;
+use crate::config::endpoint::{Endpoint, has_confirm};
 use crate::output::format::{count, shell_quote, time};
 
 /// The commands without which no lock can be acquired or released.
@@ -622,7 +622,7 @@ pub fn fsync_on_rewrite(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Reports primaries that have replicas but no `confirm` option. Replicas that are themselves configured as nodes are
+/// Reports primaries that have or hide replicas, but no `confirm` option. Replicas that are themselves configured as nodes are
 /// reported by [`replica`] instead.
 pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
     let found = each(survey, |endpoint, server| {
@@ -634,7 +634,13 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
             info(other, "master_replid") == replication_id || named.as_deref() == Some(&endpoint.name)
         };
         let listed = survey.distinct().filter(|(.., other)| is_replica(other) && follows(other));
-        let all = info_number(server, "connected_slaves")?;
+        let Some(all) = info_number(server, "connected_slaves") else {
+            let what = "may have replicas, which its INFO hides, and its address has no confirm".to_owned();
+            let fix = "ask your provider whether it can fail over. If so, use independent servers, or use fencing. \
+                       Then accept the risk with confirm=0 in the query of this address";
+            let is_primary = info(server, "role") == Some("master");
+            return (is_primary && !has_confirm(&endpoint.node)).then(|| (what, Fix::advice(fix)));
+        };
         let count = all.saturating_sub(u64::try_from(listed.count()).unwrap_or(u64::MAX));
         let noun = if count == 1 { "replica" } else { "replicas" };
         let fix = if server.supports_confirm() {

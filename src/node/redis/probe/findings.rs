@@ -355,11 +355,13 @@ impl Findings {
 
     fn update_replicas(&mut self, probe: &Probe) {
         let info = &probe.info;
-        if info.role.is_none() {
+        if info.may_hide_replicas() {
             let is_forbidden = probe.forbidden.contains(&"INFO");
             if (probe.whole || is_forbidden) && self.node_table.group(self.node).confirm.is_none() {
                 self.log.unknown_replicas(is_forbidden);
             }
+        }
+        if info.role.is_none() {
             return;
         }
         let confirm = self.node_table.update_group(self.node, |group| {

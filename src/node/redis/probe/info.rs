@@ -46,6 +46,8 @@ pub(crate) struct Info {
     /// The groups that a Sentinel monitors.
     pub(crate) groups: Vec<Arc<str>>,
     pub(crate) replicas: Vec<Replica>,
+    /// The number of replicas that the server reports, whether it lists them or not.
+    replica_count: Option<u64>,
     pub(crate) full_syncs: Option<u64>,
     partial_syncs: Option<u64>,
 }
@@ -78,6 +80,7 @@ impl Info {
                         _ => None,
                     }
                 }
+                "connected_slaves" => self.replica_count = value.parse().ok(),
                 "master_replid" => self.replication = Some(word(value)),
                 "master_replid2" if is_id(value) => self.former = Some(word(value)),
                 "aof_enabled" => self.append_only = Some(value == "1"),
@@ -100,6 +103,15 @@ impl Info {
             // fraction lets all clients find the same start. Kvrocks reads its clock separately for the two fields.
             let fraction = time.filter(|_| self.kvrocks.is_none()).unwrap_or(0) % 1_000_000;
             self.uptime = Some(Duration::from_secs(seconds).saturating_add(Duration::from_micros(fraction)));
+        }
+    }
+
+    /// Whether the server may be a primary with replicas, although it lists none. Azure Cache reports only its role.
+    pub(crate) fn may_hide_replicas(&self) -> bool {
+        match self.role {
+            Some(Role::Primary) => self.replicas.is_empty() && self.replica_count != Some(0),
+            Some(Role::Replica) => false,
+            None => true,
         }
     }
 

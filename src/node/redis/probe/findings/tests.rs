@@ -8,7 +8,7 @@ use crate::registry::warnings::Warnings;
 
 fn probe(run: &str, role: &str, marker: &str) -> Probe {
     let mut info = Info::default();
-    info.read(&redis::Value::SimpleString(format!("run_id:{run}\r\nrole:{role}")));
+    info.read(&redis::Value::SimpleString(format!("run_id:{run}\r\nrole:{role}\r\nconnected_slaves:0")));
     Probe { whole: true, info, marker: MarkerValue::Found(marker.as_bytes().into()), ..Probe::default() }
 }
 
@@ -188,6 +188,21 @@ fn a_server_that_hides_its_replication_is_reported_once() {
     for _ in 0..2 {
         findings.handle_probe(&probe("a", "", "x:0"));
         assert_eq!(warnings.count("cannot check this node for replicas"), 1);
+    }
+}
+
+#[test]
+fn a_primary_that_reports_its_role_but_not_its_replicas_is_reported() {
+    for (text, count) in [
+        ("role:master", 1),
+        ("role:master\nconnected_slaves:1", 1),
+        ("role:master\nconnected_slaves:0", 0),
+        ("role:slave", 0),
+    ] {
+        let (warnings, _listening) = Warnings::listen();
+        let probe = Probe { info: Info::default(), ..probe("a", "", "x:0") };
+        delayed().handle_probe(&with_info(probe, text));
+        assert_eq!(warnings.count("cannot check this node for replicas"), count, "{text}");
     }
 }
 
