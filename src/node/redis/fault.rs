@@ -91,6 +91,7 @@ impl NodeFault {
             "OOM" => Some(Self::Full),
             "MISCONF" => Some(Self::DiskFailure),
             "ASK" | "TRYAGAIN" => Some(Self::SlotMigrating),
+            "CROSSSLOT" => Some(Self::CrossSlot),
             "CLUSTERDOWN" => Some(Self::ClusterDown),
             "NOREPLICAS" => Some(Self::WritesNeedReplicas),
             "READONLY" | "MASTERDOWN" => Some(Self::ReadOnly),

@@ -19,6 +19,8 @@ pub enum Kind {
     /// The server cannot write its snapshot or its append-only file.
     DiskFailure,
     SlotMigrating,
+    /// The keys of one command belong to different slots of a cluster.
+    CrossSlot,
     ClusterDown,
     /// `min-replicas-to-write` is not met.
     WritesNeedReplicas,
@@ -79,6 +81,7 @@ impl Kind {
             NodeFault::Full => Some(Self::Full),
             NodeFault::DiskFailure => Some(Self::DiskFailure),
             NodeFault::SlotMigrating => Some(Self::SlotMigrating),
+            NodeFault::CrossSlot => Some(Self::CrossSlot),
             NodeFault::ClusterDown => Some(Self::ClusterDown),
             NodeFault::WritesNeedReplicas => Some(Self::WritesNeedReplicas),
             NodeFault::Unconfirmed => Some(Self::Unconfirmed),

@@ -30,6 +30,9 @@ pub(crate) fn describe(Obstacle { node, kind }: Obstacle, epoch: &Epoch) -> Stri
         (Kind::SlotMigrating, ..) => {
             "is migrating the locks' slot to another shard: if that is stuck, run `redis-cli --cluster fix`"
         }
+        (Kind::CrossSlot, ..) => {
+            "is in a cluster, and this lock's keys are in different slots: use a prefix with a hash tag, such as {locks}:"
+        }
         (Kind::ClusterDown, ..) => {
             "is in a cluster that is down: with cluster-require-full-coverage yes, any failed shard causes that"
         }

@@ -101,6 +101,17 @@ async fn dragonfly_gets_a_marker_and_no_empty_listing() {
     assert!(matches!(refused, Err(AcquireError::NodesTooYoung { .. })), "{refused:?}");
 }
 
+/// A cluster's endpoint replies so to a read lock whose name has a stray `}`, unless the prefix has a hash tag.
+#[tokio::test]
+async fn an_error_about_slots_advises_a_hash_tag() {
+    let node = StandIn::start(&[Rejects(&["a}b"], "CROSSSLOT Keys in request don't hash to the same slot")]);
+    let redlock = clients::undelayed::client([node.url()]).await;
+
+    let error = redlock.rw_lock("a}b").try_read().await.expect_err("refused").to_string();
+
+    assert!(error.contains("different slots") && error.contains("{locks}:"), "{error}");
+}
+
 #[tokio::test]
 async fn locks_work_with_an_acl_that_denies_dangerous_commands() {
     let cluster = ServerSet::start(3);

@@ -30,6 +30,8 @@ pub enum NodeFault {
     /// The server cannot write its snapshot or its append-only file.
     DiskFailure,
     SlotMigrating,
+    /// The keys of one command belong to different slots of a cluster.
+    CrossSlot,
     ClusterDown,
     /// `min-replicas-to-write` is not met.
     WritesNeedReplicas,
