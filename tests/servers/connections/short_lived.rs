@@ -32,6 +32,7 @@ async fn a_rewrite_of_the_marker_makes_the_server_forget_closed_connections() {
 
     assert_eq!(tracking_entries(&server), 1);
     assert_eq!(server.get(MARKER), marker);
+    assert_eq!(server.pttl(MARKER), Some(std::time::Duration::MAX), "an expiry would look like a flush");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

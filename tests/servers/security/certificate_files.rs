@@ -85,6 +85,26 @@ async fn an_unusable_file_leaves_the_last_good_one_in_use_with_one_warning() {
 }
 
 #[tokio::test]
+async fn a_file_that_breaks_again_in_the_same_way_is_reported_again() {
+    if !tls_is_there() {
+        return;
+    }
+    let server = Server::builder().tls().start();
+    let good = fs::read(server.ca()).expect("a file");
+    let (log, _capturing) = LogCapture::start();
+    let builder = builder([server.url()]).tls_root_certificates_file(server.ca());
+
+    for (contents, warnings) in [(&[][..], 1), (&good, 1), (&[], 2)] {
+        fs::write(server.ca(), contents).expect("written");
+        // A slow read of the file serves only the next connection.
+        for _ in 0..3 {
+            builder.clone().build().await.expect("the last good file is used");
+        }
+        assert_eq!(log.text().matches("a TLS file is unusable").count(), warnings, "{}", log.text());
+    }
+}
+
+#[tokio::test]
 async fn a_file_that_is_unusable_from_the_start_fails_the_build() {
     let folder = tempfile::tempdir().expect("a folder");
     let [missing, empty, huge] =

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use rand::Rng;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, RedisResult};
 use uuid::Uuid;
 
 use super::reading::{MarkerValue, Plan, Probe, micros};
 use crate::clock::Clock;
+use crate::config::ConnectionOptions;
 use crate::node::redis::command::{Form, NativeDelete, delete_if};
 use crate::node::redis::connect::bounds::TRUNCATED_LEN;
 use crate::node::redis::names;
@@ -81,8 +83,12 @@ async fn write(
 /// For a few connections, a command that makes the server forget who has tracked the marker. They are drawn at random, because
 /// a process may connect only once, and so that a client does not rewrite the markers of all nodes at once.
 pub(crate) fn occasional_rewrite(settings: &Settings) -> Option<Cmd> {
-    let is_drawn = rand::random::<u32>().is_multiple_of(settings.connection.connections_per_rewrite);
+    let is_drawn = draws_rewrite(&settings.connection, &mut rand::rng());
     is_drawn.then(|| command!("EVAL", REWRITE, 1, names::marker(&settings.prefix)))
+}
+
+fn draws_rewrite(options: &ConnectionOptions, source: &mut impl Rng) -> bool {
+    source.next_u32().is_multiple_of(options.connections_per_rewrite)
 }
 
 /// Deletes the marker if it still has the value `marker`. Returns whether the server executed the
@@ -110,7 +116,18 @@ pub(crate) fn since(marker: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
+
     use super::*;
+
+    #[test]
+    fn about_one_connection_in_a_thousand_rewrites_the_marker() {
+        let options = ConnectionOptions::default();
+        let mut source = StdRng::seed_from_u64(1);
+        let rewrites = (0..100_000).filter(|_| draws_rewrite(&options, &mut source)).count();
+        assert!((60..140).contains(&rewrites), "{rewrites}");
+    }
 
     #[test]
     fn marker_timestamps_are_parsed() {
