@@ -6,7 +6,7 @@
 //! | [`connect`] | DNS, TCP and TLS, and the bounds on what a server may send |
 //! | [`handshake`], [`permissions`], [`failure`] | authentication, and what the server can do for this user |
 //! | [`command`], [`names`], [`server_error`], [`sanitize`], [`redact`] | encoding operations and decoding replies |
-//! | [`pipeline`] | the requests in flight |
+//! | [`pipeline`], [`numbered_ping`] | the requests in flight, and the proof that each reply is theirs |
 //! | [`probe`], [`query`] | what the client asks a server about itself |
 //! | [`group`] | finding and confirming the primary of a replicated group |
 //! | [`session`] | one connection from handshake to end: the request path |
@@ -24,6 +24,7 @@ pub mod fuzz;
 mod group;
 mod handshake;
 mod names;
+mod numbered_ping;
 mod permissions;
 mod pipeline;
 mod probe;

@@ -10,6 +10,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 
 use super::fault::says_unknown_command;
+use super::numbered_ping::NumberedPing;
 
 /// A server's reply, which may be an error.
 pub(super) type Response = RedisResult<Value>;
@@ -24,8 +25,19 @@ macro_rules! command {
 }
 pub(super) use command;
 
-/// Sends one command. The outer error is a connection failure, and the inner one an error reply.
+/// Sends one command. The outer error is a connection failure or an unproven reply, and the inner one an error reply.
 pub(super) fn query(
+    connection: &MultiplexedConnection,
+    command: Cmd,
+) -> BoxFuture<'_, RedisResult<Response>> {
+    Box::pin(
+        query_all(connection, [command]).map_ok(|mut responses| responses.pop().unwrap_or(Ok(Value::Nil))),
+    )
+}
+
+/// Like [`query`], but without a [`NumberedPing`]. Use it only if no vote depends on the reply, or if the connection has
+/// no other purpose.
+pub(super) fn query_unproven(
     connection: &MultiplexedConnection,
     command: Cmd,
 ) -> BoxFuture<'_, RedisResult<Response>> {
@@ -37,22 +49,7 @@ pub(super) fn query_all(
     connection: &MultiplexedConnection,
     commands: impl IntoIterator<Item = Cmd>,
 ) -> BoxFuture<'_, RedisResult<Vec<Response>>> {
-    let mut pipeline = Pipeline::new();
-    for command in commands {
-        pipeline.add_command(command);
-    }
-    Box::pin(query_pipeline(connection, pipeline))
-}
-
-async fn query_pipeline(
-    connection: &MultiplexedConnection,
-    pipeline: Pipeline,
-) -> RedisResult<Vec<Response>> {
-    if pipeline.is_empty() {
-        return Ok(Vec::new());
-    }
-    let replies = connection.clone().send_packed_commands(&pipeline, 0, pipeline.len()).await?;
-    Ok(replies.into_iter().map(Value::extract_error).collect())
+    send_all(connection, commands, Some(NumberedPing::new()))
 }
 
 /// Sends the commands that are present together, and returns each response in its command's position.
@@ -60,8 +57,55 @@ pub(super) fn query_some<const N: usize>(
     connection: &MultiplexedConnection,
     commands: [Option<Cmd>; N],
 ) -> impl Future<Output = RedisResult<[Option<Response>; N]>> {
+    send_some(connection, commands, Some(NumberedPing::new()))
+}
+
+/// Like [`query_some`], for a connection with a single write. A server that refuses `PING`, such as a replica without
+/// its primary, can still describe itself.
+pub(super) fn query_some_unproven<const N: usize>(
+    connection: &MultiplexedConnection,
+    commands: [Option<Cmd>; N],
+) -> impl Future<Output = RedisResult<[Option<Response>; N]>> {
+    send_some(connection, commands, None)
+}
+
+fn send_all(
+    connection: &MultiplexedConnection,
+    commands: impl IntoIterator<Item = Cmd>,
+    ping: Option<NumberedPing>,
+) -> BoxFuture<'_, RedisResult<Vec<Response>>> {
+    let mut pipeline = Pipeline::new();
+    for command in commands {
+        pipeline.add_command(command);
+    }
+    Box::pin(send_pipeline(connection, pipeline, ping))
+}
+
+async fn send_pipeline(
+    connection: &MultiplexedConnection,
+    mut pipeline: Pipeline,
+    ping: Option<NumberedPing>,
+) -> RedisResult<Vec<Response>> {
+    if pipeline.is_empty() {
+        return Ok(Vec::new());
+    }
+    if let Some(ping) = ping {
+        pipeline.add_command(ping.command());
+    }
+    let mut replies = connection.clone().send_packed_commands(&pipeline, 0, pipeline.len()).await?;
+    if let Some(ping) = ping {
+        replies = ping.verify(replies)?;
+    }
+    Ok(replies.into_iter().map(Value::extract_error).collect())
+}
+
+fn send_some<const N: usize>(
+    connection: &MultiplexedConnection,
+    commands: [Option<Cmd>; N],
+    ping: Option<NumberedPing>,
+) -> impl Future<Output = RedisResult<[Option<Response>; N]>> {
     let present = commands.each_ref().map(Option::is_some);
-    query_all(connection, commands.into_iter().flatten()).map_ok(move |responses| {
+    send_all(connection, commands.into_iter().flatten(), ping).map_ok(move |responses| {
         let mut responses = responses.into_iter();
         present.map(|is_present| is_present.then(|| responses.next()).flatten())
     })

@@ -73,8 +73,21 @@ fn command(input: &str) -> Option<(String, usize)> {
     is_whole.then(|| (words.join(" "), lines.iter().map(|line| line.len()).sum()))
 }
 
-/// Answers each command on this connection, until it ends.
+/// The reply to a numbered `PING`, or `None` for any other command.
+pub(super) fn echo(command: &str) -> Option<String> {
+    command.strip_prefix("PING ").map(|number| format!("{}\r\n", bulk(number)))
+}
+
+/// Answers each command on this connection, until it ends. It echoes the numbered `PING`s, and `reply` gets the rest.
 pub(super) async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    mut reply: impl FnMut(&str) -> String,
+) {
+    serve_all(stream, |command| echo(command).unwrap_or_else(|| reply(command))).await;
+}
+
+/// Like [`serve`], but `reply` also gets the numbered `PING`s.
+pub(super) async fn serve_all(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     mut reply: impl FnMut(&str) -> String,
 ) {

@@ -1,10 +1,10 @@
 //! A TCP proxy that injects network faults in front of one server.
 //!
 //! It forwards opaque bytes, and parses reply boundaries ([`ReplyFramer`]) only to count replies. So
-//! everything except `drop_next_replies` also works with TLS.
+//! everything except `drop_next_replies` and `miscount` also works with TLS.
 //!
-//! **No fault produces a stream that a real network could not produce.** A connection that has lost bytes is
-//! reset instead of carrying later ones, because a client would mistake the next reply for the missing one.
+//! **Only `miscount` produces a stream that a real network could not produce.** Otherwise a connection that has lost bytes
+//! is reset instead of carrying later ones.
 
 use std::collections::VecDeque;
 use std::future::{pending, ready};
@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::Server;
+use crate::miscount::{Miscount, Miscounter, PlannedMiscount};
 use crate::port::{Listener, Port};
 use crate::replies::ReplyFramer;
 
@@ -157,6 +158,7 @@ impl Proxy {
     /// Clears all faults.
     pub fn pass(&self) {
         self.drop_next_replies(0);
+        self.shared.miscount.cancel();
         self.modes.send_replace(Modes::default());
         self.accept();
     }
@@ -167,6 +169,16 @@ impl Proxy {
     /// RESP3 pushes do not count as replies. RESP2 pub/sub messages do, since they look the same.
     pub fn drop_next_replies(&self, n: u64) {
         self.shared.losses.store(n, Relaxed);
+    }
+
+    /// Omits or repeats one reply after `after` others, counted over all connections. The connection carries on.
+    pub fn miscount(&self, miscount: Miscount, after: u64) {
+        self.shared.miscount.plan(miscount, after);
+    }
+
+    /// Whether the reply that [`miscount`](Self::miscount) has chosen is still to come.
+    pub fn awaits_miscount(&self) -> bool {
+        self.shared.miscount.is_pending()
     }
 
     // Connections.
@@ -269,6 +281,7 @@ struct Shared {
     round_began: Mutex<Option<Instant>>,
     /// Number of replies still to drop.
     losses: AtomicU64,
+    miscount: PlannedMiscount,
 }
 
 #[derive(Default)]
@@ -407,6 +420,7 @@ struct Pump<'a> {
     /// Queued chunks with their delivery times, in order.
     queue: VecDeque<(Instant, Vec<u8>)>,
     framer: ReplyFramer,
+    miscounter: Miscounter,
     /// Whether the current reply is being dropped.
     swallowing: bool,
     /// Whether bytes were dropped, so that no later ones may be forwarded.
@@ -425,6 +439,7 @@ impl<'a> Pump<'a> {
             shared,
             queue: VecDeque::new(),
             framer,
+            miscounter: Miscounter::default(),
             swallowing: false,
             lost: false,
             read_from: Instant::now(),
@@ -492,7 +507,10 @@ impl<'a> Pump<'a> {
                 }
                 self.admit(bytes)
             }
-            Direction::Replies => self.take_replies(bytes),
+            Direction::Replies => {
+                let bytes = self.miscounter.apply(&self.shared.miscount, bytes);
+                self.take_replies(&bytes)
+            }
         }
     }
 

@@ -7,6 +7,7 @@ mod dns;
 mod dns_outages;
 mod leftovers;
 mod max_clients;
+mod miscounted_replies;
 mod replies;
 mod runtime_changes;
 mod short_lived;

@@ -20,9 +20,10 @@ fn commands(server: &Server) -> Vec<(String, u64)> {
     calls.collect()
 }
 
-/// An uncontended lock costs each node two commands, the second one at its release, and no connection of its own.
+/// An uncontended lock costs each node two commands, the second one at its release, and no connection of its own. Each
+/// command is followed by its `PING`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_uncontended_lock_costs_two_commands_per_node() {
+async fn an_uncontended_lock_costs_two_commands_and_their_pings_per_node() {
     const CYCLES: u64 = 100;
     let cluster = ServerSet::start(5);
     let redlock = connected(without_timeouts(cluster.urls())).await;
@@ -49,7 +50,7 @@ async fn an_uncontended_lock_costs_two_commands_per_node() {
         })
         .await;
         // Probes go by time, not by locks: about ten commands every five seconds.
-        let (extra, probes) = (sum(server) - all - 2 * CYCLES, 1 + started.elapsed().as_secs() / 5);
+        let (extra, probes) = (sum(server) - all - 4 * CYCLES, 1 + started.elapsed().as_secs() / 5);
         assert!(extra <= 15 * probes, "{extra} more in {probes} probe intervals: {:?}", commands(server));
         assert_eq!(sets(server) - sets_before, CYCLES);
         assert_eq!(server.total_connections_received(), connections[index]);

@@ -99,8 +99,12 @@ impl Confirming {
         address: &Address,
     ) -> RedisResult<Option<Verdict>> {
         let sent = settings.clock.now();
-        let responses = query_some(&self.connection, self.commands(settings)).await?;
-        let verdict = match read(responses, sent, settings, address) {
+        let reading = match query_some(&self.connection, self.commands(settings)).await {
+            Ok(responses) => read(responses, sent, settings, address),
+            Err(error) if error.code().is_some() => Err(Refusal::of("PING", &error, address)),
+            Err(error) => return Err(error),
+        };
+        let verdict = match reading {
             Ok((reading, history)) => {
                 self.history = history;
                 match self.confirmer.handle_reading(&reading) {

@@ -19,7 +19,7 @@ use crate::node::redis::connect::fallback::run_in;
 use crate::node::redis::failure::Failed;
 use crate::node::redis::names;
 use crate::node::redis::probe::info::Info;
-use crate::node::redis::query::{Response, command, is_unknown_command, query_some};
+use crate::node::redis::query::{Response, command, is_unknown_command, query_some_unproven};
 use crate::node::topology::{Endpoint, Sentinel};
 use crate::protocol::lock::message::NodeFault;
 use crate::protocol::nodes::restart::Id;
@@ -247,7 +247,7 @@ impl Asker<'_> {
         let mut dialer = Dialer::for_node(login.topology());
         dialer.addresses.clone_from(&seed.addresses);
         let mut connected = dialer.connect(self.options, info, config, &Arc::default()).boxed().await?;
-        connected.io.run(query_some(&connected.connection, commands)).await
+        connected.io.run(query_some_unproven(&connected.connection, commands)).await
     }
 }
 

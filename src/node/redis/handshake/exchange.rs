@@ -26,7 +26,9 @@ use crate::node::redis::probe::findings::Findings;
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::probe::reading::{self, Probe};
 use crate::node::redis::probe::{counter, marker, old_connections};
-use crate::node::redis::query::{Response, command, is_forbidden, query, query_all, query_some};
+use crate::node::redis::query::{
+    Response, command, is_forbidden, query, query_all, query_some, query_unproven,
+};
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::nodes::restart::{Adoption, Role};
@@ -271,7 +273,7 @@ async fn greet(
     let (ping, setup, releases, probe, permissions) = join5(
         // Send `PING` as a separate query, so that its error is seen even if the server rejects the client with one
         // error and disconnects.
-        query(connection, command!("PING")),
+        query_unproven(connection, command!("PING")),
         query_some(connection, setup),
         query_all(connection, release_probes(&names::none(&settings.prefix))),
         reading::read(connection, &settings.clock, &plan).boxed(),

@@ -2,7 +2,7 @@
 //!
 //! Replies are matched to requests by their order alone. Some servers deliver messages as plain arrays even in RESP3, and each
 //! such message would shift all later replies by one. So a subscribed connection carries requests only after a test message
-//! has arrived as a push.
+//! has arrived as a push. That test needs no numbered `PING`, whose reply such a message would displace.
 //!
 //! Redis 7.2+ accepts `PUBLISH` while it loads data, and crashes on a message to its sender if a command or a
 //! module is doing the loading. It refuses scripts at that time, so a script publishes the test message.
@@ -19,7 +19,7 @@ use redis::{PushInfo, PushKind, RedisResult, Value};
 use tokio::sync::Notify;
 
 use crate::node::redis::address::Address;
-use crate::node::redis::query::{Response, command, query};
+use crate::node::redis::query::{Response, command, query_unproven};
 use crate::node::redis::settings::Settings;
 use crate::node::redis::{names, server_error};
 use crate::protocol::lock::message::{Key, Owner, OwnerHex, ServerMessage};
@@ -94,11 +94,11 @@ impl Pushes {
         address: &Address,
     ) -> RedisResult<Subscription> {
         let channel = channel(settings);
-        let subscribe = query(connection, command!("SUBSCRIBE", &channel));
+        let subscribe = query_unproven(connection, command!("SUBSCRIBE", &channel));
         // Some services reject a script without a key.
         let publish =
             command!("EVAL", PUBLISH_SCRIPT, 1, names::none(&settings.prefix), &channel, TEST_MESSAGE);
-        Ok(match try_join(subscribe, query(connection, publish)).await? {
+        Ok(match try_join(subscribe, query_unproven(connection, publish)).await? {
             (Err(error), _) => Subscription::Absent(server_error::describe(&error, address)),
             (_, Err(error)) if error.code() == Some("LOADING") => return Err(error),
             (_, Err(_)) => Subscription::Untested,
@@ -114,7 +114,8 @@ impl Pushes {
         settings: &Settings,
         address: &Address,
     ) -> RedisResult<Subscription> {
-        let published = query(connection, command!("PUBLISH", channel(settings), TEST_MESSAGE)).await?;
+        let published =
+            query_unproven(connection, command!("PUBLISH", channel(settings), TEST_MESSAGE)).await?;
         Ok(self.await_test_message(published, address).await)
     }
 

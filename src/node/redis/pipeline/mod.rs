@@ -8,6 +8,7 @@ pub(super) mod late_extensions;
 pub(super) mod long_values;
 mod multi_set;
 mod reloads;
+mod unanswered;
 mod wire;
 
 use std::collections::VecDeque;
@@ -22,7 +23,7 @@ use self::batching::Batches;
 use self::checks::Check;
 use self::late_extensions::LateExtensions;
 use self::reloads::Reloads;
-use self::wire::Wire;
+use self::wire::{Replies, Wire};
 use super::address::Address;
 use super::command::batch::Batch;
 use super::command::{self, Capabilities, Form};
@@ -50,8 +51,8 @@ enum Pending {
     Call(Call, Form),
     /// A batch command that covers the next this many `Call` entries.
     Batch(Batch, usize),
-    /// A `PING` with the number that its reply must echo.
-    Ping(u64),
+    /// The place of a write's `PING`, whose reply the [`Wire`] has taken.
+    EndOfWrite,
     /// A housekeeping write whose integer reply is ignored.
     Housekeeping,
     /// A change of the connection's settings, whose status reply is ignored.
@@ -126,9 +127,10 @@ impl<'a> Pipeline<'a> {
         }
     }
 
-    pub(super) fn push_ping(&mut self, token: u64) {
-        self.wire.next.add_command(command!("PING", token));
-        self.pending.push_back(Pending::Ping(token));
+    /// Ends the current write with its `PING`, and sends it, even if it has no other command.
+    pub(super) fn end_write(&mut self) {
+        self.pending.push_back(Pending::EndOfWrite);
+        self.wire.flush();
     }
 
     /// Adds a housekeeping command, whose integer reply is ignored.
@@ -148,7 +150,9 @@ impl<'a> Pipeline<'a> {
     pub(super) fn flush(&mut self) {
         self.send_batches();
         self.probe_multi_set();
-        self.wire.flush();
+        if !self.wire.next.is_empty() {
+            self.end_write();
+        }
     }
 
     /// How many releases have no reply yet.
@@ -164,7 +168,7 @@ impl<'a> Pipeline<'a> {
     /// it instead, the server would stop reading at the first reply that it cannot deliver, and miss the later releases.
     pub(super) fn quit(&mut self) {
         self.wire.next.add_command(command!("QUIT"));
-        self.wire.flush();
+        self.wire.flush_last();
     }
 
     /// Repeats the unanswered releases, with each script's text on its first use, in case the server has lost its scripts.
@@ -185,7 +189,7 @@ impl<'a> Pipeline<'a> {
             command::encode(&mut repeat, release, form, &self.settings.prefix);
             self.wire.next.add_command(repeat);
         }
-        self.wire.flush();
+        self.wire.flush_last();
     }
 
     fn send(&mut self, mut call: Call) {
@@ -240,7 +244,7 @@ impl<'a> Pipeline<'a> {
             self.push_no_touch("OFF");
         }
         if self.wire.next.len() >= MAX_COMMANDS_PER_WRITE {
-            self.wire.flush();
+            self.end_write();
         }
     }
 
@@ -254,11 +258,8 @@ impl<'a> Pipeline<'a> {
         self.wire.waiting_since()
     }
 
-    /// The replies to the oldest write, for [`Pipeline::handle_replies`], and when it was sent.
-    pub(super) fn poll_replies(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<RedisResult<(Vec<Value>, TokioInstant)>> {
+    /// The replies to the oldest write, for [`Pipeline::handle_replies`] or [`Pipeline::handle_refused_ping`].
+    pub(super) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<RedisResult<Replies>> {
         self.wire.poll_replies(cx)
     }
 
@@ -286,7 +287,6 @@ impl<'a> Pipeline<'a> {
                         let replies = std::iter::once(reply).chain(&mut replies);
                         self.handle_batch((batch, count), replies, address, at)?;
                     }
-                    Some(Pending::Ping(token)) if is_echo(&reply, token) => {}
                     Some(Pending::Check(check)) => self.handle_check(&check, reply),
                     Some(Pending::Housekeeping) if is_count(&reply) => {}
                     Some(Pending::Setting) if matches!(reply, Value::Okay | Value::ServerError(_)) => {}
@@ -299,6 +299,9 @@ impl<'a> Pipeline<'a> {
                     _ => return Err(OutOfSync),
                 },
             }
+        }
+        if matches!(self.pending.front(), Some(Pending::EndOfWrite)) {
+            self.pending.pop_front();
         }
         self.flush();
         if self.pending.is_empty() {
@@ -405,32 +408,5 @@ impl<'a> Pipeline<'a> {
     /// Whether a `SET … GET` is in flight.
     pub(super) fn fetches_holder(&self) -> bool {
         self.pending.iter().any(|pending| matches!(pending, Pending::Call(_, form) if form.asks_for_holder()))
-    }
-
-    /// Fails all calls in flight as "unknown", after the connection has ended. Returns whether
-    /// there were any.
-    pub(super) fn abort(&mut self, reason: &ServerMessage) -> bool {
-        let mut any = false;
-        let at = self.settings.clock.now();
-        for pending in std::mem::take(&mut self.pending) {
-            let Pending::Call(mut call, form) = pending else { continue };
-            if let (Form::SetIfEq, Some(operation)) = (form, call.operation()) {
-                self.late.add_unanswered(operation);
-            }
-            self.finish(&mut call, Reply::Unknown(Unknown::ConnectionLost(reason.clone())), at);
-            any = true;
-        }
-        any
-    }
-}
-
-/// Whether this is a plausible reply to `PING token`. Errors are accepted, since the command may be
-/// forbidden or the server busy.
-fn is_echo(reply: &Value, token: u64) -> bool {
-    match reply {
-        Value::BulkString(bytes) => *bytes == token.to_string().as_bytes(),
-        // Some servers ignore the argument of `PING`.
-        Value::SimpleString(word) => word == "PONG",
-        reply => matches!(reply, Value::ServerError(_)),
     }
 }

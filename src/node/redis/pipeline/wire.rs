@@ -17,10 +17,19 @@ use redis::aio::MultiplexedConnection;
 use redis::{Pipeline, RedisResult, Value};
 use tokio::time::Instant as TokioInstant;
 
+use crate::node::redis::numbered_ping::{NumberedPing, Unproven};
+
 /// Commands that were sent together. Their replies are read when the last one has arrived.
 struct Write {
     replies: BoxFuture<'static, RedisResult<Vec<Value>>>,
+    ping: NumberedPing,
     sent: TokioInstant,
+}
+
+/// The replies to one write, without that to its `PING`.
+pub(in crate::node::redis) struct Replies {
+    pub(in crate::node::redis) values: Result<Vec<Value>, Unproven>,
+    pub(in crate::node::redis) sent: TokioInstant,
 }
 
 /// The sending side of a connection.
@@ -36,11 +45,21 @@ impl Wire {
         Self { connection, next: Pipeline::new(), writes: VecDeque::new() }
     }
 
-    /// Queues the collected commands on the connection.
+    /// Queues the collected commands on the connection, followed by a numbered `PING`.
     pub(super) fn flush(&mut self) {
-        if self.next.is_empty() {
-            return;
+        let ping = NumberedPing::new();
+        self.next.add_command(ping.command());
+        self.write(ping);
+    }
+
+    /// Queues the collected commands as the connection's last ones. Their replies are never read, so they need no `PING`.
+    pub(super) fn flush_last(&mut self) {
+        if !self.next.is_empty() {
+            self.write(NumberedPing::new());
         }
+    }
+
+    fn write(&mut self, ping: NumberedPing) {
         let next = Pipeline::with_capacity(self.next.len());
         let commands = std::mem::replace(&mut self.next, next);
         let mut connection = self.connection.clone();
@@ -51,7 +70,7 @@ impl Wire {
         if let Poll::Ready(result) = replies.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             replies = Box::pin(std::future::ready(result));
         }
-        self.writes.push_back(Write { replies, sent: TokioInstant::now() });
+        self.writes.push_back(Write { replies, ping, sent: TokioInstant::now() });
     }
 
     /// When the oldest write in flight was sent.
@@ -59,13 +78,11 @@ impl Wire {
         self.writes.front().map(|write| write.sent)
     }
 
-    /// The replies to the oldest write, and when it was sent.
-    pub(super) fn poll_replies(
-        &mut self,
-        cx: &mut Context<'_>,
-    ) -> Poll<RedisResult<(Vec<Value>, TokioInstant)>> {
-        let Some(Write { replies, sent }) = self.writes.front_mut() else { return Poll::Pending };
-        let result = ready!(replies.as_mut().poll(cx)).map(|replies| (replies, *sent));
+    /// The replies to the oldest write.
+    pub(super) fn poll_replies(&mut self, cx: &mut Context<'_>) -> Poll<RedisResult<Replies>> {
+        let Some(Write { replies, ping, sent }) = self.writes.front_mut() else { return Poll::Pending };
+        let result = ready!(replies.as_mut().poll(cx));
+        let result = result.map(|values| Replies { values: ping.verify(values), sent: *sent });
         self.writes.pop_front();
         Poll::Ready(result)
     }

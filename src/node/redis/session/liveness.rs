@@ -1,13 +1,10 @@
-//! Detects a hung server and out-of-sync replies, neither of which causes a connection error.
+//! Detects a hung server or a dead connection, neither of which causes a connection error.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::protocol::lock::Timeouts;
-
-/// How often a busy connection gets a numbered `PING`, which shows whether replies still match their requests.
-pub(super) const BUSY_PING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How overdue the oldest unanswered request is.
 pub(super) enum Silence {
@@ -21,17 +18,13 @@ pub(super) struct Liveness {
     /// The time between two pings on an idle connection.
     idle_interval: Duration,
     last_reply: Instant,
-    last_ping: Instant,
-    pings: u64,
-    /// Whether requests were sent since the last ping.
-    pub(super) is_busy: bool,
     /// When the present silence began, moved later by the time for which this process was paused since.
     silent_since: Instant,
 }
 
 impl Liveness {
     pub(super) fn new(idle_interval: Duration, now: Instant) -> Self {
-        Self { idle_interval, last_reply: now, last_ping: now, pings: 0, is_busy: false, silent_since: now }
+        Self { idle_interval, last_reply: now, silent_since: now }
     }
 
     pub(super) fn handle_reply(&mut self, now: Instant) {
@@ -58,24 +51,8 @@ impl Liveness {
         }
     }
 
-    /// Returns the number for a `PING` if one is due. It is due early if a request is overdue while
-    /// replies keep arriving, which happens when a proxy drops a reply.
-    pub(super) fn ping(
-        &mut self,
-        waiting_since: Option<Instant>,
-        timeouts: Timeouts,
-        now: Instant,
-    ) -> Option<u64> {
-        let pinged = now - self.last_ping;
-        let suspect = timeouts.suspect_after();
-        let lags = waiting_since.is_some_and(|since| now - since >= timeouts.reply)
-            && now - self.last_reply < suspect;
-        let interval = if self.is_busy { BUSY_PING_INTERVAL } else { self.idle_interval };
-        (pinged >= interval || (lags && pinged >= suspect)).then(|| {
-            self.last_ping = now;
-            self.is_busy = false;
-            self.pings += 1;
-            self.pings
-        })
+    /// Whether the connection has been idle for so long that only a `PING` can show that it still works.
+    pub(super) fn needs_ping(&self, waiting_since: Option<Instant>, now: Instant) -> bool {
+        waiting_since.is_none() && now - self.last_reply >= self.idle_interval
     }
 }

@@ -23,6 +23,7 @@ use super::group::replicate::Replicator;
 use super::group::watch::Watch;
 use super::handshake::Link;
 use super::handshake::pushes::Subscription;
+use super::numbered_ping::Unproven;
 use super::pipeline::late_extensions::LateExtensions;
 use super::pipeline::long_values::LongValues;
 use super::pipeline::{OutOfSync, Pipeline};
@@ -73,6 +74,12 @@ impl Ended {
     /// Whether the client has left the server on purpose, as opposed to having lost its connection.
     pub(super) fn has_left_server(&self) -> bool {
         matches!(self, Self::Left(_) | Self::Unconfirmed(_))
+    }
+}
+
+impl From<OutOfSync> for Ended {
+    fn from(OutOfSync: OutOfSync) -> Self {
+        Self::GivenUp("replies are out of sync with requests; reconnecting".into())
     }
 }
 
@@ -242,7 +249,6 @@ impl<'a> Session<'a> {
                 other => break other.is_ready(),
             };
             if taken == 0 {
-                self.liveness.is_busy = true;
                 self.prober.before_requests();
                 if let Some(monitor) = &mut self.monitor {
                     monitor.before_requests(&self.link);
@@ -277,8 +283,9 @@ impl<'a> Session<'a> {
         while !self.holds_replies(cx)?
             && let Poll::Ready(batch) = self.pipeline.poll_replies(&mut Context::from_waker(waker))
         {
-            let (replies, sent) =
+            let replies =
                 batch.map_err(|error| Ended::Closed(server_error::describe(&error, &self.link.address)))?;
+            let sent = replies.sent;
             // Apply any earlier probe first, because it determines whether these replies count.
             self.poll_prober(cx)?;
             let now = TokioInstant::now();
@@ -290,9 +297,13 @@ impl<'a> Session<'a> {
                 self.inbox.note_delay(now - sent, self.settings.clock.now());
             }
             self.inbox.clear_suspect();
-            self.pipeline.handle_replies(replies, &self.link.address).map_err(|OutOfSync| {
-                Ended::GivenUp("replies are out of sync with requests; reconnecting".into())
-            })?;
+            match replies.values {
+                Ok(values) => self.pipeline.handle_replies(values, &self.link.address)?,
+                Err(Unproven::Refused(error)) => {
+                    self.pipeline.handle_refused_ping(&error, &self.link.address)
+                }
+                Err(Unproven::OutOfSync) => return Err(OutOfSync.into()),
+            }
         }
         self.prober.handle_lock_replies(&std::mem::take(&mut self.pipeline.lock_replies));
         if std::mem::take(&mut self.pipeline.wants_probe) {
@@ -373,9 +384,8 @@ impl<'a> Session<'a> {
                 ));
             }
         }
-        if let Some(token) = self.liveness.ping(since, timeouts, now) {
-            self.pipeline.push_ping(token);
-            self.pipeline.flush();
+        if self.liveness.needs_ping(since, now) {
+            self.pipeline.end_write();
             self.deliver_replies(cx)?;
         }
         self.prober.tick(now, self.pipeline.capabilities);

@@ -18,8 +18,7 @@ use super::super::connect::io::Io;
 use super::super::failure::Failed;
 use super::super::handshake::{Connector, Negotiated};
 use super::super::probe::schedule::have_diverged;
-use super::super::tests::{bulk, connected, count, round_trip, serve, settings};
-use super::liveness::BUSY_PING_INTERVAL;
+use super::super::tests::{bulk, connected, count, echo, round_trip, serve, serve_all, settings};
 use super::*;
 use crate::clock::Clock;
 use crate::config::{Credentials, CredentialsProvider};
@@ -27,7 +26,7 @@ use crate::node::{Call, Cork, Limits, Node, Outgoing, State, node};
 use crate::protocol::lock::in_doubt::{Cleanup, Doubt};
 use crate::protocol::lock::message::{CallId, Key, NotSent, Owner};
 use crate::protocol::lock::message::{Operation, Reply};
-use crate::protocol::lock::{Instant, NodeId, Quorum, Timeouts, Ttl};
+use crate::protocol::lock::{Instant, NodeId, Quorum, Ttl};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::reconnect::Failure;
 use crate::protocol::nodes::reconnect::NAME_EVERY;
@@ -36,6 +35,7 @@ use crate::registry::{CleanupChannel, Mailbox, NodeTable};
 
 mod batching;
 mod confirmations;
+mod pings;
 mod pipeline;
 mod probes;
 mod replication;
@@ -189,7 +189,7 @@ async fn unresponsive_nodes_are_marked_as_suspect() {
         assert_eq!(set(&node, &mailbox), Err(NotSent::Suspect));
 
         if replies_late {
-            server.write_all(b"+OK\r\n").await.unwrap();
+            server.write_all(b"+OK\r\n+PONG\r\n").await.unwrap();
             tokio::select! {
                 biased;
                 _ = &mut running => panic!("given up although it spoke"),
@@ -223,54 +223,6 @@ async fn pauses_of_the_client_do_not_count_as_silence() {
     assert!(pauses > 3, "given up after {pauses} pauses");
 }
 
-/// The time until the client's first `PING`. With `busy`, the client sets a key at that interval.
-/// The server drops its first reply, so all later ones are off by one.
-async fn first_probe(reply_timeout: Duration, busy: Option<Duration>) -> Duration {
-    let mut fixture = Fixture::new();
-    fixture.settings.timeouts = Timeouts::fixed(reply_timeout);
-    let (link, server) = link().await;
-    let (probe, probed) = tokio::sync::oneshot::channel();
-    let mut probe = Some(probe);
-    let mut left_out = false;
-    tokio::spawn(serve(server, move |command| {
-        if command.starts_with("PING") {
-            probe.take().map(|probe| probe.send(()));
-        }
-        if std::mem::replace(&mut left_out, true) { "+OK\r\n".into() } else { String::new() }
-    }));
-    // Align the clock to a whole millisecond, the resolution of tokio's timers.
-    tokio::time::sleep(Duration::from_millis(1)).await;
-    let node = fixture.node.clone();
-    let mailbox = fixture.mailbox.clone();
-    let started = TokioInstant::now();
-    let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
-    let session = Session::new(inbox, link, history, settings);
-    let sets = async {
-        while let Some(interval) = busy {
-            set(&node, &mailbox).unwrap();
-            tokio::time::sleep(interval).await;
-        }
-        std::future::pending::<()>().await;
-    };
-    tokio::select! {
-        biased;
-        probed = probed => probed.unwrap(),
-        _ = session.run(shutdown) => panic!("given up without a probe"),
-        () = sets => unreachable!("it goes on"),
-    }
-    started.elapsed()
-}
-
-/// A ping every five seconds detects a dead or out-of-sync connection. One is sent earlier if calls
-/// are overdue while replies keep arriving.
-#[tokio::test(start_paused = true)]
-async fn connections_are_pinged_periodically_and_when_calls_are_overdue() {
-    let ms = Duration::from_millis;
-    assert_eq!(first_probe(ms(400), None).await, PROBE_INTERVAL);
-    assert_eq!(first_probe(ms(400), Some(ms(60))).await, BUSY_PING_INTERVAL);
-    assert_eq!(first_probe(ms(100), Some(ms(200))).await, Timeouts::fixed(ms(100)).suspect_after());
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_session_applies_backpressure_to_unread_replies() {
     let mut fixture = Fixture::new();
@@ -291,7 +243,7 @@ fn without_scripts() -> Capabilities {
 }
 
 fn answer_without_scripts(command: &str) -> String {
-    assert!(command.starts_with("SET ") || command.starts_with("PING "), "{command}");
+    assert!(command.starts_with("SET "), "{command}");
     format!("$32\r\n{}\r\n", "07".repeat(16))
 }
 
@@ -361,7 +313,6 @@ async fn probe_a_full_server() -> (Fixture, u64) {
                 counted.fetch_add(u64::from(command.starts_with("SET redquorum:node")), Ordering::Relaxed);
                 "-OOM no"
             }
-            "PING" => "+PONG",
             _ => "*0",
         };
         format!("{answer}\r\n")
@@ -396,7 +347,6 @@ async fn a_numeric_password_does_not_corrupt_replies() {
     fixture.settings.address = Address::parse("redis://:0@192.0.2.1").unwrap();
     let (link, server) = link().await;
     tokio::spawn(serve(server, |command| match command.split(' ').collect::<Vec<_>>()[..] {
-        ["PING", token] => format!("${}\r\n{token}\r\n", token.len()),
         ["SET", ..] => format!("$32\r\n{}\r\n", "07".repeat(16)),
         _ => "*0\r\n".into(),
     }));
@@ -509,9 +459,9 @@ async fn a_malformed_reply_makes_all_outcomes_unknown() {
 async fn commands_after(mut fixture: Fixture, idle: Duration) -> Vec<String> {
     let (link, server) = link().await;
     let (sender, commands) = std::sync::mpsc::channel();
-    tokio::spawn(serve(server, move |command| {
+    tokio::spawn(serve_all(server, move |command| {
         sender.send(command.to_owned()).unwrap();
-        if command.starts_with("PING") { "+PONG\r\n" } else { "+OK\r\n" }.into()
+        echo(command).unwrap_or_else(|| "+OK\r\n".into())
     }));
     set_after(&mut fixture, link, idle).await;
     commands.try_iter().collect()

@@ -157,16 +157,15 @@ async fn a_failed_check_removes_its_capability_and_discards_the_replies_that_rel
 
 #[tokio::test]
 async fn a_reply_of_the_wrong_type_shows_that_the_connection_is_out_of_sync() {
-    let ping: fn(&mut Pipeline<'_>) = |pipeline| pipeline.push_ping(7);
-    for (push, right, wrong) in [
-        (ping, "$1\r\n7", "$1\r\n8"),
-        (|pipeline| pipeline.push_housekeeping(command!("EXPIRE")), ":1", "+OK"),
-        (|pipeline| pipeline.push_read_lists(0), "*0", ":1"),
-    ] {
+    let housekeeping: fn(&mut Pipeline<'_>) = |pipeline| pipeline.push_housekeeping(command!("EXPIRE"));
+    for (push, right, wrong) in
+        [(housekeeping, ":1", "+OK"), (|pipeline| pipeline.push_read_lists(0), "*0", ":1")]
+    {
         let mut fixture = Fixture::new();
         let mut run = Run::new(&mut fixture, Capabilities::default()).await;
         for (reply, expected) in [(right, true), ("-NOPERM no", true), (wrong, false)] {
             push(&mut run.pipeline);
+            run.pipeline.flush();
             assert_eq!(run.is_in_sync_after(&[reply]), expected, "{reply}");
         }
     }

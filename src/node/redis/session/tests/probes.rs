@@ -35,7 +35,6 @@ async fn commands_during(
         match command.split(' ').next().unwrap() {
             "TIME" => format!("*2\r\n:{}\r\n:{}\r\n", time.as_secs(), time.subsec_micros()),
             "GET" => "$3\r\nx:0\r\n".into(),
-            "PING" => "+PONG\r\n".into(),
             _ => "*0\r\n".into(),
         }
     }));

@@ -1,0 +1,86 @@
+//! Rule 11: what a session makes of the `PING` that ends each write.
+
+use super::*;
+use crate::protocol::lock::message::Unknown;
+
+/// Sets a key in each of several writes. Returns the results, and why the session has ended, if it has.
+async fn set_in_turn(
+    writes: usize,
+    reply: impl FnMut(&str) -> String + Send + 'static,
+) -> (Vec<Reply>, Option<Ended>) {
+    let Fixture { node, inbox, history, settings, shutdown, mailbox } = &mut Fixture::new();
+    let (link, server) = link().await;
+    tokio::spawn(serve_all(server, reply));
+    let session = Session::new(inbox, link, history, settings);
+    let sets = async {
+        for _ in 0..writes {
+            set(node, mailbox).unwrap();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let ended = tokio::select! {
+        biased;
+        ended = session.run(shutdown) => Some(ended),
+        () = sets => None,
+    };
+    (mailbox.take().iter().map(|answer| answer.reply.clone()).collect(), ended)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_write_reveals_an_omitted_reply() {
+    let mut replies = ["", "+OK\r\n"].into_iter();
+    let reply = move |command: &str| echo(command).unwrap_or_else(|| replies.next().unwrap().into());
+
+    let (replies, ended) = set_in_turn(2, reply).await;
+
+    assert!(matches!(replies[..], [Reply::Unknown(_), Reply::Unknown(_)]), "{replies:?}");
+    assert!(matches!(ended, Some(Ended::GivenUp(why)) if why.contains("out of sync")));
+}
+
+/// A server that becomes busy in the middle of a write is not at fault, so its connection stays.
+#[tokio::test(start_paused = true)]
+async fn a_refused_ping_costs_only_the_calls_of_its_write() {
+    let mut refusal = Some("-BUSY a script\r\n".to_owned());
+    let reply = move |command: &str| match echo(command) {
+        Some(echo) => refusal.take().unwrap_or(echo),
+        None => "+OK\r\n".into(),
+    };
+
+    let (replies, ended) = set_in_turn(2, reply).await;
+
+    let [Reply::Unknown(Unknown::Error(why)), Reply::Granted] = &replies[..] else { panic!("{replies:?}") };
+    assert_eq!(why.fault(), NodeFault::Busy);
+    assert!(ended.is_none());
+}
+
+/// No probe has a timeout, so only this `PING` finds out that an idle connection is dead.
+#[tokio::test(start_paused = true)]
+async fn an_idle_connection_that_is_dead_is_given_up() {
+    let Fixture { inbox, history, settings, shutdown, .. } = &mut Fixture::new();
+    let (link, _server) = link().await;
+    let limit = PROBE_INTERVAL + settings.timeouts.close_after();
+    let started = TokioInstant::now();
+
+    let ended = Session::new(inbox, link, history, settings).run(shutdown).await;
+
+    assert!(matches!(ended, Ended::TimedOut(_)));
+    assert!((limit..limit + Duration::from_millis(250)).contains(&started.elapsed()));
+}
+
+/// A server closes the connection at `QUIT`, and unread input would turn that into a reset.
+#[tokio::test(start_paused = true)]
+async fn nothing_follows_quit() {
+    let Fixture { node, inbox, history, settings, mailbox, .. } = &mut Fixture::new();
+    let (link, mut server) = link().await;
+    let session = Session::new(inbox, link, history, settings);
+    for key in [*b"a", *b"b"] {
+        let owner = Owner::from_bytes([7; 16]);
+        send(node, mailbox, Operation::Release { key: Key::new(key), owner, asks: false });
+    }
+
+    drop(session);
+
+    let mut sent = Vec::new();
+    server.read_to_end(&mut sent).await.unwrap();
+    assert!(sent.ends_with(b"QUIT\r\n"), "{}", sent.escape_ascii());
+}
