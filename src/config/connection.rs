@@ -6,10 +6,15 @@ use super::credentials::CredentialsProvider;
 use crate::protocol::nodes::restart::{CONNECTIONS_PER_REWRITE, PROBE_INTERVAL};
 use crate::protocol::nodes::set_batching::FREE_SETS_BEFORE_BATCHING;
 
+/// How often an open connection calls the credentials provider. Cloud tokens last for 15 minutes or more.
+const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Shared by the connections to all nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionOptions {
     pub(crate) credentials: Option<CredentialsProvider>,
+    /// See [`CREDENTIALS_INTERVAL`]. Only tests change it.
+    pub(crate) credentials_interval: Duration,
     /// The time between two probes of a node that gets no requests.
     pub(crate) probe_interval: Duration,
     /// See [`FREE_SETS_BEFORE_BATCHING`]. Only tests change it.
@@ -28,6 +33,7 @@ impl Default for ConnectionOptions {
     fn default() -> Self {
         Self {
             credentials: None,
+            credentials_interval: CREDENTIALS_INTERVAL,
             probe_interval: PROBE_INTERVAL,
             free_sets_before_batching: FREE_SETS_BEFORE_BATCHING,
             connections_per_rewrite: CONNECTIONS_PER_REWRITE,

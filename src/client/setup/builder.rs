@@ -110,6 +110,14 @@ impl RedlockBuilder {
         self
     }
 
+    /// Calls the credentials provider this often, for tests of rotations. Not part of the stable API.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn credentials_interval(mut self, interval: Duration) -> Self {
+        self.config.connection.credentials_interval = interval;
+        self
+    }
+
     /// Rewrites the marker on every connection, for tests of that rare step. Not part of the stable API.
     #[cfg(feature = "testing")]
     #[doc(hidden)]

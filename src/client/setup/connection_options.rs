@@ -21,6 +21,9 @@ impl RedlockBuilder {
     /// next attempts, for up to a minute. Cache a token that is slow to fetch, because each reconnect waits for it. An error fails
     /// the attempt, and its text is shown as the reason, so it must not contain a secret.
     ///
+    /// It may return new credentials before the servers know them. While a server refuses those, the client logs a warning, and
+    /// goes on with the last ones that this server has accepted.
+    ///
     /// It runs on the runtime that built the client. A call that has started there waits for that runtime, so blocking work can
     /// delay a reconnect. If that runtime does not start the call within a second, the call runs on another thread, with a runtime
     /// of its own. Each node has at most one of those, which lasts until the client is dropped. So do the tasks that are spawned there.

@@ -168,6 +168,14 @@ impl Address {
         self
     }
 
+    /// The same address with the login of `other`, which is an address of the same node.
+    pub(crate) fn with_credentials_of(&self, other: &Self) -> Self {
+        Self {
+            info: self.info.clone().set_redis_settings(other.info.redis_settings().clone()),
+            ..self.clone()
+        }
+    }
+
     /// The user name and the password, in that order.
     pub(crate) fn credentials(&self) -> (Option<&str>, Option<&str>) {
         (self.info.redis_settings().username(), self.info.redis_settings().password())

@@ -106,6 +106,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                 if ended.has_left_server() {
                     connector.handle_left();
                 }
+                connector.last_login = history.login.take();
                 match ended {
                     Ended::ClientGone => return,
                     Ended::Closed(reason) | Ended::Left(reason) => {

@@ -3,5 +3,6 @@
 pub mod access;
 mod certificate_files;
 mod credentials;
+mod refused_credentials;
 mod secrets;
 mod tls;

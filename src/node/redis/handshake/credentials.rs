@@ -12,7 +12,7 @@ use crate::node::redis::settings::Settings;
 use crate::protocol::lock::message::ServerMessage;
 
 /// The time after which a provider call is considered hung, and is cancelled.
-const MAX_FETCH_TIME: Duration = Duration::from_secs(60);
+pub(in crate::node::redis) const MAX_FETCH_TIME: Duration = Duration::from_secs(60);
 
 /// The provider call in progress, shared by successive connection attempts. If each attempt
 /// restarted it, a provider slower than the connect timeout would never finish.

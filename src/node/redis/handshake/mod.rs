@@ -3,7 +3,7 @@
 //! RESP3 is tried first, because it supports push messages. If a server or proxy rejects `HELLO`,
 //! the attempt falls back to RESP2.
 
-mod credentials;
+pub(super) mod credentials;
 mod exchange;
 mod last_server;
 pub(super) mod pushes;
@@ -58,6 +58,8 @@ pub(super) struct Connector {
     last_server: LastServer,
     route: Route,
     credentials: Fetch,
+    /// The address of the last connection, with the credentials that its server has last accepted.
+    pub(super) last_login: Option<Address>,
     locator: Option<Arc<Locator>>,
     /// The cluster node IDs of the seeds that announced the primary. The primary must know one of them, which proves
     /// that it is in the same cluster.
@@ -135,25 +137,53 @@ impl Connector {
                 return Err(Failed::away(reason).with_fault(NodeFault::Timeout));
             }
         };
-        self.dialer.addresses.clear();
-        self.route = Route::Direct;
-        let attempt = async {
-            match &settings.address.topology().discovery {
-                Some(discovery) => {
-                    let locator =
-                        self.locator.get_or_insert_with(|| Arc::new(Locator::new(discovery.clone()))).clone();
-                    self.connect_to_primary(settings, &address, findings, locator).boxed().await
-                }
-                None => self
-                    .connect_to(settings, &address, findings, &Arc::default())
-                    .await
-                    .map_err(|(failed, _)| failed),
-            }
-        };
+        let attempt = self.connect_with_either(settings, &address, findings);
         tokio::select! {
             biased;
             link = attempt => link,
             () = deadline => Err(self.timed_out(settings, overall)),
+        }
+    }
+
+    /// Connects with the provider's credentials. If the server does not know them yet, uses the last ones that it accepted.
+    async fn connect_with_either(
+        &mut self,
+        settings: &Settings,
+        address: &Address,
+        findings: &mut Findings,
+    ) -> Result<Link, Failed> {
+        let is_refused = |result: &Result<Link, Failed>| {
+            result.as_ref().is_err_and(|failed| failed.reason.fault() == NodeFault::LoginRefused)
+        };
+        let result = self.connect_with(settings, address, findings).boxed().await;
+        let last = self.last_login.as_ref().filter(|last| last.credentials() != address.credentials());
+        let Some(last) = last.filter(|_| is_refused(&result)) else { return result };
+        let fallback =
+            self.connect_with(settings, &address.with_credentials_of(last), findings).boxed().await;
+        if is_refused(&fallback) {
+            self.last_login = None;
+        }
+        fallback.or(result)
+    }
+
+    async fn connect_with(
+        &mut self,
+        settings: &Settings,
+        address: &Address,
+        findings: &mut Findings,
+    ) -> Result<Link, Failed> {
+        self.dialer.addresses.clear();
+        self.route = Route::Direct;
+        match &settings.address.topology().discovery {
+            Some(discovery) => {
+                let locator =
+                    self.locator.get_or_insert_with(|| Arc::new(Locator::new(discovery.clone()))).clone();
+                self.connect_to_primary(settings, address, findings, locator).boxed().await
+            }
+            None => self
+                .connect_to(settings, address, findings, &Arc::default())
+                .await
+                .map_err(|(failed, _)| failed),
         }
     }
 

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use self::coalescing::Coalescing;
 use self::liveness::{Liveness, Silence};
 use self::refresh::Change;
+use super::address::Address;
 use super::group::monitor::{Leave, Monitor};
 use super::group::replicate::Replicator;
 use super::group::watch::Watch;
@@ -99,6 +100,8 @@ pub(super) struct History {
     late: LateExtensions,
     old_connections: OldConnections,
     long_values: LongValues,
+    /// The address with which the last session was logged in at its end.
+    pub(super) login: Option<Address>,
 }
 
 impl History {
@@ -108,7 +111,7 @@ impl History {
             Findings::new(*node, address.name().clone(), node_table.clone(), *delay, clock.clone());
         findings.set_topology(address.topology());
         let (late, old_connections, long_values) = Default::default();
-        Self { findings, late, old_connections, long_values }
+        Self { findings, late, old_connections, long_values, login: None }
     }
 }
 
@@ -131,6 +134,7 @@ pub(super) struct Session<'a> {
     coalescing: Coalescing,
     changes: BoxStream<'a, Change>,
     long_values: &'a mut LongValues,
+    login: &'a mut Option<Address>,
     /// Whether the client's node lists have been recorded, which happens with the first lock.
     has_announced: bool,
     tick: Pin<Box<Sleep>>,
@@ -147,7 +151,7 @@ impl<'a> Session<'a> {
         history: &'a mut History,
         settings: &'a Settings,
     ) -> Self {
-        let History { findings, late, old_connections, long_values } = history;
+        let History { findings, late, old_connections, long_values, login } = history;
         let now = TokioInstant::now();
         let negotiated = &link.negotiated;
         let connection = &link.connected.connection;
@@ -183,6 +187,7 @@ impl<'a> Session<'a> {
             changes: refresh::changes(settings, &link),
             link,
             long_values,
+            login,
             has_announced: false,
             tick: Box::pin(tokio::time::sleep_until(now)),
             stall_check: Box::pin(tokio::time::sleep_until(now)),
@@ -424,6 +429,7 @@ impl<'a> Session<'a> {
 
     fn end(&mut self, ended: Ended, lived: Duration) -> Ended {
         self.id = None;
+        *self.login = Some(self.link.address.clone());
         let ended = match self.link.unread.why() {
             _ if self.linger.is_some() => Ended::ClientGone,
             Some(sent_too_much) => Ended::GivenUp(sent_too_much.clone()),

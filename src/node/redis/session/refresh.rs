@@ -1,21 +1,29 @@
 //! Watches for DNS and credential changes on an open connection. Both lookups may be slow, so they
 //! run separately from the probes.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt};
 use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, ProtocolVersion, RedisResult};
+use tokio::time::timeout;
 
 use crate::node::redis::address::Address;
+use crate::node::redis::connect::Dialer;
 use crate::node::redis::connect::dns::Peer;
 use crate::node::redis::handshake::Link;
-use crate::node::redis::query::{command, query};
+use crate::node::redis::handshake::credentials::MAX_FETCH_TIME;
+use crate::node::redis::query::{command, query, query_unproven};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
+use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::nodes::reconnect::{NAME_EVERY, NameWatch};
 
-/// How often the credentials provider is called. Cloud tokens last for 15 minutes or more.
-pub(super) const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(60);
+/// How long the trial of new credentials may take, from connecting to the reply.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A change that the session must apply.
 pub(super) enum Change {
@@ -27,11 +35,10 @@ pub(super) enum Change {
 /// The changes for one connection. The stream never ends.
 pub(super) fn changes<'a>(settings: &'a Settings, link: &Link) -> BoxStream<'a, Change> {
     let moved = stream::iter(link.connected.peer.clone()).then(name_moved);
-    let state = (link.connected.connection.clone(), link.address.clone());
-    let authenticated = stream::unfold(state, move |(connection, current)| async move {
+    let authenticated = stream::unfold(Login::of(link), move |mut login| async move {
         settings.connection.credentials.as_ref()?;
-        let next = reauthenticate(&connection, settings, &current).await;
-        Some((Change::Authenticated(Box::new(next.clone())), (connection, next)))
+        login.follow_provider(settings).await;
+        Some((Change::Authenticated(Box::new(login.address.clone())), login))
     });
     stream::select(moved, authenticated).chain(stream::pending()).boxed()
 }
@@ -50,24 +57,66 @@ async fn name_moved(mut peer: Peer) -> Change {
     }
 }
 
-/// Resolves once the server has accepted new credentials. A failed `AUTH` leaves the connection as
-/// it was.
-async fn reauthenticate(
-    connection: &MultiplexedConnection,
-    settings: &Settings,
-    current: &Address,
-) -> Address {
-    loop {
-        tokio::time::sleep(CREDENTIALS_INTERVAL).await;
-        let why = match tokio::time::timeout(CREDENTIALS_INTERVAL, settings.current_address()).await {
-            Ok(Ok(next)) if next.credentials() == current.credentials() => continue,
-            Ok(Ok(next)) => match query(connection, command!("AUTH", next.credentials())).await {
-                Ok(Ok(_)) => return next,
-                Ok(Err(error)) | Err(error) => current.redact(&server_error::describe(&error, &next)).into(),
-            },
-            Ok(Err(why)) => why,
-            Err(_) => "the provider has not returned".into(),
-        };
-        tracing::warn!(node = %settings.node, address = %current.name(), %why, "credentials were not renewed");
+/// The login of an open connection.
+struct Login {
+    connection: MultiplexedConnection,
+    /// The server, with the credentials that it has last accepted.
+    address: Address,
+    /// The IP addresses of the connection, if `address` has a host name.
+    peer: Vec<SocketAddr>,
+}
+
+impl Login {
+    fn of(link: &Link) -> Self {
+        let peer = link.connected.peer.iter();
+        let peer = peer.flat_map(|peer| peer.addresses.iter().map(|&ip| SocketAddr::new(ip, peer.port)));
+        Self {
+            connection: link.connected.connection.clone(),
+            address: link.address.clone(),
+            peer: peer.collect(),
+        }
+    }
+
+    /// Resolves once the connection has logged in with new credentials.
+    async fn follow_provider(&mut self, settings: &Settings) {
+        loop {
+            tokio::time::sleep(settings.connection.credentials_interval).await;
+            let why = match timeout(MAX_FETCH_TIME, settings.current_address()).await {
+                Ok(Ok(next)) if next.credentials() == self.address.credentials() => continue,
+                Ok(Ok(next)) => match self.switch(settings, self.address.with_credentials_of(&next)).await {
+                    Ok(()) => return,
+                    Err(why) => why,
+                },
+                Ok(Err(why)) => why,
+                Err(_) => "the provider has not returned".into(),
+            };
+            tracing::warn!(node = %settings.node, address = %self.address.name(), %why, "credentials were not renewed");
+        }
+    }
+
+    /// Tries the credentials on a connection of their own first. Redis 7.4 and 8 send no reply to a failed `AUTH` while
+    /// other replies are pending (redis/redis#15640), which would cost this connection.
+    async fn switch(&mut self, settings: &Settings, next: Address) -> Result<(), ServerMessage> {
+        let describe =
+            |error| ServerMessage::from(self.address.redact(&server_error::describe(&error, &next)));
+        let trial = timeout(TRIAL_TIMEOUT, self.try_elsewhere(settings, &next)).await;
+        trial
+            .map_err(|_| format!("no reply to a trial login within {TRIAL_TIMEOUT:?}"))?
+            .map_err(describe)?;
+        let auth = query(&self.connection, command!("AUTH", next.credentials())).await;
+        auth.and_then(|response| response).map_err(describe)?;
+        self.address = next;
+        Ok(())
+    }
+
+    /// Sends the very `AUTH` that this connection would send. The `redis` crate's login has fallbacks that it lacks.
+    async fn try_elsewhere(&self, settings: &Settings, next: &Address) -> RedisResult<()> {
+        let mut dialer = Dialer::for_node(next.topology());
+        dialer.addresses.clone_from(&self.peer);
+        let info = next.with_login(None, None).with_protocol(ProtocolVersion::RESP2);
+        let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+        let mut trial = dialer.connect(&settings.connection, info, config, &Arc::default()).boxed().await?;
+        let auth = query_unproven(&trial.connection, command!("AUTH", next.credentials()));
+        trial.io.run(auth).await?.map(drop)
     }
 }

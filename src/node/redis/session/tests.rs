@@ -9,7 +9,6 @@ use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, RedisConnectionInfo};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
-use super::super::address::Address;
 use super::super::command::Capabilities;
 use super::super::connect::Connected;
 use super::super::connect::bounds::ReplyLimiter;
@@ -476,23 +475,44 @@ async fn an_idle_client_sends_nothing_between_probes() {
     let commands = commands_after(fixture, Duration::from_secs(290)).await;
 
     assert_eq!(commands[..4], ["INFO replication", "TIME", "INFO server", "SET redquorum:none  XX"]);
-    assert!(commands[4].starts_with("SET k"), "{commands:?}");
+    assert!(commands[4].starts_with("PING ") && commands[5].starts_with("SET k"), "{commands:?}");
 }
 
-/// An open connection authenticates again when the provider's credentials change, and only then.
-#[tokio::test(start_paused = true)]
+/// An open connection authenticates again when the provider's credentials change, and only if they pass a trial.
+#[tokio::test]
 async fn changed_credentials_are_sent() {
-    let mut fixture = Fixture::new();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = Address::parse(&format!("redis://{}", listener.local_addr().unwrap())).unwrap();
+    tokio::spawn(async move {
+        while let Ok((trial, _)) = listener.accept().await {
+            serve(trial, |command| {
+                if command == "AUTH app token-1" { "-WRONGPASS no\r\n" } else { "+OK\r\n" }.into()
+            })
+            .await;
+        }
+    });
+    let Fixture { inbox, history, settings, shutdown, .. } = &mut Fixture::new();
     let calls = AtomicU64::new(0);
-    fixture.settings.connection.credentials = Some(CredentialsProvider(Arc::new(move |_| {
+    settings.connection.credentials_interval = Duration::from_millis(1);
+    settings.connection.credentials = Some(CredentialsProvider(Arc::new(move |_| {
         let token = format!("token-{}", calls.fetch_add(1, Ordering::Relaxed) / 2);
         Box::pin(async { Ok(Credentials::new("app", token)) })
     })));
+    let (link, server) = link().await;
+    let (sender, logins) = futures::channel::mpsc::unbounded();
+    tokio::spawn(serve(server, move |command| {
+        if command.starts_with("AUTH") {
+            let _ = sender.unbounded_send(command.to_owned());
+        }
+        "+OK\r\n".into()
+    }));
 
-    let mut commands = commands_after(fixture, refresh::CREDENTIALS_INTERVAL * 9 / 2).await;
+    let logins: Vec<_> = tokio::select! {
+        _ = Session::new(inbox, Link { address, ..link }, history, settings).run(shutdown) => panic!("given up"),
+        logins = logins.take(2).collect() => logins,
+    };
 
-    commands.retain(|command| command.starts_with("AUTH"));
-    assert_eq!(commands, ["AUTH app token-0", "AUTH app token-1"]);
+    assert_eq!(logins, ["AUTH app token-0", "AUTH app token-2"]);
 }
 
 #[tokio::test]
