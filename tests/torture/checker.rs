@@ -224,14 +224,14 @@ fn lingers(kind: Kind) -> Nanos {
         | Kind::Restored
         | Kind::Promoted
         | Kind::SteppedNode => GUARD + NOTICE,
-        Kind::Slow | Kind::FlushedScripts | Kind::SteppedClock => 0,
+        Kind::Slow | Kind::FlushedScripts | Kind::RotatedPassword | Kind::SteppedClock => 0,
         _ => NOTICE,
     }
 }
 
 /// Whether a fault keeps a node from voting at all.
 fn keeps_from_voting(kind: Kind) -> bool {
-    !matches!(kind, Kind::Slow | Kind::FlushedScripts)
+    !matches!(kind, Kind::Slow | Kind::FlushedScripts | Kind::RotatedPassword)
 }
 
 /// The nodes that were not well at some moment between two.

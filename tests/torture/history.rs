@@ -232,6 +232,8 @@ pub enum Kind {
     BlackHole,
     Disconnected,
     LostReplies,
+    MiscountedReply,
+    RotatedPassword,
     Reset,
     Slow,
     FullMemory,
@@ -248,13 +250,15 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 21] = [
         Self::Frozen,
         Self::Crashed,
         Self::Wiped,
         Self::BlackHole,
         Self::Disconnected,
         Self::LostReplies,
+        Self::MiscountedReply,
+        Self::RotatedPassword,
         Self::Reset,
         Self::Slow,
         Self::FullMemory,
@@ -274,6 +278,9 @@ impl Kind {
     pub const NOTICED: [Self; 5] =
         [Self::SteppedNode, Self::FlushedAll, Self::StoodStill, Self::Promoted, Self::Restored];
 
+    /// Those that a short run has besides, since either can shift the replies of a connection.
+    pub const SHIFTING: [Self; 2] = [Self::MiscountedReply, Self::RotatedPassword];
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Frozen => "frozen (SIGSTOP)",
@@ -282,6 +289,8 @@ impl Kind {
             Self::BlackHole => "cut off, bytes held",
             Self::Disconnected => "off its network",
             Self::LostReplies => "replies held",
+            Self::MiscountedReply => "one reply omitted or repeated",
+            Self::RotatedPassword => "a new password, known to the clients first",
             Self::Reset => "connections reset",
             Self::Slow => "slow link",
             Self::FullMemory => "out of memory",

@@ -18,6 +18,7 @@ mod groups;
 mod history;
 mod node_status;
 mod nodes;
+mod passwords;
 mod probed_faults;
 mod reconfiguration;
 mod run;
@@ -107,7 +108,8 @@ fn torture(nodes: Nodes, length: Duration, name: &str) {
     }
     // A short run begins with the faults that are rarest by chance. A long one has all of them sooner or later.
     let mut planned = run::plan(&nodes, changing);
-    let first: Vec<_> = Kind::NOTICED.into_iter().filter(|kind| !long && planned.contains(kind)).collect();
+    let first = Kind::SHIFTING.into_iter().chain(Kind::NOTICED);
+    let first: Vec<_> = first.filter(|kind| !long && planned.contains(kind)).collect();
     if !(long || changing && has_time) && settings::text("KINDS").is_none() {
         planned.clone_from(&first);
     }
@@ -125,8 +127,8 @@ fn torture(nodes: Nodes, length: Duration, name: &str) {
         .flat_map(|process| history::remarks(folder.path(), process, 0, u64::MAX))
         .collect();
     figures.push(lost_locks(&remarks, &requests, &record, lists, has_time));
+    figures.push(misread_replies(&remarks, &record));
     let remarks: Vec<_> = remarks.into_iter().map(|(_, what)| what).collect();
-    figures.push(misread_replies(&remarks));
     figures.extend(batches_sets.then(|| batches(&remarks)));
     for figure in &figures {
         let mark = if figure.met { "" } else { "   <- missed" };
@@ -382,9 +384,12 @@ fn lost_locks(
     Figure { what, value: format!("{losses:?}"), bar: "none".to_owned(), met: losses.is_empty() }
 }
 
-/// No fault of a run changes the bytes of a reply, so a client must understand each one.
-fn misread_replies(remarks: &[String]) -> Figure {
-    let count = remarks.iter().filter(|what| what.contains("out of sync")).count();
+/// Only one kind of fault changes the replies. At all other times, a client must understand each one.
+fn misread_replies(remarks: &[(u64, String)], record: &RunRecord) -> Figure {
+    let miscounts = || record.faults.iter().filter(|fault| fault.kind == Kind::MiscountedReply);
+    let is_explained = |at: u64| miscounts().any(|fault| (fault.from..fault.to + AROUND / 2).contains(&at));
+    let count =
+        remarks.iter().filter(|(at, what)| what.contains("out of sync") && !is_explained(*at)).count();
     let what = "connections given up for a reply that was not understood";
     Figure { what, value: count.to_string(), bar: "0".to_owned(), met: count == 0 }
 }

@@ -1,7 +1,7 @@
 //! The nodes of a run: five server processes of this machine, or the five containers of docker-compose.yml.
 //!
 //! Some faults are made on processes only: they are wiped, filled, kept from saving, put back to an older state, replaced,
-//! and have their clocks set. Only containers are cut off their network. All other faults are made on both, and both stand
+//! and have their clocks set or their password changed. Only containers are cut off their network. All other faults are made on both, and both stand
 //! behind the same proxies.
 
 use std::process::Command;
@@ -57,6 +57,7 @@ impl Nodes {
                 Kind::Wiped
                     | Kind::FullMemory
                     | Kind::FailedSave
+                    | Kind::RotatedPassword
                     | Kind::Restored
                     | Kind::Promoted
                     | Kind::SteppedNode

@@ -16,11 +16,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::checker::Lives;
 use super::history::{Fault, Hold, Kind, Request, Target};
 use super::nodes::{NODES, Nodes};
-use super::probed_faults;
 use super::reconfiguration::Changes;
 use super::time::{Nanos, Time};
-use super::{TTL, ms, settings};
-use harness::{Mode, Proxy, faketime, set_clock, with_clock_in};
+use super::{TTL, ms, passwords, probed_faults, settings};
+use harness::{Miscount, Mode, Proxy, faketime, set_clock, with_clock_in};
 
 pub const CLIENTS: usize = 4;
 
@@ -105,6 +104,9 @@ pub fn execute(
 ) -> RunRecord {
     let mut torture = Torture::new(nodes, folder, seed, changing);
     torture.wait_for_age();
+    if torture.nodes.suffers(Kind::RotatedPassword) {
+        passwords::hand_out_first(folder);
+    }
     let changes = changing.then(|| Changes::begin(folder));
     for place in 0..CLIENTS {
         torture.start(place);
@@ -256,6 +258,7 @@ impl Torture {
         match kind {
             _ if Kind::NOTICED.contains(&kind) => return self.hit_noticed(kind),
             Kind::Killed if self.time.now() < self.newcomers_from => return None,
+            Kind::RotatedPassword => return Some(self.rotate_password()),
             _ => {}
         }
         let places = self.some_nodes();
@@ -336,6 +339,11 @@ impl Torture {
         match kind {
             Kind::BlackHole => self.links(node).into_iter().for_each(Proxy::black_hole),
             Kind::LostReplies => self.links(node).into_iter().for_each(|link| link.replies(Mode::Hold)),
+            Kind::MiscountedReply => {
+                let miscount = if self.random.random() { Miscount::Omit } else { Miscount::Repeat };
+                let after = self.random.random_range(0..8);
+                self.links(node).into_iter().for_each(|link| link.miscount(miscount, after));
+            }
             Kind::Reset => self.links(node).into_iter().for_each(Proxy::reset),
             Kind::Slow => self.links(node).into_iter().for_each(|link| link.requests(Mode::Delay(delay))),
             _ => {}
@@ -346,7 +354,10 @@ impl Torture {
     fn finish(&mut self, kind: Kind, target: Target) {
         match (kind, target) {
             (Kind::Paused, Target::Client(place)) => signal(&self.clients[place].child, Signal::CONT),
-            (Kind::BlackHole | Kind::LostReplies | Kind::Slow, Target::Node(node)) => {
+            (
+                Kind::BlackHole | Kind::LostReplies | Kind::MiscountedReply | Kind::Slow,
+                Target::Node(node),
+            ) => {
                 self.proxies.iter().for_each(|row| row[node].pass());
             }
             (_, Target::Node(node)) => self.nodes.finish(kind, node),

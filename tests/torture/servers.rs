@@ -11,8 +11,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::history::Kind;
-use super::ms;
 use super::nodes::NODES;
+use super::{ms, passwords};
 use harness::{Poller, Server, ServerSet, faketime, set_clock};
 
 /// This number of servers keep every write: the first ones. The spare does as well.
@@ -56,7 +56,7 @@ impl Servers {
             tried.is_ok()
         });
         let build = |place: usize| {
-            let server = Server::builder().args(["--dbfilename", DUMP]);
+            let server = Server::builder().args(["--dbfilename", DUMP]).args(passwords::server_arguments());
             let server =
                 server.args(["--auto-aof-rewrite-min-size", "16mb", "--repl-diskless-sync-delay", "0"]);
             let server = match &library {

@@ -12,9 +12,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::history::{Pen, READER};
 use super::node_status::Notebook;
-use super::reconfiguration;
 use super::time::{Nanos, Time};
-use super::{REPLY_TIMEOUT, TTL, ms};
+use super::{REPLY_TIMEOUT, TTL, ms, passwords, reconfiguration};
 
 /// Tasks of one client.
 pub const TASKS: usize = 12;
@@ -52,7 +51,7 @@ pub async fn run(nodes: Vec<String>, folder: &Path) {
     // The restart delay is on, since nodes forget in a run. It can be switched off, to show that the checker then finds
     // violations.
     let builder = if super::settings::is_on("UNGUARDED") { builder.without_restart_delay() } else { builder };
-    let redlock = builder.build_lazy().expect("a client");
+    let redlock = passwords::log_in(builder, folder).build_lazy().expect("a client");
     let time = Time::of(folder);
     let pen = Pen::new(folder, time.clone());
     watch_processor(pen.clone());
