@@ -300,6 +300,10 @@ async fn another_sentinel_at_the_last_address_has_no_vote() {
 async fn a_lock_on_a_cluster_survives_a_dead_resolver() {
     let Some(dns) = name_server() else { return };
     let Some(cluster) = Sharded::start() else { return };
+    // The client would remember the replicas' IP addresses, and find the primary through them.
+    cluster[1..3].iter().for_each(Server::kill9);
+    let has_no_replicas = || cluster[0].info("replication", "connected_slaves").as_deref() == Some("0");
+    eventually(SOON, "the primary has lost its replicas", has_no_replicas).await;
     // The seed is the primary itself, so its name is also the primary's.
     let url = format!("redis+cluster://{NAME}:{}?confirm=0", cluster[0].port());
     let redlock = connected(undelayed::builder([url]).prefix(Sharded::PREFIX)).await;
