@@ -4,21 +4,24 @@ use super::checks::invariants::Invariant;
 use super::engine::trace::Trace;
 use super::engine::world::World;
 
-/// Most of these histories were found with holders that heal only when they extend. Any further command would alter them.
-fn world(seed: u64, trace: Trace) -> World {
-    let mut world = World::new(seed, None, trace);
-    world.plan.heals_early = false;
-    without_standing_aside(world)
+fn world(seed: u64) -> World {
+    World::new(seed, None, Trace::new(true))
 }
 
-/// All were found with waiters that keep asking without a quorum.
+/// For a history that is known only with holders that heal when they extend. Any further command would alter it.
+fn without_early_healing(mut world: World) -> World {
+    world.plan.heals_early = false;
+    world
+}
+
+/// For a history that is known only with waiters that keep asking without a quorum.
 fn without_standing_aside(mut world: World) -> World {
     world.plan.stands_aside = false;
     world
 }
 
 fn assert_passes(seed: u64, steps: &[&str]) {
-    assert_world_passes(world(seed, Trace::new(true)), steps);
+    assert_world_passes(world(seed), steps);
 }
 
 /// A change to the code can alter a seed's history, so these steps must still occur.
@@ -33,13 +36,16 @@ fn assert_world_passes(mut world: World, steps: &[&str]) {
 /// One of two granting nodes loses its data before the first renewal, while the third has only reserved the key.
 #[test]
 fn a_stray_reservation_does_not_widen_a_bare_quorum() {
-    assert_passes(401_395_741_920_948, &["Amnesia", "n2 for o33 has run out", "o33: NotExtended(Lost)"]);
+    assert_world_passes(
+        without_early_healing(world(401_395_741_920_948)),
+        &["Amnesia", "n2 for o33 has run out", "o33: NotExtended(Lost)"],
+    );
 }
 
 #[test]
 fn a_resume_that_is_read_after_its_expiry_was_still_continuous() {
-    assert_passes(
-        201_294_738_014_239,
+    assert_world_passes(
+        without_early_healing(world(201_294_738_014_239)),
         &["resumes o23", "c3 stands still", "o36: Held(Validity", "o23: Held(Validity"],
     );
 }
@@ -98,27 +104,24 @@ fn a_waiter_returns_to_the_best_node_after_failovers_to_earlier_clocks() {
 /// In the first, two clients disagree on the queue node. In the second, one waits for a slot and one for any permit.
 #[test]
 fn waiters_that_keep_waking_each_other_still_get_the_lock() {
-    for seed in [118_844_791_315_972, 21_646_575_146_193] {
-        let violation = world(seed, Trace::default()).run();
+    let untraced = |seed| World::new(seed, None, Trace::default());
+    let two_nodes = untraced(118_844_791_315_972);
+    let two_queues = without_standing_aside(without_early_healing(untraced(21_646_575_146_193)));
+    for (name, mut world) in [("two nodes", two_nodes), ("two queues", two_queues)] {
+        let violation = world.run();
 
-        assert_eq!(violation.map(|it| it.invariant), Some(Invariant::SplitQueuesStayQuiet), "seed {seed}");
+        assert_eq!(violation.map(|it| it.invariant), Some(Invariant::SplitQueuesStayQuiet), "{name}");
     }
 }
 
 #[test]
 fn a_cleanup_outlasts_a_poll_that_was_sent_together_with_its_release() {
     let steps = ["#11: queue o24", "#11: hand over o24", "hand over o24: Absent", "executes queue o24"];
-    assert_world_passes(
-        without_standing_aside(World::new(216_883_159_110_835, None, Trace::new(true))),
-        &steps,
-    );
+    assert_world_passes(without_standing_aside(world(216_883_159_110_835)), &steps);
 }
 
 #[test]
 fn a_correction_of_the_clock_is_no_wait_for_the_pacer() {
     let steps = ["w301 (task 1) is o1486", "c0: the clock stood still"];
-    assert_world_passes(
-        without_standing_aside(World::new(274_025_191_022_332, None, Trace::new(true))),
-        &steps,
-    );
+    assert_world_passes(without_standing_aside(world(274_025_191_022_332)), &steps);
 }
