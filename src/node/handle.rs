@@ -27,8 +27,7 @@ use crate::protocol::lock::{Instant, NodeId, RoundTrip, Ttl};
 use crate::protocol::nodes::rank::NodeName;
 #[cfg(feature = "testing")]
 use crate::protocol::nodes::restart::Eligibility;
-use crate::protocol::waiting::contended_keys::as_hint;
-use crate::registry::{CleanupChannel, ContendedKeys, Mailbox, NodeTable, Notice};
+use crate::registry::{CleanupChannel, Mailbox, NodeTable, Notice, WaiterHints};
 use crate::sync::{AtomicBool, AtomicU64, AtomicUsize, Mutex, mpsc, watch, yield_now};
 
 /// Bounds on one node's calls.
@@ -109,7 +108,7 @@ struct NodeState {
     name: AtomicU64,
     /// Whether wake-ups from this node cannot reach this client.
     needs_polling: AtomicBool,
-    contended_keys: Arc<ContendedKeys>,
+    waiter_hints: Arc<WaiterHints>,
 }
 
 /// The number of calls that are queued or in flight. Every call changes it twice, so it has a cache line of its own.
@@ -186,7 +185,7 @@ pub(crate) fn node(
     address: Arc<str>,
     limits: Limits,
     cleanups: Arc<CleanupChannel>,
-    contended_keys: Arc<ContendedKeys>,
+    waiter_hints: Arc<WaiterHints>,
     node_table: Arc<NodeTable>,
 ) -> (Node, Inbox) {
     let error: ServerMessage = "connecting".into();
@@ -212,7 +211,7 @@ pub(crate) fn node(
         cleanups,
         name: AtomicU64::new(0),
         needs_polling: AtomicBool::new(false),
-        contended_keys,
+        waiter_hints,
     });
     let (sender, queue) = mpsc::unbounded_channel();
     let node = Node { shared: shared.clone(), queue: sender };
@@ -639,16 +638,8 @@ impl Call {
         }
         self.shared
             .add_cleanup(request.cleanup.and_then(|cleanup| cleanup.after(self.connection, &reply, at)));
-        if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } =
-            &request.operation
-        {
-            self.shared.contended_keys.released(key, self.shared.id, as_hint(request.call, &reply));
-            self.shared.contended_keys.possible_waiters().released(key, self.shared.id, &reply, at);
-        }
-        if let Some(mut avoided_nodes) = self.shared.contended_keys.avoided_nodes.any() {
-            avoided_nodes.handle_reply(request.operation.key(), &reply, at);
-        }
         let node = self.shared.id;
+        self.shared.waiter_hints.handle_reply(node, request.call, &request.operation, &reply, at);
         let connection = self.connection;
         let eligibility = self.shared.node_table.eligibility(node, at);
         metrics::answered(&self.shared.address, request.operation.name(), &reply);

@@ -3,7 +3,8 @@
 //! | Type | Content |
 //! | --- | --- |
 //! | [`NodeTable`] | Each node's server info and vote eligibility |
-//! | [`ContendedKeys`] | Recently contended keys, and the nodes that their queues avoid |
+//! | [`WaiterHints`] | The keys that have or may have waiters, and the nodes that their queues avoid |
+//! | [`AttemptCounts`] | The number of direct attempts in flight for each key |
 //! | [`Backlog`] | The attempts in flight, and the requests that wait to make one |
 //! | [`Wakeups`] | The client's waiters, and the routing of wake-ups to them |
 //! | [`CleanupChannel`] | Unsettled releases on their way to the janitor |
@@ -12,21 +13,22 @@
 //!
 //! These types add synchronization to the state machines of [`protocol`](crate::protocol), which make the decisions.
 
-mod avoided_nodes;
+mod attempts;
 mod backlog;
 mod cleanups;
-mod contended_keys;
 mod lists_in_use;
 mod mailbox;
 mod node_table;
+mod waiter_hints;
 mod wakeups;
 
+pub(crate) use attempts::{Attempt, AttemptCounts};
 pub(crate) use backlog::Backlog;
 pub(crate) use cleanups::{CleanupChannel, Notice};
-pub(crate) use contended_keys::{Attempt, ContendedKeys};
 pub(crate) use lists_in_use::ListsInUse;
 pub(crate) use mailbox::{Answers, Mailbox};
 pub(crate) use node_table::{GroupInfo, NodeTable, Remembered, Replica, ScriptUse, ServerInfo};
+pub(crate) use waiter_hints::WaiterHints;
 pub(crate) use wakeups::{Listening, Wakeups};
 
 #[cfg(test)]

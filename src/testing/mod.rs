@@ -593,13 +593,13 @@ impl RawNode {
         };
         let limits = crate::node::Limits { backlog: settings.backlog };
         let id = settings.node;
-        let contended_keys = Arc::default();
+        let waiter_hints = Arc::default();
         let (node, inbox) = crate::node::node(
             id,
             settings.address.name().clone(),
             limits,
             cleanups,
-            contended_keys,
+            waiter_hints,
             settings.node_table.clone(),
         );
         let shutdown = tokio_util::sync::CancellationToken::new();

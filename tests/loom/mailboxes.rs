@@ -9,11 +9,11 @@ use loom::thread;
 
 use crate::clock::Clock;
 use crate::protocol::lock::answer::{Answer, DeferrableGrants};
-use crate::protocol::lock::message::{CallId, ClientId, ConnectionId, Key, Owner, Reply};
+use crate::protocol::lock::message::{CallId, ClientId, ConnectionId, Key, Operation, Owner, Reply};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::waiting::signal::Signal;
-use crate::registry::{CleanupChannel, ContendedKeys, Mailbox, Notice, Wakeups};
+use crate::registry::{CleanupChannel, Mailbox, Notice, WaiterHints, Wakeups};
 use crate::signal::Signal as Waking;
 
 /// Delivers a grant of this node from another thread.
@@ -176,18 +176,21 @@ fn the_enqueue_pacer_is_notified_of_a_new_waiter() {
 #[test]
 fn contention_state_is_visible_to_all_threads() {
     crate::every_order(|| {
-        let (keys, key, node) = (Arc::new(ContendedKeys::default()), Key::new(*b"k"), NodeId::new(0));
+        let (keys, key, node) = (Arc::new(WaiterHints::default()), Key::new(*b"k"), NodeId::new(0));
         let contains = || {
             let (keys, key) = (keys.clone(), key.clone());
-            thread::spawn(move || keys.contains(&key)).join().expect("no panic")
+            thread::spawn(move || keys.is_contended(&key)).join().expect("no panic")
         };
-        keys.released(&key, node, &Reply::Granted);
+        let release = Operation::Release { key: key.clone(), owner: Owner::from_bytes([1; 16]), asks: true };
+        let released =
+            |reply: &Reply| keys.handle_reply(node, CallId(1), &release, reply, Instant::default());
+        released(&Reply::Granted);
         assert!(!contains());
-        keys.note(&key, node);
+        keys.note_contended(&key, node);
         assert!(contains());
-        keys.released(&key, node, &Reply::Granted);
+        released(&Reply::Granted);
         assert!(!contains());
-        keys.released(&key, node, &Reply::HandedOver);
+        released(&Reply::HandedOver);
         assert!(contains());
     });
 }

@@ -5,20 +5,18 @@ use std::time::Duration;
 use crate::protocol::lock::{Instant, NodeId, RoundTrip};
 use crate::protocol::nodes::restart::Eligibility;
 
-#[path = "../../src/registry/avoided_nodes.rs"]
-mod avoided_nodes;
 #[path = "../../src/registry/cleanups.rs"]
 mod cleanups;
-#[path = "../../src/registry/contended_keys.rs"]
-mod contended_keys;
 #[path = "../../src/registry/mailbox.rs"]
 mod mailbox;
+#[path = "../../src/registry/waiter_hints.rs"]
+mod waiter_hints;
 #[path = "../../src/registry/wakeups.rs"]
 mod wakeups;
 
 pub(crate) use cleanups::{CleanupChannel, Notice};
-pub(crate) use contended_keys::ContendedKeys;
 pub(crate) use mailbox::Mailbox;
+pub(crate) use waiter_hints::WaiterHints;
 pub(crate) use wakeups::Wakeups;
 
 /// All nodes count.

@@ -24,7 +24,7 @@ use crate::protocol::primitives::revocation::may_be_owner;
 use crate::protocol::request::NodeStates;
 use crate::protocol::waiting::avoided_nodes;
 use crate::protocol::waiting::strategy::Availability;
-use crate::registry::{Backlog, ContendedKeys, ListsInUse, NodeTable, Wakeups};
+use crate::registry::{AttemptCounts, Backlog, ListsInUse, NodeTable, WaiterHints, Wakeups};
 use crate::runtime::executor::Executor;
 
 /// Only a guess, since some libraries lock with a value such as `1`. So such a key still counts as held.
@@ -59,7 +59,8 @@ pub(crate) struct Epoch {
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) query_backlog: Arc<Backlog>,
     pub(crate) wakeups: Arc<Wakeups>,
-    pub(crate) contended_keys: Arc<ContendedKeys>,
+    pub(crate) waiter_hints: Arc<WaiterHints>,
+    pub(crate) attempts: AttemptCounts,
     pub(crate) node_table: Arc<NodeTable>,
     pub(crate) lists_in_use: Arc<ListsInUse>,
     pub(crate) leftovers: Leftovers,
@@ -135,7 +136,7 @@ impl Epoch {
         self.config.in_queue.then(|| {
             let names: SmallVec<[_; 8]> = self.nodes.iter().map(Node::name).collect();
             let ranks = rank::rank(key.as_bytes(), &names, self.lists_in_use.for_queues());
-            match self.contended_keys.avoided_nodes.any() {
+            match self.waiter_hints.avoidance() {
                 Some(mut avoided_nodes) => ranks.avoiding(avoided_nodes.avoided(key, self.clock.now())),
                 None => ranks,
             }
@@ -144,7 +145,7 @@ impl Epoch {
 
     /// Finds the nodes that are distant or erratic, for [`Epoch::ranks`].
     pub(crate) fn update_avoided_nodes(&self) {
-        let earlier = self.contended_keys.avoided_nodes.nodes();
+        let earlier = self.waiter_hints.avoided_nodes();
         let is_distant = |node: &NodeId| {
             self.delay(*node).is_some_and(|it| it.is_distant(earlier.contains(*node), || self.quorum_delay()))
         };
@@ -152,7 +153,7 @@ impl Epoch {
         // An erratic node is often suspect or reconnecting. It counts meanwhile, or the clients' tags would keep changing.
         let erratic = self.quorum.all().filter(|node| self.node_table.is_erratic(*node));
         let avoided = avoided_nodes::choose(distant.collect(), erratic.collect());
-        self.contended_keys.avoided_nodes.update(avoided, |node| self.nodes.get(node.index())?.name());
+        self.waiter_hints.set_avoided_nodes(avoided, |node| self.nodes.get(node.index())?.name());
     }
 
     /// The queue nodes that a lease's release must notify.

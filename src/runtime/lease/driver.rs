@@ -191,11 +191,11 @@ impl Driver {
         let was_held = self.lease.validity().is_some();
         if was_held && let Some(ranks) = self.epoch.ranks(self.lease.key()) {
             self.lease.note_queues(self.epoch.queues(&ranks));
-            self.epoch.contended_keys.possible_waiters().releasing(self.lease.key(), ranks.set());
+            self.epoch.waiter_hints.possible_waiters().releasing(self.lease.key(), ranks.set());
         }
         self.mutate(|lease, clock| end(lease, clock.now()));
-        let (Epoch { contended_keys, wakeups, clock, .. }, lease) = (&*self.epoch, &self.lease);
-        if was_held && lease.makes_way_for_the_next() && contended_keys.contains(lease.key()) {
+        let (Epoch { waiter_hints, wakeups, clock, .. }, lease) = (&*self.epoch, &self.lease);
+        if was_held && lease.makes_way_for_the_next() && waiter_hints.is_contended(lease.key()) {
             wakeups.change(|cohorts| cohorts.handle_release(lease.owner(), lease.key(), clock.now()));
         }
         // Only now, so that a subscriber that panics cannot prevent the release.

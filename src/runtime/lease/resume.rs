@@ -59,7 +59,7 @@ pub(crate) async fn resume(epoch: &Arc<Epoch>, request: Request) -> Result<Drive
         return Err(NotResumed::Expired);
     }
     let fence = carry.map(Fence::Carry);
-    let contended = epoch.contended_keys.contains(&key);
+    let contended = epoch.waiter_hints.is_contended(&key);
     let options = Options { max_hold: keeping.max_hold, queues, contended, fence, ..Options::default() };
     let lease = Lease::resume(params.adapted(epoch.slowest()), key, owner, resumed, options, now);
     let mut driver = Driver::start(lease, epoch.clone(), counted, None);

@@ -275,7 +275,7 @@ impl Host for RequestHost {
             _ if self.epoch.closing.is_cancelled() => self.stop(NotAcquired::Closed),
             Err(error) => self.stop(NotAcquired::NoRandomness(error.to_string())),
             Ok(mut bytes) => {
-                if let Some(avoided_nodes) = self.epoch.contended_keys.avoided_nodes.any() {
+                if let Some(avoided_nodes) = self.epoch.waiter_hints.avoidance() {
                     avoided_nodes.tag(&mut bytes);
                 }
                 return Some(kind.owner(bytes));
@@ -311,7 +311,7 @@ impl Host for RequestHost {
     }
 
     fn avoided_nodes(&self) -> NodeSet {
-        self.epoch.contended_keys.avoided_nodes.nodes()
+        self.epoch.waiter_hints.avoided_nodes()
     }
 
     fn ranks(&self, key: &Key) -> Option<Ranks> {
@@ -319,15 +319,15 @@ impl Host for RequestHost {
     }
 
     fn is_contended(&self, key: &Key) -> bool {
-        self.epoch.contended_keys.contains(key)
+        self.epoch.waiter_hints.is_contended(key)
     }
 
     fn possible_waiters(&self, key: &Key, node: NodeId) -> Option<Clue> {
-        self.epoch.contended_keys.possible_waiters().clue(key, node, self.now())
+        self.epoch.waiter_hints.possible_waiters().clue(key, node, self.now())
     }
 
     fn attempts_in_flight(&self, queue: &Key) -> u32 {
-        self.epoch.contended_keys.attempts_in_flight(queue)
+        self.epoch.attempts.in_flight(queue)
     }
 
     fn fencing(&mut self) -> Options {
@@ -349,7 +349,7 @@ impl Host for RequestHost {
         if self.leases.len() <= index {
             self.leases.resize_with(index + 1, || None);
         }
-        let in_flight = queue.map(|queue| epoch.contended_keys.attempt(queue));
+        let in_flight = queue.map(|queue| epoch.attempts.begin(queue));
         self.leases[index] = Some(RunningLease { driver, in_flight });
     }
 
@@ -373,7 +373,7 @@ impl Host for RequestHost {
         let mailbox = Mailbox::new();
         let now = self.now();
         let listening = Some(self.epoch.wakeups.listen(owner, key.clone(), mailbox.clone()));
-        self.epoch.contended_keys.note(key, node);
+        self.epoch.waiter_hints.note_contended(key, node);
         let since = self.waiting.as_ref().map_or(Some(now), |earlier| {
             earlier.mailbox.end();
             earlier.since

@@ -25,7 +25,7 @@ use crate::protocol::lock::NodeId;
 use crate::protocol::lock::in_doubt::CleanupCounts;
 use crate::protocol::lock::message::ClientId;
 use crate::protocol::nodes::restart::RestartDelay;
-use crate::registry::{Backlog, CleanupChannel, ContendedKeys, ListsInUse, NodeTable, Wakeups};
+use crate::registry::{AttemptCounts, Backlog, CleanupChannel, ListsInUse, NodeTable, WaiterHints, Wakeups};
 use crate::runtime::epoch::leftovers::Leftovers;
 use crate::runtime::epoch::open_work::{Held, OpenWork};
 use crate::runtime::epoch::random::Random;
@@ -90,7 +90,7 @@ pub(crate) fn start(
     let mut tasks = Tasks { closing: closing.clone(), shutdown: shutdown.clone(), futures: Vec::new() };
     let (cleanups, from_nodes) = CleanupChannel::channel();
     let limits = Limits { backlog: BACKLOG };
-    let contended_keys = Arc::new(ContendedKeys::default());
+    let waiter_hints = Arc::new(WaiterHints::default());
     let random = Random::for_nodes(&nodes);
     let client = ClientId::from_bytes(random.unique_bytes().unwrap_or_else(|_| Uuid::new_v4().into_bytes()));
     let wakeups = Wakeups::new(client, clock.clone(), cleanups.clone());
@@ -105,7 +105,7 @@ pub(crate) fn start(
             address.name(),
             limits,
             cleanups.clone(),
-            contended_keys.clone(),
+            waiter_hints.clone(),
             node_table.clone(),
         );
         handles.push(handle);
@@ -196,7 +196,8 @@ pub(crate) fn start(
         backlog,
         query_backlog,
         wakeups,
-        contended_keys,
+        waiter_hints,
+        attempts: AttemptCounts::new(),
         node_table,
         lists_in_use,
         leftovers,

@@ -1,0 +1,90 @@
+//! What the nodes' replies have told a client about other waiters.
+//!
+//! Each table has its own mutex. A flag skips the mutex while the table is empty, as it is for a free lock on healthy nodes.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::protocol::lock::message::{CallId, Key, Operation, Reply};
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
+use crate::protocol::nodes::rank::NodeName;
+use crate::protocol::waiting::avoided_nodes::AvoidedNodes;
+use crate::protocol::waiting::contended_keys::{ContendedKeys, as_hint};
+use crate::protocol::waiting::possible_waiters::PossibleWaiters;
+
+/// Which keys have waiters, which may have some, and on which nodes they do not queue.
+#[derive(Debug, Default)]
+pub(crate) struct WaiterHints {
+    is_any_contended: AtomicBool,
+    contended_keys: Mutex<ContendedKeys>,
+    possible_waiters: Mutex<PossibleWaiters>,
+    is_any_avoided: AtomicBool,
+    avoided_nodes: Mutex<AvoidedNodes>,
+}
+
+impl WaiterHints {
+    /// Learns from a node's reply to any call.
+    pub(crate) fn handle_reply(
+        &self,
+        node: NodeId,
+        call: CallId,
+        sent: &Operation,
+        reply: &Reply,
+        now: Instant,
+    ) {
+        if let Operation::HandOver { key, .. } | Operation::Release { key, asks: true, .. } = sent {
+            let hint = as_hint(call, reply);
+            // Only these two hints can add a key. The others matter only if there is a key to remove.
+            if matches!(hint, Reply::Awaited | Reply::HandedOver)
+                || self.is_any_contended.load(Ordering::Relaxed)
+            {
+                self.change_contended_keys(|keys| keys.released(key, node, hint));
+            }
+            self.possible_waiters().released(key, node, reply, now);
+        }
+        if let Some(mut avoided_nodes) = self.avoidance() {
+            avoided_nodes.handle_reply(sent.key(), reply, now);
+        }
+    }
+
+    /// See [`ContendedKeys::note`].
+    pub(crate) fn note_contended(&self, key: &Key, node: NodeId) {
+        self.change_contended_keys(|keys| keys.note(key, node));
+    }
+
+    /// See [`ContendedKeys::contains`].
+    pub(crate) fn is_contended(&self, key: &Key) -> bool {
+        self.is_any_contended.load(Ordering::Relaxed) && lock(&self.contended_keys).contains(key)
+    }
+
+    fn change_contended_keys(&self, change: impl FnOnce(&mut ContendedKeys)) {
+        let mut keys = lock(&self.contended_keys);
+        change(&mut keys);
+        self.is_any_contended.store(keys.count() > 0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn possible_waiters(&self) -> MutexGuard<'_, PossibleWaiters> {
+        lock(&self.possible_waiters)
+    }
+
+    /// The avoided nodes with their tag and disputes; `None` if no node is avoided.
+    pub(crate) fn avoidance(&self) -> Option<MutexGuard<'_, AvoidedNodes>> {
+        self.is_any_avoided.load(Ordering::Relaxed).then(|| lock(&self.avoided_nodes))
+    }
+
+    pub(crate) fn avoided_nodes(&self) -> NodeSet {
+        self.avoidance().map_or(NodeSet::EMPTY, |avoided_nodes| avoided_nodes.nodes())
+    }
+
+    pub(crate) fn set_avoided_nodes(&self, nodes: NodeSet, name: impl Fn(NodeId) -> Option<NodeName>) {
+        if !nodes.is_empty() || self.is_any_avoided.load(Ordering::Relaxed) {
+            let mut avoided_nodes = lock(&self.avoided_nodes);
+            avoided_nodes.set(nodes, name);
+            self.is_any_avoided.store(!nodes.is_empty(), Ordering::Relaxed);
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
