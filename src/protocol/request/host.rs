@@ -126,16 +126,16 @@ pub trait Host: NodeStates {
     /// once all of them have replied. If every node is asked, a quorum suffices.
     fn query(&mut self, nodes: NodeSet, operation: Operation);
 
-    /// Reports an event for logs, metrics and hints.
-    fn observe(&mut self, observation: Observation<'_>);
+    /// Acts on an event, as its variant describes.
+    fn handle_event(&mut self, event: RequestEvent<'_>);
 }
 
-/// An event that a request reports to its host for logs, metrics and contention hints. The host need not react to it.
+/// A step in a request's wait. Unless the variant names more, the host only logs or counts it.
 #[derive(Clone, Copy, Debug)]
-pub enum Observation<'a> {
+pub enum RequestEvent<'a> {
     /// A waiter is about to enter a queue.
     QueueEntered(&'a Waiter),
-    /// The queue node reported the waiter's position.
+    /// The queue node reported the waiter's position. The host checks the holder, and updates [`Host::avoided_nodes`].
     Queued {
         waiter: &'a Waiter,
         position: &'a Position,
@@ -146,7 +146,7 @@ pub enum Observation<'a> {
     QueueUnavailable(&'a Key, &'a Reply),
     /// The waiter stays out of this key's queue until its client reaches a quorum.
     StoodAside(&'a Key),
-    /// The waiter has left its queue or got the lock.
+    /// The waiter has left its queue or got the lock. The host frees what [`Host::listen`] has set up.
     QueueLeft,
     /// The request checked when enough nodes will have left their restart delay to form a quorum.
     Availability(Availability),

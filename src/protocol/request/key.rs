@@ -7,7 +7,7 @@ mod yielding;
 
 use super::queued::Queued;
 use super::spec::{Role, Spec};
-use super::{Host, Observation, Retries, Retry};
+use super::{Host, RequestEvent, Retries, Retry};
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::lease::{Asking, Event, Failure, Lease};
 use crate::protocol::lock::message::{Key, Reply};
@@ -425,7 +425,7 @@ impl KeyRequest {
                 Step::Sleep(_) => return host.drop_lease(self.index),
                 Step::CheckAvailability => {
                     let availability = availability(spec, host);
-                    host.observe(Observation::Availability(availability));
+                    host.handle_event(RequestEvent::Availability(availability));
                     self.strategy.handle_availability(availability, host.random(), host.now());
                 }
                 // Keep the failed lease, so that the request can wait until its keys have been released.
@@ -523,7 +523,7 @@ impl KeyRequest {
                 self.queued = Queued::for_slot(spec, role, &semaphore.slot(slot), score, host).map(Box::new);
             }
             (Some(WaiterEvent::Unable(reply)), _) => {
-                host.observe(Observation::QueueUnavailable(role.queue(), &reply));
+                host.handle_event(RequestEvent::QueueUnavailable(role.queue(), &reply));
                 self.strategy.handle_unable(&reply, host.random(), host.now());
             }
         }

@@ -26,7 +26,7 @@ mod split_vote;
 mod tests;
 
 pub use self::admission::AdmissionState;
-pub use self::host::{Host, NodeStates, Observation};
+pub use self::host::{Host, NodeStates, RequestEvent};
 use self::key::{KeyRequest, Start};
 pub use self::retries::{Retries, Retry};
 pub use self::spec::{MAX_KEYS, Spec, Target};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::spec::{Role, Spec};
-use super::{Host, Observation};
+use super::{Host, RequestEvent};
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::answer::Answer;
 use crate::protocol::lock::lease::{Asking, Lease, Reservation, reservation_ttl};
@@ -39,7 +39,7 @@ impl Queued {
         if let Role::Reader { .. } | Role::Permit(_) = role {
             waiter.wait_for_turns();
         }
-        host.observe(Observation::QueueEntered(&waiter));
+        host.handle_event(RequestEvent::QueueEntered(&waiter));
         Some(Self { waiter, slot_queue_until: None, is_releasing: false, confirming_until: None })
     }
 
@@ -54,7 +54,7 @@ impl Queued {
         host: &mut impl Host,
     ) -> Option<Self> {
         let waiter = waiter(spec, role, slot, host.ranks(slot)?, score, host);
-        host.observe(Observation::QueueEntered(&waiter));
+        host.handle_event(RequestEvent::QueueEntered(&waiter));
         Some(Self {
             waiter,
             slot_queue_until: Some(host.now().after(SLOT_QUEUE_STAY)),
@@ -126,7 +126,7 @@ impl Queued {
             cohorts.leave(earlier, now);
             cohorts.stand_aside(&self.waiter, now);
         });
-        host.observe(Observation::StoodAside(self.waiter.key()));
+        host.handle_event(RequestEvent::StoodAside(self.waiter.key()));
     }
 
     /// Sends the waiter's pending commands. Returns true if one of them releases the waiter's current owner and the
@@ -189,7 +189,7 @@ impl Queued {
     /// Reports a poll's result to the client's `Cohorts`, which groups the client's waiters for one key and chooses one
     /// of them to poll for all.
     pub(super) fn join_cohort(&mut self, position: &Position, dropped: bool, host: &mut impl Host) {
-        host.observe(Observation::Queued { waiter: &self.waiter, position, dropped });
+        host.handle_event(RequestEvent::Queued { waiter: &self.waiter, position, dropped });
         let usable = self.waiter.better().filter(|node| host.is_usable(*node)).collect();
         let result = PollResult::of(position, dropped, usable);
         let now = host.now();
@@ -273,7 +273,7 @@ impl Queued {
     pub(super) fn leave(mut self, host: &mut impl Host) -> Option<u64> {
         self.give_up(host);
         host.stop_listening();
-        host.observe(Observation::QueueLeft);
+        host.handle_event(RequestEvent::QueueLeft);
         self.waiter.score()
     }
 }

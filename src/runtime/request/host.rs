@@ -23,7 +23,7 @@ use crate::protocol::nodes::rank::Ranks;
 use crate::protocol::nodes::restart::Eligibility;
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::owner::OwnerKind;
-use crate::protocol::request::{Host, NodeStates, Observation, Request, Spec};
+use crate::protocol::request::{Host, NodeStates, Request, RequestEvent, Spec};
 use crate::protocol::waiting::cohort::Cohorts;
 use crate::protocol::waiting::possible_waiters::Clue;
 use crate::protocol::waiting::strategy::End;
@@ -223,7 +223,7 @@ impl RequestHost {
         None
     }
 
-    fn report_position(&mut self, key: &Key, position: &Position) {
+    fn handle_position(&mut self, key: &Key, position: &Position) {
         let epoch = &self.epoch;
         let now = self.now();
         epoch.update_avoided_nodes();
@@ -423,20 +423,20 @@ impl Host for RequestHost {
             ));
     }
 
-    fn observe(&mut self, observation: Observation<'_>) {
-        match observation {
-            Observation::Queued { waiter, position, .. } => self.report_position(waiter.key(), position),
-            Observation::QueueUnavailable(key, reply) => {
+    fn handle_event(&mut self, event: RequestEvent<'_>) {
+        match event {
+            RequestEvent::Queued { waiter, position, .. } => self.handle_position(waiter.key(), position),
+            RequestEvent::QueueUnavailable(key, reply) => {
                 tracing::debug!(%key, %reply, "no node keeps a queue, asking again at random moments");
             }
-            Observation::StoodAside(key) => {
+            RequestEvent::StoodAside(key) => {
                 tracing::debug!(%key, "no quorum is reachable, letting other waiters pass")
             }
-            Observation::QueueLeft => self.waiting = None,
-            Observation::Availability(availability) => {
+            RequestEvent::QueueLeft => self.waiting = None,
+            RequestEvent::Availability(availability) => {
                 self.epoch.log_restart_delay_wait(availability, self.now())
             }
-            Observation::QueueEntered(_) => {}
+            RequestEvent::QueueEntered(_) => {}
         }
     }
 }

@@ -15,7 +15,7 @@ use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip, Tim
 use redquorum::protocol::nodes::rank::{self, NodeName, Ranks};
 use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::primitives::owner::OwnerKind;
-use redquorum::protocol::request::{AdmissionState, Host, NodeStates, Observation, Request, Spec};
+use redquorum::protocol::request::{AdmissionState, Host, NodeStates, Request, RequestEvent, Spec};
 use redquorum::protocol::waiting::backoff::Backoff;
 use redquorum::protocol::waiting::cohort::Cohorts;
 use redquorum::protocol::waiting::possible_waiters::Clue;
@@ -296,8 +296,8 @@ impl Host for Actor<'_> {
         self.client.requester.probe = Some(std::array::from_fn(send));
     }
 
-    fn observe(&mut self, observation: Observation<'_>) {
-        if let Observation::StoodAside(_) = observation {
+    fn handle_event(&mut self, event: RequestEvent<'_>) {
+        if let RequestEvent::StoodAside(_) = event {
             self.effects.sights.add(Seen::StoodAside);
         }
     }

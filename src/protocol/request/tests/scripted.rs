@@ -238,14 +238,14 @@ impl Host for Client {
         };
     }
 
-    fn observe(&mut self, observation: Observation<'_>) {
-        self.observed.push(match observation {
-            Observation::QueueEntered(_) => "entered",
-            Observation::Queued { .. } => "queued",
-            Observation::QueueUnavailable(..) => "unavailable",
-            Observation::StoodAside(_) => "stood aside",
-            Observation::QueueLeft => "left",
-            Observation::Availability(_) => "availability",
+    fn handle_event(&mut self, event: RequestEvent<'_>) {
+        self.observed.push(match event {
+            RequestEvent::QueueEntered(_) => "entered",
+            RequestEvent::Queued { .. } => "queued",
+            RequestEvent::QueueUnavailable(..) => "unavailable",
+            RequestEvent::StoodAside(_) => "stood aside",
+            RequestEvent::QueueLeft => "left",
+            RequestEvent::Availability(_) => "availability",
         });
     }
 }

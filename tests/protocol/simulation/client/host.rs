@@ -12,7 +12,7 @@ use redquorum::protocol::lock::{Instant, NodeId, NodeSet, Quorum, RoundTrip};
 use redquorum::protocol::nodes::rank::{self, NodeName, Ranks};
 use redquorum::protocol::nodes::restart::Eligibility;
 use redquorum::protocol::primitives::owner::OwnerKind;
-use redquorum::protocol::request::{Host, NodeStates, Observation};
+use redquorum::protocol::request::{Host, NodeStates, RequestEvent};
 use redquorum::protocol::waiting::cohort::Cohorts;
 use redquorum::protocol::waiting::contended_keys::MAX_DIRECT_ATTEMPTS;
 use redquorum::protocol::waiting::possible_waiters::Clue;
@@ -507,17 +507,17 @@ impl Host for Actor<'_> {
         self.world.schedule(at, Event::QueryAnswered(self.task));
     }
 
-    fn observe(&mut self, observation: Observation<'_>) {
-        match (observation, self.waiter()) {
-            (Observation::QueueEntered(waiter), _) => self.enter(waiter),
-            (Observation::Queued { waiter, position: place, dropped }, Some(number)) => {
+    fn handle_event(&mut self, event: RequestEvent<'_>) {
+        match (event, self.waiter()) {
+            (RequestEvent::QueueEntered(waiter), _) => self.enter(waiter),
+            (RequestEvent::Queued { waiter, position: place, dropped }, Some(number)) => {
                 self.stand(number, waiter, place, dropped)
             }
-            (Observation::QueueUnavailable(..), _) => self.world.counters.add(Seen::NoQueue),
-            (Observation::StoodAside(_), Some(number)) => self.stand_aside(number),
-            (Observation::QueueLeft, Some(number)) => self.leave(number),
-            (Observation::Availability(availability), _) => self.world.see_availability(availability),
-            (Observation::Queued { .. } | Observation::StoodAside(_) | Observation::QueueLeft, None) => {}
+            (RequestEvent::QueueUnavailable(..), _) => self.world.counters.add(Seen::NoQueue),
+            (RequestEvent::StoodAside(_), Some(number)) => self.stand_aside(number),
+            (RequestEvent::QueueLeft, Some(number)) => self.leave(number),
+            (RequestEvent::Availability(availability), _) => self.world.see_availability(availability),
+            (RequestEvent::Queued { .. } | RequestEvent::StoodAside(_) | RequestEvent::QueueLeft, None) => {}
         }
     }
 }
