@@ -80,35 +80,124 @@ pub(crate) struct Node {
     queue: mpsc::UnboundedSender<Call>,
 }
 
+/// What a node's callers and its task share.
 #[derive(Debug)]
 struct NodeState {
     id: NodeId,
     address: Arc<str>,
-    limits: Limits,
-    /// The ID of the connection that new calls are assigned to; 0 while there is none.
-    connection: AtomicU64,
-    suspect: AtomicBool,
+    connection: ConnectionStatus,
+    load: NodeLoad,
+    cork: CorkState,
     /// Whether a set or claim was ever refused here, so that the node may lack a held lock's key.
     missed_lock: AtomicBool,
+    node_table: Arc<NodeTable>,
+    cleanups: Arc<CleanupChannel>,
+    waiter_hints: Arc<WaiterHints>,
+}
+
+#[derive(Debug)]
+struct ConnectionStatus {
+    /// The ID of the connection that new calls are assigned to; 0 while there is none.
+    id: AtomicU64,
+    suspect: AtomicBool,
+    state: watch::Sender<State>,
+    error: Mutex<ServerMessage>,
+    /// [`NodeName`] as bits; 0 while it is not known.
+    name: AtomicU64,
+    needs_polling: AtomicBool,
     gauges: metrics::NodeGauges,
+}
+
+impl ConnectionStatus {
+    fn new(address: &Arc<str>) -> Self {
+        Self {
+            id: AtomicU64::new(0),
+            suspect: AtomicBool::new(false),
+            state: watch::Sender::new(State::Connecting),
+            error: Mutex::new("connecting".into()),
+            name: AtomicU64::new(0),
+            needs_polling: AtomicBool::new(false),
+            gauges: metrics::NodeGauges::new(address),
+        }
+    }
+
+    fn is_suspect(&self) -> bool {
+        self.suspect.load(Ordering::Relaxed)
+    }
+
+    fn error(&self) -> ServerMessage {
+        self.error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn set_state(&self, state: State) {
+        self.gauges.report_up(state == State::Up);
+        self.state.send_if_modified(|current| {
+            let changed = *current != state;
+            *current = state;
+            changed
+        });
+    }
+}
+
+#[derive(Debug)]
+struct NodeLoad {
+    limits: Limits,
     open_calls: OpenCalls,
     /// See [`InFlight`].
     open_polls: AtomicUsize,
     poll_window: AtomicUsize,
     latest_round_trip: Sample,
     shortest_round_trip: Sample,
-    /// Set while a [`Cork`] holds calls in the queue. `uncorked` wakes the node's task afterwards.
-    corked: AtomicBool,
+}
+
+impl NodeLoad {
+    fn new(limits: Limits) -> Self {
+        Self {
+            limits,
+            open_calls: OpenCalls(AtomicUsize::new(0)),
+            open_polls: AtomicUsize::new(0),
+            poll_window: AtomicUsize::new(usize::MAX),
+            latest_round_trip: Sample(AtomicU64::new(u64::MAX)),
+            shortest_round_trip: Sample(AtomicU64::new(u64::MAX)),
+        }
+    }
+
+    /// Reserves a place in the backlog. Calls that cannot create a key have twice the limit, so that overload never blocks the
+    /// release of an accepted set.
+    fn reserve(&self, operation: &Operation) -> Result<(), NotSent> {
+        let limit = if operation.creates() { self.limits.backlog } else { 2 * self.limits.backlog };
+        if self.begin_call() >= limit {
+            self.end_call();
+            return Err(NotSent::Backlog);
+        }
+        if let cost @ 1.. = poll_cost(operation) {
+            self.open_polls.fetch_add(cost, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Counts a call regardless of the limit. Returns how many were open before.
+    fn begin_call(&self) -> usize {
+        self.open_calls.0.fetch_add(1, Ordering::SeqCst)
+    }
+
+    fn end_call(&self) {
+        self.open_calls.0.fetch_sub(1, Ordering::SeqCst);
+    }
+
+    /// Frees the operation's share of the poll window, if it has one.
+    fn end_poll(&self, operation: &Operation) {
+        if let cost @ 1.. = poll_cost(operation) {
+            self.open_polls.fetch_sub(cost, Ordering::Relaxed);
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct CorkState {
+    is_corked: AtomicBool,
+    /// Wakes the node's task when the [`Cork`] is dropped.
     uncorked: AtomicWaker,
-    state: watch::Sender<State>,
-    error: Mutex<ServerMessage>,
-    node_table: Arc<NodeTable>,
-    cleanups: Arc<CleanupChannel>,
-    /// [`NodeName`] as bits; 0 while it is not known.
-    name: AtomicU64,
-    /// Whether wake-ups from this node cannot reach this client.
-    needs_polling: AtomicBool,
-    waiter_hints: Arc<WaiterHints>,
 }
 
 /// The number of calls that are queued or in flight. Every call changes it twice, so it has a cache line of its own.
@@ -121,10 +210,6 @@ struct OpenCalls(AtomicUsize);
 struct Sample(AtomicU64);
 
 impl Sample {
-    fn new() -> Self {
-        Self(AtomicU64::new(u64::MAX))
-    }
-
     fn get(&self) -> Option<Duration> {
         let micros = self.0.load(Ordering::Relaxed);
         (micros != u64::MAX).then(|| Duration::from_micros(micros))
@@ -143,7 +228,7 @@ pub(crate) struct Cork<'a>(&'a [Node]);
 
 impl<'a> Cork<'a> {
     pub(crate) fn new(nodes: &'a [Node]) -> Self {
-        nodes.iter().for_each(|node| node.shared.corked.store(true, Ordering::SeqCst));
+        nodes.iter().for_each(|node| node.shared.cork.is_corked.store(true, Ordering::SeqCst));
         Self(nodes)
     }
 }
@@ -151,8 +236,8 @@ impl<'a> Cork<'a> {
 impl Drop for Cork<'_> {
     fn drop(&mut self) {
         for node in self.0 {
-            node.shared.corked.store(false, Ordering::SeqCst);
-            node.shared.uncorked.wake();
+            node.shared.cork.is_corked.store(false, Ordering::SeqCst);
+            node.shared.cork.uncorked.wake();
         }
     }
 }
@@ -188,45 +273,28 @@ pub(crate) fn node(
     waiter_hints: Arc<WaiterHints>,
     node_table: Arc<NodeTable>,
 ) -> (Node, Inbox) {
-    let error: ServerMessage = "connecting".into();
-    let gauges = metrics::NodeGauges::new(&address);
     let shared = Arc::new(NodeState {
         id,
+        connection: ConnectionStatus::new(&address),
         address,
-        limits,
-        connection: AtomicU64::new(0),
-        suspect: AtomicBool::new(false),
+        load: NodeLoad::new(limits),
+        cork: CorkState::default(),
         missed_lock: AtomicBool::new(false),
-        gauges,
-        open_calls: OpenCalls(AtomicUsize::new(0)),
-        open_polls: AtomicUsize::new(0),
-        poll_window: AtomicUsize::new(usize::MAX),
-        latest_round_trip: Sample::new(),
-        shortest_round_trip: Sample::new(),
-        corked: AtomicBool::new(false),
-        uncorked: AtomicWaker::new(),
-        state: watch::Sender::new(State::Connecting),
-        error: Mutex::new(error),
         node_table,
         cleanups,
-        name: AtomicU64::new(0),
-        needs_polling: AtomicBool::new(false),
         waiter_hints,
     });
     let (sender, queue) = mpsc::unbounded_channel();
-    let node = Node { shared: shared.clone(), queue: sender };
-    (
-        node,
-        Inbox {
-            shared,
-            queue,
-            connections: 0,
-            sampled: Instant::default(),
-            shortest: ShortestDelay::default(),
-            stall_watch: StallWatch::default(),
-            silence_log: SilenceLog::default(),
-        },
-    )
+    let inbox = Inbox {
+        shared: shared.clone(),
+        queue,
+        connections: 0,
+        sampled: Instant::default(),
+        shortest: ShortestDelay::default(),
+        stall_watch: StallWatch::default(),
+        silence_log: SilenceLog::default(),
+    };
+    (Node { shared, queue: sender }, inbox)
 }
 
 impl Node {
@@ -249,22 +317,19 @@ impl Node {
                 return Err(reason);
             }
         };
-        if let cost @ 1.. = poll_cost(&request.operation) {
-            self.shared.open_polls.fetch_add(cost, Ordering::Relaxed);
-        }
         let call = Call { request: Some(request), connection, shared: self.shared.clone() };
         self.queue.send(call).map(|()| connection).map_err(|mut refused| {
             // The task has ended. The call must not report to its mailbox, because the caller is told here.
             let request = refused.0.request.take();
             self.shared.add_cleanup(request.and_then(|request| Some(*request.cleanup?)));
-            self.shared.open_calls.0.fetch_sub(1, Ordering::SeqCst);
+            self.shared.load.end_call();
             NotSent::Closed
         })
     }
 
     /// See [`InFlight::shed`]. An unusable node has its own reason to refuse a call.
     pub(crate) fn shed(&self, traffic: Traffic, quorum: impl FnOnce() -> Option<Delay>) -> Option<NotSent> {
-        let NodeState { open_calls, open_polls, poll_window, .. } = &*self.shared;
+        let NodeLoad { open_calls, open_polls, poll_window, .. } = &self.shared.load;
         let in_flight = InFlight {
             calls: open_calls.0.load(Ordering::Relaxed),
             polls: open_polls.load(Ordering::Relaxed),
@@ -273,29 +338,20 @@ impl Node {
         in_flight.shed(traffic, self.delay()?, quorum).filter(|_| self.is_usable())
     }
 
-    /// Reserves a place in the backlog. Calls that cannot create a key have twice the limit, so
-    /// that overload never blocks the release of an accepted set.
+    /// Assigns the request to the current connection, if there is one and its backlog has room.
     ///
     /// A suspect node may still execute requests, so it takes the first release of whatever it may have written (rule 3).
     fn accept(&self, request: &Outgoing) -> Result<ConnectionId, NotSent> {
-        let shared = &*self.shared;
-        let connection = shared.connection.load(Ordering::Acquire);
-        if connection == 0 {
-            if self.queue.is_closed() {
-                return Err(NotSent::Closed);
-            }
-            return Err(NotSent::Down(shared.error()));
+        let status = &self.shared.connection;
+        let id = status.id.load(Ordering::Acquire);
+        if id == 0 {
+            return Err(if self.has_ended() { NotSent::Closed } else { NotSent::Down(status.error()) });
         }
-        if shared.suspect.load(Ordering::Relaxed) && request.cleanup.is_none() {
+        if status.is_suspect() && request.cleanup.is_none() {
             return Err(NotSent::Suspect);
         }
-        let limit =
-            if request.operation.creates() { shared.limits.backlog } else { 2 * shared.limits.backlog };
-        if shared.open_calls.0.fetch_add(1, Ordering::SeqCst) >= limit {
-            shared.open_calls.0.fetch_sub(1, Ordering::SeqCst);
-            return Err(NotSent::Backlog);
-        }
-        Ok(ConnectionId(connection))
+        self.shared.load.reserve(&request.operation)?;
+        Ok(ConnectionId(id))
     }
 
     pub(crate) fn has_missed_lock(&self) -> bool {
@@ -314,60 +370,47 @@ impl Node {
 
     /// Whether every accepted call has been answered, and its cleanup, if any, passed to the [`CleanupChannel`].
     pub(crate) fn is_idle(&self) -> bool {
-        self.shared.open_calls.0.load(Ordering::SeqCst) == 0
+        self.shared.load.open_calls.0.load(Ordering::SeqCst) == 0
     }
 
     /// Unlike the smoothed round trip, this shows at once that calls are piling up. `None` before the first reply.
     pub(crate) fn delay(&self) -> Option<Delay> {
-        let NodeState { latest_round_trip, shortest_round_trip, .. } = &*self.shared;
+        let NodeLoad { latest_round_trip, shortest_round_trip, .. } = &self.shared.load;
         Some(Delay { latest: latest_round_trip.get()?, shortest: shortest_round_trip.get()? })
     }
 
     /// The node's name, which is the same for all clients; `None` before the first connection.
     pub(crate) fn name(&self) -> Option<NodeName> {
-        let bits = self.shared.name.load(Ordering::Relaxed);
+        let bits = self.shared.connection.name.load(Ordering::Relaxed);
         (bits != 0).then(|| NodeName::from_bits(bits))
     }
 
     /// Whether wake-ups from this node cannot reach this client, so that its waiters must poll.
     pub(crate) fn needs_polling(&self) -> bool {
-        self.shared.needs_polling.load(Ordering::Relaxed)
+        self.shared.connection.needs_polling.load(Ordering::Relaxed)
     }
 
     /// Whether the node has a connection and is not suspect.
     pub(crate) fn is_usable(&self) -> bool {
-        self.shared.connection.load(Ordering::Relaxed) != 0 && !self.shared.suspect.load(Ordering::Relaxed)
+        self.shared.connection.id.load(Ordering::Relaxed) != 0 && !self.shared.connection.is_suspect()
     }
 
     /// Stops reporting this node's state in the metrics, because its epoch was replaced, closed or dropped.
     pub(crate) fn unlist(&self) {
-        self.shared.gauges.unlist();
+        self.shared.connection.gauges.unlist();
     }
 
     /// Subscribes to the connection's state.
     pub(crate) fn state(&self) -> watch::Receiver<State> {
-        self.shared.state.subscribe()
+        self.shared.connection.state.subscribe()
     }
 }
 
 impl NodeState {
-    fn error(&self) -> ServerMessage {
-        self.error.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
     fn add_cleanup(&self, cleanup: Option<Cleanup>) {
         if let Some(cleanup) = cleanup {
             self.cleanups.send(Notice::Cleanup(cleanup));
         }
-    }
-
-    fn set_state(&self, state: State) {
-        self.gauges.report_up(state == State::Up);
-        self.state.send_if_modified(|current| {
-            let changed = *current != state;
-            *current = state;
-            changed
-        });
     }
 }
 
@@ -381,26 +424,26 @@ impl Inbox {
         if let Some(round_trip) = self.round_trip().smoothed().filter(|_| self.connections == 1) {
             self.note_delay(round_trip, Instant::default());
         }
-        let shared = &*self.shared;
-        shared.name.store(name.to_bits(), Ordering::Relaxed);
-        shared.needs_polling.store(needs_polling, Ordering::Relaxed);
-        shared.suspect.store(false, Ordering::Relaxed);
-        shared.connection.store(self.connections, Ordering::Release);
-        shared.set_state(State::Up);
-        shared.cleanups.send(Notice::Usable(shared.id));
+        let status = &self.shared.connection;
+        status.name.store(name.to_bits(), Ordering::Relaxed);
+        status.needs_polling.store(needs_polling, Ordering::Relaxed);
+        status.suspect.store(false, Ordering::Relaxed);
+        status.id.store(self.connections, Ordering::Release);
+        status.set_state(State::Up);
+        self.shared.cleanups.send(Notice::Usable(self.shared.id));
         ConnectionId(self.connections)
     }
 
     /// Records in the metrics whether the node votes. Call it regularly while connected, since a restart delay ends without
     /// an event.
     pub(crate) fn report_vote(&self, now: Instant) {
-        let NodeState { id, gauges, suspect, node_table, .. } = &*self.shared;
-        gauges.report_vote(!suspect.load(Ordering::Relaxed) && node_table.votes(*id, now));
+        let NodeState { id, connection, node_table, .. } = &*self.shared;
+        connection.gauges.report_vote(!connection.is_suspect() && node_table.votes(*id, now));
     }
 
     /// Updates the node's name after its marker has changed.
     pub(crate) fn rename(&mut self, name: NodeName) {
-        self.shared.name.store(name.to_bits(), Ordering::Relaxed);
+        self.shared.connection.name.store(name.to_bits(), Ordering::Relaxed);
     }
 
     #[cfg(feature = "testing")]
@@ -422,7 +465,7 @@ impl Inbox {
 
     /// Records how long a call took as a sign of load, but not for the timeouts.
     pub(crate) fn note_delay(&mut self, took: Duration, now: Instant) {
-        let NodeState { latest_round_trip, shortest_round_trip, poll_window: window, .. } = &*self.shared;
+        let NodeLoad { latest_round_trip, shortest_round_trip, poll_window: window, .. } = &self.shared.load;
         let delay = Delay { latest: took, shortest: self.shortest.handle_reply(took, now) };
         latest_round_trip.set(delay.latest);
         shortest_round_trip.set(delay.shortest);
@@ -432,8 +475,8 @@ impl Inbox {
 
     /// Records a stall if the oldest unanswered call, which was `sent` then, shows one. Returns when to check again.
     pub(crate) fn check_for_stall(&mut self, sent: Instant, now: Instant) -> Option<Instant> {
-        let NodeState { id, node_table, latest_round_trip, .. } = &*self.shared;
-        let latest = latest_round_trip.get()?;
+        let NodeState { id, node_table, load, .. } = &*self.shared;
+        let latest = load.latest_round_trip.get()?;
         loop {
             match self.stall_watch.handle_silence(sent, latest, node_table.quorum_round_trip(), now) {
                 StallCheck::RepeatAt(due) => return Some(due),
@@ -457,33 +500,33 @@ impl Inbox {
     /// Stops accepting calls. Callers are given `error` as the reason.
     pub(crate) fn close(&mut self, error: ServerMessage) {
         // If calls were accepted to a connection that never came up, its ID must not be reused.
-        self.connections = self.connections.max(self.shared.connection.load(Ordering::Relaxed));
+        self.connections = self.connections.max(self.shared.connection.id.load(Ordering::Relaxed));
         self.set_down(error, 0);
     }
 
     fn set_down(&mut self, error: ServerMessage, next: u64) {
-        let shared = &*self.shared;
-        *shared.error.lock().unwrap_or_else(PoisonError::into_inner) = error.clone();
-        shared.connection.store(next, Ordering::Release);
-        shared.suspect.store(false, Ordering::Relaxed);
-        shared.set_state(State::Down(error));
+        let status = &self.shared.connection;
+        *status.error.lock().unwrap_or_else(PoisonError::into_inner) = error.clone();
+        status.id.store(next, Ordering::Release);
+        status.suspect.store(false, Ordering::Relaxed);
+        status.set_state(State::Down(error));
     }
 
     /// Marks the node as unresponsive.
     pub(crate) fn set_suspect(&mut self, now: Instant) {
         let shared = &*self.shared;
-        if !shared.suspect.swap(true, Ordering::Relaxed) {
+        if !shared.connection.suspect.swap(true, Ordering::Relaxed) {
             self.silence_log.began(shared.id, &shared.address, now);
-            shared.set_state(State::Suspect);
+            shared.connection.set_state(State::Suspect);
         }
     }
 
     /// Marks the node as replying again.
     pub(crate) fn clear_suspect(&mut self) {
         let shared = &*self.shared;
-        if shared.suspect.swap(false, Ordering::Relaxed) {
+        if shared.connection.suspect.swap(false, Ordering::Relaxed) {
             self.silence_log.ended(shared.id, &shared.address);
-            shared.set_state(State::Up);
+            shared.connection.set_state(State::Up);
             shared.cleanups.send(Notice::Usable(shared.id));
         }
     }
@@ -511,9 +554,9 @@ impl Inbox {
 
     /// Whether a [`Cork`] holds the calls back. If so, the task is woken when it is dropped.
     pub(crate) fn is_corked(&self, cx: &Context<'_>) -> bool {
-        let is_corked = || self.shared.corked.load(Ordering::SeqCst);
+        let is_corked = || self.shared.cork.is_corked.load(Ordering::SeqCst);
         is_corked() && {
-            self.shared.uncorked.register(cx.waker());
+            self.shared.cork.uncorked.register(cx.waker());
             is_corked()
         }
     }
@@ -525,12 +568,12 @@ impl Inbox {
 
     /// How many calls are queued or in flight.
     pub(crate) fn open_calls(&self) -> usize {
-        self.shared.open_calls.0.load(Ordering::Relaxed)
+        self.shared.load.open_calls.0.load(Ordering::Relaxed)
     }
 
     /// Stops accepting calls. Those already accepted can still be received.
     pub(crate) fn shut(&mut self) {
-        self.shared.connection.store(0, Ordering::Release);
+        self.shared.connection.id.store(0, Ordering::Release);
         self.queue.close();
     }
 
@@ -554,7 +597,7 @@ impl Drop for Inbox {
         }
         // A task that ends with its runtime has not closed its connection. In a panic, the recorder may be the cause.
         if !std::thread::panicking() {
-            self.shared.gauges.report_up(false);
+            self.shared.connection.gauges.report_up(false);
         }
     }
 }
@@ -605,23 +648,20 @@ impl Call {
         let awaited = *reply == Reply::Awaited;
         let cleanup = self.request.as_mut().filter(|_| awaited)?.cleanup.take()?;
         let cleanup = cleanup.after(self.connection, reply, at)?;
-        self.shared.open_calls.0.fetch_add(1, Ordering::SeqCst);
-        let operation = cleanup.operation();
-        let mailbox = Mailbox::new();
-        let call = CallId::default();
+        self.shared.load.begin_call();
         let request = Some(Outgoing {
-            operation,
+            operation: cleanup.operation(),
             overwrite_ttl: None,
             cleanup: Some(Box::new(cleanup)),
-            mailbox,
-            call,
+            mailbox: Mailbox::new(),
+            call: CallId::default(),
         });
         Some(Call { request, connection: self.connection, shared: self.shared.clone() })
     }
 
     /// Replies [`NotSent::Down`], because the call's connection has ended or never came up.
     pub(crate) fn refuse(self, at: Instant) {
-        let error = self.shared.error();
+        let error = self.shared.connection.error();
         self.finish(Reply::NotSent(NotSent::Down(error)), at);
     }
 
@@ -633,27 +673,24 @@ impl Call {
     /// Like [`Call::finish`], but by reference. Afterwards [`Call::request`] is `None`.
     pub(crate) fn answer(&mut self, reply: Reply, at: Instant) {
         let Some(request) = self.request.take() else { return };
-        if let cost @ 1.. = poll_cost(&request.operation) {
-            self.shared.open_polls.fetch_sub(cost, Ordering::Relaxed);
-        }
+        self.shared.load.end_poll(&request.operation);
         self.shared
             .add_cleanup(request.cleanup.and_then(|cleanup| cleanup.after(self.connection, &reply, at)));
         let node = self.shared.id;
         self.shared.waiter_hints.handle_reply(node, request.call, &request.operation, &reply, at);
-        let connection = self.connection;
         let eligibility = self.shared.node_table.eligibility(node, at);
         metrics::answered(&self.shared.address, request.operation.name(), &reply);
         request.mailbox.deliver(Answer {
             node,
             call: request.call,
             creates: request.operation.creates(),
-            connection,
+            connection: self.connection,
             reply,
             eligibility,
             read: at,
         });
         // Decrement last, so that the node does not appear idle before the cleanup is queued.
-        self.shared.open_calls.0.fetch_sub(1, Ordering::SeqCst);
+        self.shared.load.end_call();
     }
 }
 
