@@ -1,6 +1,7 @@
 //! The handle of a node, as it is.
 
-#[path = "../../src/node/handle.rs"]
+#[allow(unused_imports, reason = "the library uses more of its exports than the tests")]
+#[path = "../../src/node/handle/mod.rs"]
 pub(crate) mod handle;
 #[path = "../../src/node/silence_log.rs"]
 mod silence_log;
