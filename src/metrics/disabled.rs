@@ -1,4 +1,4 @@
-//! The interface of `enabled.rs`, without any effect.
+//! The interface of `enabled`, without any effect.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,7 +11,7 @@ mod protocol {
     pub(crate) use redquorum::protocol::*;
 }
 
-#[path = "../../src/metrics.rs"]
+#[path = "../../src/metrics/mod.rs"]
 mod metrics;
 
 mod clock;

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use super::facade::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Unit, with_recorder};
-use crate::metrics::reporting::recorders::Version;
-use crate::metrics::reporting::series::{Instrument, SECOND, Series, SeriesId, Update};
+use crate::metrics::enabled::recorders::Version;
+use crate::metrics::enabled::series::{Instrument, SECOND, Series, SeriesId, Update};
 
 static METADATA: Metadata<'static> = Metadata::new("redquorum::metrics", Level::INFO, Some(module_path!()));
 
