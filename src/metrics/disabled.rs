@@ -15,22 +15,17 @@ pub(crate) const IS_ENABLED: bool = false;
 pub(crate) struct Acquire(());
 
 impl Acquire {
-    #[inline(always)]
     pub(crate) fn begin(_: Kind, _: impl FnOnce() -> Instant) -> Self {
         Self(())
     }
 
-    #[inline(always)]
     pub(crate) fn dismiss(&mut self) {}
 
-    #[inline(always)]
     pub(crate) fn end(self, _: Result<&Lease, &'static str>, _: impl FnOnce() -> Instant) {}
 }
 
-#[inline(always)]
 pub(crate) fn answered(_: &Arc<str>, _: &'static str, _: &Reply) {}
 
-#[inline(always)]
 pub(crate) fn round_trip(_: &Arc<str>, _: Duration) {}
 
 #[derive(Debug)]
@@ -43,31 +38,23 @@ impl NodeGauges {
 
     pub(crate) fn report_up(&self, _: bool) {}
 
-    #[inline(always)]
     pub(crate) fn report_vote(&self, _: bool) {}
 
     pub(crate) fn unlist(&self) {}
 }
 
-#[inline(always)]
 pub(crate) fn node_erratic(_: &Arc<str>, _: bool) {}
 
-#[inline(always)]
 pub(crate) fn wake_ups_dropped(_: u64) {}
 
-#[inline(always)]
 pub(crate) fn backlog(_: usize, _: usize) {}
 
-#[inline(always)]
 pub(crate) fn too_young(_: &Arc<str>) {}
 
-#[inline(always)]
 pub(crate) fn cleanups(_: CleanupCounts, _: CleanupCounts) {}
 
-#[inline(always)]
 pub(crate) fn queue_position(_: u32) {}
 
-#[inline(always)]
 pub(crate) fn describe() {}
 
 pub(crate) fn has_local_recorder() -> bool {
@@ -78,7 +65,6 @@ pub(crate) fn has_local_recorder() -> bool {
 pub(crate) struct Waiting(());
 
 impl Waiting {
-    #[inline(always)]
     pub(crate) fn new() -> Self {
         Self(())
     }
@@ -88,14 +74,11 @@ impl Waiting {
 pub(crate) struct Hold(());
 
 impl Hold {
-    #[inline(always)]
     pub(crate) fn new(_: Kind) -> Self {
         Self(())
     }
 
-    #[inline(always)]
     pub(crate) fn see(&mut self, _: &Lease, _: Duration, _: impl FnOnce() -> Instant) {}
 
-    #[inline(always)]
     pub(crate) fn happened(&self, _: Event, _: impl FnOnce() -> Instant) {}
 }

@@ -3,6 +3,7 @@
 mod node_gauges;
 mod recorders;
 mod series;
+mod versions;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -10,7 +11,9 @@ use std::time::Duration;
 
 pub(crate) use self::node_gauges::NodeGauges;
 pub(crate) use self::recorders::has_local_recorder;
-use self::series::{Instrument, Series, tick};
+use self::recorders::tick;
+use self::series::{Instrument, Series};
+use self::versions::VERSIONS;
 use super::Kind;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::in_doubt::CleanupCounts;
@@ -48,7 +51,7 @@ const DESCRIPTIONS: &[(&str, Instrument, &str)] = &[
 /// Registers units and descriptions with the current recorders.
 pub(crate) fn describe() {
     for &(name, instrument, description) in DESCRIPTIONS {
-        recorders::describe(name, instrument, description);
+        VERSIONS.iter().for_each(|version| (version.describe)(name, instrument, description));
     }
     register_failures(None);
     backlog(0, 0);

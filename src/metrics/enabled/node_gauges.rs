@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::recorders::{self, Recorders};
-use super::series::{Series, tick};
+use super::recorders::{self, Recorders, tick};
+use super::series::Series;
 
 const UP: &str = "redquorum_node_up";
 const VOTES: &str = "redquorum_node_votes";

@@ -1,13 +1,6 @@
 //! A time series and its updates, in terms of no particular version of the `metrics` crate.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
-
-use super::recorders;
-
-/// Seconds since the first [`tick`].
-pub(super) static SECOND: AtomicU64 = AtomicU64::new(0);
+use std::sync::Arc;
 
 #[derive(Clone, Copy)]
 pub(super) enum Instrument {
@@ -19,16 +12,17 @@ pub(super) enum Instrument {
     Timer,
 }
 
-#[derive(Clone, Copy)]
+/// What a number does to a series.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Update {
     /// Raises a counter.
-    Count(u64),
+    Count,
     /// Changes a gauge.
-    Add(f64),
+    Add,
     /// Overwrites a gauge.
-    Set(f64),
+    Set,
     /// Adds a value to a histogram.
-    Sample(f64),
+    Sample,
 }
 
 /// A metric's name and labels.
@@ -59,38 +53,9 @@ impl<'a> Series<'a> {
         self
     }
 
-    pub(super) fn record(self, duration: Duration) {
-        self.sample(duration.as_secs_f64());
-    }
-
-    pub(super) fn sample(self, value: f64) {
-        recorders::update(self, Update::Sample(value));
-    }
-
-    pub(super) fn count(self, count: u64) {
-        recorders::update(self, Update::Count(count));
-    }
-
-    pub(super) fn add(self, change: f64) {
-        recorders::update(self, Update::Add(change));
-    }
-
-    pub(super) fn set(self, value: f64) {
-        recorders::update(self, Update::Set(value));
-    }
-
     pub(super) fn id(&self) -> SeriesId {
         let place = |text: &str| (text.as_ptr().addr(), text.len());
         let [first, second] = self.labels.map(|label| label.map_or((0, 0), |(_, value)| place(value)));
         [place(self.name), self.node.map_or((0, 0), |node| place(node)), first, second]
-    }
-}
-
-/// Lets the kept handles expire. Call it regularly while metrics are recorded; not every update needs to read the clock.
-pub(super) fn tick() {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    let second = START.elapsed().as_secs();
-    if SECOND.load(Ordering::Relaxed) != second {
-        SECOND.store(second, Ordering::Relaxed);
     }
 }
