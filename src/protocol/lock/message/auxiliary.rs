@@ -2,9 +2,8 @@
 //! it has been revoked.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::{ClientId, Found, Key, Owner};
+use super::{ClientId, Key, Owner};
 use crate::protocol::lock::Ttl;
 
 /// The value of a key that readers share.
@@ -38,8 +37,8 @@ pub enum Auxiliary {
     /// Read a record's remaining TTL.
     ReadTtl,
     /// Wait briefly until the node's replicas have this value under the key. The reply is a grant if the value would
-    /// survive a failover, and [`Data::PartlyReplicated`] if that is not known yet. It is `Absent` if the primary
-    /// itself does not have the value.
+    /// survive a failover, and [`PartlyReplicated`](super::Data::PartlyReplicated) if that is not known yet. It is
+    /// `Absent` if the primary itself does not have the value.
     AwaitReplicas { value: Arc<[u8]> },
     /// Count the readers of the key.
     CountReaders,
@@ -76,40 +75,6 @@ impl Auxiliary {
     pub fn writes_record(&self) -> bool {
         matches!(self, Self::WriteRecord { .. } | Self::RestoreRecord { .. } | Self::RaiseCount { .. })
     }
-}
-
-/// The result of an [`Auxiliary`] request.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Data {
-    Record(Arc<[u8]>),
-    /// The remaining TTL of a record.
-    Ttl(Duration),
-    /// A majority of the replicated group has the value, but at least one replica is missing and may have been
-    /// promoted. The value survives a failover if that majority still follows the primary after this duration.
-    PartlyReplicated(Duration),
-    Readers(u32),
-    /// The key is revoked, and expires after this time.
-    Revoked(Duration),
-    /// For each probed key, whether it exists.
-    Taken(Arc<[bool]>),
-    /// One step of a scan.
-    Page {
-        /// Where to continue; 0 at the end.
-        cursor: u64,
-        locks: Arc<[Scanned]>,
-    },
-    /// The results of this scan step are too large for one reply.
-    PageTooLarge,
-}
-
-/// A lock that a scan found on one node.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Scanned {
-    pub key: Key,
-    /// The lock's holder and number of waiters.
-    pub found: Found,
-    /// The encoded metadata that a holder stored for this lock, if the node has any.
-    pub record: Option<Arc<[u8]>>,
 }
 
 /// The name of the auxiliary key of `key` with this suffix.

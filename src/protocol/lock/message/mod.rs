@@ -12,10 +12,10 @@ mod reply;
 mod tests;
 
 pub use auxiliary::{
-    Auxiliary, Data, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, READERS, Scanned, TOMBSTONE, auxiliary_key,
-    has_tag, key_of_auxiliary, write_auxiliary_key,
+    Auxiliary, MAX_LONG_RECORD, MAX_READERS, MAX_RECORD, READERS, TOMBSTONE, auxiliary_key, has_tag,
+    key_of_auxiliary, write_auxiliary_key,
 };
 pub use fault::{Denial, NodeFault, ServerMessage};
 pub use names::*;
 pub use operation::{Operation, ReaderAction};
-pub use reply::{Found, Holder, HolderValue, NotSent, Position, Reply, Uncounted, Unknown};
+pub use reply::{Data, Found, Holder, HolderValue, NotSent, Position, Reply, Scanned, Uncounted, Unknown};

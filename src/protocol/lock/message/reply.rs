@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::{Instant, NodeId};
 
-use super::{Data, NodeFault, Owner, READERS, ServerMessage, TOMBSTONE};
+use super::{Key, NodeFault, Owner, READERS, ServerMessage, TOMBSTONE};
 
 /// How one operation ended on one node. In a round this is the node's vote (rule 5).
 ///
@@ -186,6 +186,40 @@ pub struct Position {
     pub unfinished: bool,
     /// Whether the queue was in use before this poll: somebody waited, or a waiter had got its turn and not ended it.
     pub was_in_use: bool,
+}
+
+/// The result of an [`Auxiliary`](super::Auxiliary) request.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub enum Data {
+    Record(Arc<[u8]>),
+    /// The remaining TTL of a record.
+    Ttl(Duration),
+    /// A majority of the replicated group has the value, but at least one replica is missing and may have been
+    /// promoted. The value survives a failover if that majority still follows the primary after this duration.
+    PartlyReplicated(Duration),
+    Readers(u32),
+    /// The key is revoked, and expires after this time.
+    Revoked(Duration),
+    /// For each probed key, whether it exists.
+    Taken(Arc<[bool]>),
+    /// One step of a scan.
+    Page {
+        /// Where to continue; 0 at the end.
+        cursor: u64,
+        locks: Arc<[Scanned]>,
+    },
+    /// The results of this scan step are too large for one reply.
+    PageTooLarge,
+}
+
+/// A lock that a scan found on one node.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Scanned {
+    pub key: Key,
+    /// The lock's holder and number of waiters.
+    pub found: Found,
+    /// The encoded metadata that a holder stored for this lock, if the node has any.
+    pub record: Option<Arc<[u8]>>,
 }
 
 /// The result of inspecting a key on one node.
