@@ -30,7 +30,7 @@ fn row(layer: &str) -> Option<usize> {
 }
 
 /// All Rust files below a folder, with their layer.
-fn files(folder: &Path, layer: Option<&str>) -> Vec<(PathBuf, String)> {
+pub(super) fn files(folder: &Path, layer: Option<&str>) -> Vec<(PathBuf, String)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).expect("a folder of sources") {
         let path = entry.expect("an entry").path();
@@ -76,7 +76,7 @@ fn imports<'a>(text: &'a str, root: &str) -> Vec<(usize, &'a str)> {
     found
 }
 
-fn is_test(path: &Path, root: &Path) -> bool {
+pub(super) fn is_test(path: &Path, root: &Path) -> bool {
     path.strip_prefix(root).expect("a source").iter().any(|part| TESTS.iter().any(|test| part == *test))
 }
 

@@ -3,6 +3,7 @@
 //! `cli/tests/cli/documentation.rs` compares the CLI's page with its output.
 
 mod blocking;
+mod cycles;
 mod every_interval;
 mod examples;
 mod layers;
