@@ -5,6 +5,7 @@
 //! under the paused clock, so minutes pass in milliseconds.
 
 mod cancel;
+mod ceding;
 mod checks;
 mod closing;
 mod drops;
