@@ -1,8 +1,7 @@
 //! Servers that send arbitrary replies. No reply makes a client panic, hang or use unbounded memory, and
 //! locks keep working with a quorum of honest nodes.
 //!
-//! A `Liar` is a proxy in front of a real server that forwards commands and replaces replies. It can do so at
-//! any stage, including the handshake.
+//! A proxy in front of a real server replaces its replies. It can do so at any stage, including the handshake.
 
 mod floods;
 mod sanitizing;
@@ -10,103 +9,19 @@ mod streams;
 
 use std::future::IntoFuture;
 use std::panic;
+use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 
 use clients::{SOON, connected, ms, resident};
-use harness::{ReplyFramer, Server, ServerSet, eventually};
+use harness::{Proxy, ServerSet, eventually};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use redquorum::{AcquireError, IntoNode, Redlock, RedlockBuilder};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
 /// The reply timeout for servers that may never reply.
 const REPLY: Duration = ms(200);
-
-/// What replaces the n-th reply of a connection; `None` lets the real one through.
-type Lie = Arc<dyn Fn(u64, &mut StdRng) -> Option<Vec<u8>> + Send + Sync>;
-
-/// The proxy in front of a server that lies.
-struct Liar {
-    url: String,
-    lie: Arc<Mutex<Lie>>,
-    task: tokio::task::JoinHandle<()>,
-}
-
-impl Liar {
-    async fn start(server: &Server, seed: u64) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let url = format!("redis://{}", listener.local_addr().expect("an address"));
-        let port = server.port();
-        let truth: Lie = Arc::new(|_, _| None);
-        let lie = Arc::new(Mutex::new(truth));
-        let lies = lie.clone();
-        let task = tokio::spawn(async move {
-            let mut random = StdRng::seed_from_u64(seed);
-            while let Ok((client, _)) = listener.accept().await {
-                let random = StdRng::seed_from_u64(random.random());
-                tokio::spawn(between(client, port, lies.clone(), random));
-            }
-        });
-        Self { url, lie, task }
-    }
-
-    fn tell(&self, lie: impl Fn(u64, &mut StdRng) -> Option<Vec<u8>> + Send + Sync + 'static) {
-        *self.lie.lock().expect("a lie") = Arc::new(lie);
-    }
-
-    fn be_honest(&self) {
-        self.tell(|_, _| None);
-    }
-}
-
-impl Drop for Liar {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-/// Carries one connection until either side ends it.
-async fn between(
-    mut client: TcpStream,
-    port: u16,
-    lie: Arc<Mutex<Lie>>,
-    mut random: StdRng,
-) -> std::io::Result<()> {
-    let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
-    // Each reply is written alone. Without this, every second one would wait 40 ms for the client's system.
-    client.set_nodelay(true)?;
-    let (mut asks, mut answers) = (vec![0; 64 * 1024], vec![0; 64 * 1024]);
-    let (mut framer, mut reply, mut number) = (ReplyFramer::default(), Vec::new(), 0);
-    loop {
-        tokio::select! {
-            read = client.read(&mut asks) => match read? {
-                0 => return Ok(()),
-                count => server.write_all(&asks[..count]).await?,
-            },
-            read = server.read(&mut answers) => {
-                let mut bytes = match read? {
-                    0 => return Ok(()),
-                    count => &answers[..count],
-                };
-                while !bytes.is_empty() {
-                    let taken = framer.advance(bytes);
-                    reply.extend_from_slice(&bytes[..taken]);
-                    bytes = &bytes[taken..];
-                    if framer.between_replies() {
-                        let told = lie.lock().expect("a lie").clone()(number, &mut random);
-                        client.write_all(told.as_deref().unwrap_or(&reply)).await?;
-                        number += 1;
-                        reply.clear();
-                    }
-                }
-            }
-        }
-    }
-}
 
 /// How many panics there were in this process, of any thread or task.
 fn panics() -> usize {
@@ -259,18 +174,20 @@ fn any_value(random: &mut StdRng, depth: u32, into: &mut Vec<u8>) {
     }
 }
 
-fn lies(share: f64) -> impl Fn(u64, &mut StdRng) -> Option<Vec<u8>> + Send + Sync + 'static {
-    move |_, random| {
+/// Replaces this share of a proxy's replies with arbitrary ones.
+fn send_arbitrary_replies(proxy: &Proxy, share: f64, seed: u64) {
+    let mut random = StdRng::seed_from_u64(seed);
+    proxy.replace_replies(move |_| {
         random.random_bool(share).then(|| {
             let mut bytes = Vec::new();
-            any_value(random, 4, &mut bytes);
+            any_value(&mut random, 4, &mut bytes);
             // Beside the reply, at times a message that no request asked for.
             if random.random_bool(0.1) {
-                any_value(random, 3, &mut bytes);
+                any_value(&mut random, 3, &mut bytes);
             }
             bytes
         })
-    }
+    });
 }
 
 /// Inputs that are hard to parse.
@@ -325,10 +242,10 @@ fn traps() -> Vec<(&'static str, Vec<u8>)> {
 async fn one_malicious_node_costs_at_most_one_vote() {
     panics();
     let cluster = ServerSet::start(3);
-    let liar = Liar::start(&cluster[0], 1).await;
-    let urls = [liar.url.clone(), cluster[1].url(), cluster[2].url()];
+    let proxy = Proxy::start(&cluster[0]);
+    let urls = [proxy.url(), cluster[1].url(), cluster[2].url()];
     for share in [0.1, 0.5, 1.0] {
-        liar.tell(lies(share));
+        send_arbitrary_replies(&proxy, share, 1);
         let redlock = patient(urls.clone()).build().await.expect("a client");
         clients::until_votes(&redlock, |votes| {
             votes[1..].iter().all(|vote| *vote == redquorum::Outcome::Granted)
@@ -348,19 +265,16 @@ async fn one_malicious_node_costs_at_most_one_vote() {
 async fn the_client_recovers_after_all_nodes_misbehave() {
     panics();
     let cluster = ServerSet::start(3);
-    let mut liars = Vec::new();
-    for (node, server) in cluster.iter().enumerate() {
-        liars.push(Liar::start(server, 100 + node as u64).await);
-    }
-    let redlock = builder(liars.iter().map(|liar| liar.url.clone())).build().await.expect("a client");
+    let proxies: Vec<Proxy> = cluster.iter().map(Proxy::start).collect();
+    let redlock = builder(proxies.iter().map(Proxy::url)).build().await.expect("a client");
     for share in [0.05, 0.3, 1.0] {
-        liars.iter().for_each(|liar| liar.tell(lies(share)));
+        proxies.iter().zip(100..).for_each(|(proxy, seed)| send_arbitrary_replies(proxy, share, seed));
         for round in 0..25 {
             everything(&redlock, &format!("k{share}-{round}")).await;
         }
     }
 
-    liars.iter().for_each(Liar::be_honest);
+    proxies.iter().for_each(Proxy::pass);
 
     let until = Instant::now() + SOON;
     while !everything(&redlock, "k").await {
@@ -391,22 +305,22 @@ async fn crafted_replies_are_handled_or_close_the_connection() {
     let _alone = MEMORY.lock().await;
     panics();
     let cluster = ServerSet::start(1);
-    let liar = Liar::start(&cluster[0], 7).await;
+    let proxy = Proxy::start(&cluster[0]);
     let before = resident();
     for (name, bytes) in traps() {
         // In the handshake, and after it.
         for place in [0, 1, 5, 14, 18] {
             let bytes = bytes.clone();
-            liar.tell(move |number, _| (number >= place).then(|| bytes.clone()));
-            let redlock = builder([liar.url.clone()]).build().await.expect("a client");
+            proxy.replace_replies(move |number| (number >= place).then(|| bytes.clone()));
+            let redlock = builder([proxy.url()]).build().await.expect("a client");
             let counted = panics();
             everything(&redlock, "k").await;
             redlock.close(Duration::ZERO).await;
             assert_eq!(panics(), counted, "{name}, from reply {place} on");
         }
     }
-    liar.be_honest();
-    let redlock = builder([liar.url.clone()]).build().await.expect("a client");
+    proxy.pass();
+    let redlock = builder([proxy.url()]).build().await.expect("a client");
     eventually(SOON, "connected", || redlock.nodes()[0].version.is_some()).await;
     assert!(resident() < before + (64 << 20), "{} bytes more", resident() - before);
 }
@@ -419,12 +333,11 @@ async fn a_connection_with_out_of_sync_replies_is_closed() {
     for slip in [Vec::new(), b":7\r\n:7\r\n".to_vec()] {
         let lost = slip.is_empty();
         let cluster = ServerSet::start(1);
-        let liar = Liar::start(&cluster[0], 8).await;
-        let redlock = connected(patient([liar.url.clone()])).await;
+        let proxy = Proxy::start(&cluster[0]);
+        let redlock = connected(patient([proxy.url()])).await;
         let before = cluster[0].total_connections_received();
-        let slipped = Arc::new(AtomicUsize::new(0));
-        let once = slipped.clone();
-        liar.tell(move |_, _| (once.fetch_add(1, Ordering::SeqCst) == 0).then(|| slip.clone()));
+        let mut once = Some(slip);
+        proxy.replace_replies(move |_| once.take());
 
         // With this many tasks, at least one call is always under way.
         let (stop, stopped) = watch::channel(false);
@@ -476,12 +389,12 @@ async fn a_connection_with_out_of_sync_replies_is_closed() {
 async fn an_endless_reply_times_out_and_is_freed() {
     let _alone = MEMORY.lock().await;
     let cluster = ServerSet::start(3);
-    let liar = Liar::start(&cluster[0], 9).await;
-    let urls = [liar.url.clone(), cluster[1].url(), cluster[2].url()];
+    let proxy = Proxy::start(&cluster[0]);
+    let urls = [proxy.url(), cluster[1].url(), cluster[2].url()];
     let redlock = connected(patient(urls)).await;
     let before = resident();
     // A mebibyte in place of each reply, without the end of a line.
-    liar.tell(|_, _| Some([b"+".as_slice(), &vec![b'x'; 1 << 20]].concat()));
+    proxy.replace_replies(|_| Some([b"+".as_slice(), &vec![b'x'; 1 << 20]].concat()));
 
     let mut most = 0;
     for round in 0..200 {
@@ -490,6 +403,6 @@ async fn an_endless_reply_times_out_and_is_freed() {
     }
 
     assert!(most < before + (256 << 20), "{} MiB more", (most - before) >> 20);
-    liar.be_honest();
+    proxy.pass();
     clients::all_vote(&redlock).await;
 }

@@ -4,12 +4,12 @@
 use std::time::{Duration, Instant};
 
 use clients::{SOON, ms};
-use harness::{LogCapture, Server};
-use rand::RngExt;
+use harness::{LogCapture, Proxy, Server};
 use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use redquorum::{IntoNode, Redlock};
 
-use super::{Liar, builder, for_so_long};
+use super::{builder, for_so_long};
 
 const SECRET: &str = "S3ntinel";
 
@@ -103,8 +103,8 @@ async fn say(logs: &LogCapture, redlock: &Redlock, key: &str) {
 async fn server_text_cannot_leak_passwords_or_control_characters() {
     let (logs, listening) = LogCapture::start();
     let server = Server::builder().args(["--requirepass", SECRET]).start();
-    let liar = Liar::start(&server, 33).await;
-    let url = liar.url.replace("redis://", &format!("redis://:{SECRET}@"));
+    let proxy = Proxy::start(&server);
+    let url = format!("redis://:{SECRET}@127.0.0.1:{}", proxy.port());
     // Unsolicited or rejected replies are not shown, so random ones may take a while to get harmful text into
     // the log.
     let was_harmful = || ["\\u{1b}", "***"].iter().all(|harmful| logs.text().contains(harmful));
@@ -114,15 +114,16 @@ async fn server_text_cannot_leak_passwords_or_control_characters() {
         let redlock =
             builder([url.clone().into_node().expect("an address")]).build().await.expect("a client");
         tokio::time::sleep(ms(20)).await;
-        liar.tell(move |number, random| {
-            (number >= from && random.random_bool(share)).then(|| answer(random, 2))
+        let mut random = StdRng::seed_from_u64(33 + round as u64);
+        proxy.replace_replies(move |number| {
+            (number >= from && random.random_bool(share)).then(|| answer(&mut random, 2))
         });
         for key in ["k", "\x1b[31m\nFORGED\u{202e}"] {
             say(&logs, &redlock, key).await;
         }
         redlock.nodes().iter().for_each(|node| logs.note(node));
         redlock.close(Duration::ZERO).await;
-        liar.be_honest();
+        proxy.pass();
         round += 1;
     }
     drop(listening);

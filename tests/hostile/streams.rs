@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use clients::{SOON, connected, ms, resident};
-use harness::{ServerSet, eventually};
+use harness::{Proxy, ServerSet, eventually};
 use redquorum::Health;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-use super::{Liar, MEMORY, builder, everything, for_so_long, patient};
+use super::{MEMORY, builder, everything, for_so_long, patient};
 
 /// The additional memory that a client with two such nodes may take.
 const MOST: u64 = 64 << 20;
@@ -89,17 +89,17 @@ async fn endless_streams_use_bounded_memory() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_oversized_reply_closes_the_connection_with_a_reason() {
     let cluster = ServerSet::start(1);
-    let liar = Liar::start(&cluster[0], 21).await;
+    let proxy = Proxy::start(&cluster[0]);
     for place in [0, 3, 40] {
-        let redlock = builder([liar.url.clone()]).build().await.expect("a client");
-        liar.tell(move |number, _| (number >= place).then(|| b"*100000\r\n".to_vec()));
+        let redlock = builder([proxy.url()]).build().await.expect("a client");
+        proxy.replace_replies(move |number| (number >= place).then(|| b"*100000\r\n".to_vec()));
         eventually(SOON, "given up", || {
             let asking = redlock.clone();
             tokio::spawn(async move { drop(asking.try_acquire("k").await) });
             matches!(&redlock.nodes()[0].health, Health::Down(why) if why.contains("more than 256 KiB"))
         })
         .await;
-        liar.be_honest();
+        proxy.pass();
         clients::all_vote(&redlock).await;
         redlock.close(SOON).await;
     }

@@ -1,10 +1,10 @@
 //! A TCP proxy that injects network faults in front of one server.
 //!
 //! It forwards opaque bytes, and parses reply boundaries ([`ReplyFramer`]) only to count replies. So
-//! everything except `drop_next_replies` and `miscount` also works with TLS.
+//! everything except `drop_next_replies`, `miscount` and `replace_replies` also works with TLS.
 //!
-//! **Only `miscount` produces a stream that a real network could not produce.** Otherwise a connection that has lost bytes
-//! is reset instead of carrying later ones.
+//! **Only `miscount` and `replace_replies` produce a stream that a real network could not produce.** Otherwise a
+//! connection that has lost bytes is reset instead of carrying later ones.
 
 use std::collections::VecDeque;
 use std::future::{pending, ready};
@@ -159,6 +159,7 @@ impl Proxy {
     pub fn pass(&self) {
         self.drop_next_replies(0);
         self.shared.miscount.cancel();
+        *self.shared.replacer.lock().expect("no panic") = None;
         self.modes.send_replace(Modes::default());
         self.accept();
     }
@@ -179,6 +180,12 @@ impl Proxy {
     /// Whether the reply that [`miscount`](Self::miscount) has chosen is still to come.
     pub fn awaits_miscount(&self) -> bool {
         self.shared.miscount.is_pending()
+    }
+
+    /// Lets `replacer` choose the bytes that the client gets in place of each reply or push; `None` forwards the real one. It
+    /// is given the number of those that came before on the same connection.
+    pub fn replace_replies(&self, replacer: impl FnMut(u64) -> Option<Vec<u8>> + Send + 'static) {
+        *self.shared.replacer.lock().expect("no panic") = Some(Box::new(replacer));
     }
 
     // Connections.
@@ -268,6 +275,8 @@ enum Order {
     Reset,
 }
 
+type Replacer = Box<dyn FnMut(u64) -> Option<Vec<u8>> + Send>;
+
 #[derive(Default)]
 struct Shared {
     /// The port of the server.
@@ -282,6 +291,7 @@ struct Shared {
     /// Number of replies still to drop.
     losses: AtomicU64,
     miscount: PlannedMiscount,
+    replacer: Mutex<Option<Replacer>>,
 }
 
 #[derive(Default)]
@@ -421,7 +431,9 @@ struct Pump<'a> {
     queue: VecDeque<(Instant, Vec<u8>)>,
     framer: ReplyFramer,
     miscounter: Miscounter,
-    /// Whether the current reply is being dropped.
+    /// How many replies and pushes have begun.
+    replies: u64,
+    /// Whether the current reply is being dropped or replaced.
     swallowing: bool,
     /// Whether bytes were dropped, so that no later ones may be forwarded.
     lost: bool,
@@ -440,6 +452,7 @@ impl<'a> Pump<'a> {
             queue: VecDeque::new(),
             framer,
             miscounter: Miscounter::default(),
+            replies: 0,
             swallowing: false,
             lost: false,
             read_from: Instant::now(),
@@ -514,7 +527,7 @@ impl<'a> Pump<'a> {
         }
     }
 
-    /// Like [`take`](Self::take), but omits the replies that are to be dropped.
+    /// Like [`take`](Self::take), but drops or replaces the chosen replies.
     fn take_replies(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         let mut passing = Vec::with_capacity(bytes.len());
         while let Some(&first) = bytes.first() {
@@ -526,7 +539,11 @@ impl<'a> Pump<'a> {
                     // Forward the bytes that precede the dropped reply first.
                     self.admit(&std::mem::take(&mut passing))?;
                     self.lost = true;
+                } else if let Some(replacement) = self.replacement() {
+                    passing.extend(replacement);
+                    self.swallowing = true;
                 }
+                self.replies += 1;
             }
             let (reply, rest) = bytes.split_at(self.framer.advance(bytes));
             if !self.swallowing {
@@ -535,6 +552,10 @@ impl<'a> Pump<'a> {
             bytes = rest;
         }
         self.admit(&passing)
+    }
+
+    fn replacement(&self) -> Option<Vec<u8>> {
+        self.shared.replacer.lock().expect("no panic").as_mut()?(self.replies)
     }
 
     fn admit(&mut self, bytes: &[u8]) -> io::Result<()> {
