@@ -10,12 +10,12 @@ use rand::{RngExt, SeedableRng};
 use redis::Value;
 use redquorum::Redlock;
 
-use super::{MEMORY, for_so_long, patient};
+use super::{MEMORY, builder_with_long_timeouts, generation_time};
 
 const PREFIX: &str = "app:";
 
 async fn client(cluster: &ServerSet) -> Redlock {
-    connected(patient(cluster.urls()).prefix(PREFIX)).await
+    connected(builder_with_long_timeouts(cluster.urls()).prefix(PREFIX)).await
 }
 
 /// The channels that clients listen on.
@@ -54,7 +54,7 @@ async fn forged_wake_ups_delete_no_keys() {
     eventually(SOON, "it listens", || cluster.iter().all(|server| channels(server).len() == 1)).await;
     let before = scripts_and_deletes(&cluster);
 
-    let (until, mut sent) = (Instant::now() + for_so_long(), 0_u64);
+    let (until, mut sent) = (Instant::now() + generation_time(), 0_u64);
     while Instant::now() < until {
         for server in cluster.iter() {
             let channel = channels(server).remove(0);
@@ -104,7 +104,7 @@ async fn a_flood_of_wake_ups_does_not_affect_held_locks() {
         (clients::resident(), connections(&cluster), scripts_and_deletes(&cluster));
 
     let large = "x".repeat(6_000_000);
-    let (until, mut most, mut sent) = (Instant::now() + for_so_long().max(ms(8_000)), 0, 0_u64);
+    let (until, mut peak, mut sent) = (Instant::now() + generation_time().max(ms(8_000)), 0, 0_u64);
     while Instant::now() < until {
         for server in cluster.iter() {
             let channel = channels(server).remove(0);
@@ -114,17 +114,17 @@ async fn a_flood_of_wake_ups_does_not_affect_held_locks() {
             server.command(&["PUBLISH", &channel, &large]);
             sent += 101;
         }
-        most = most.max(clients::resident());
+        peak = peak.max(clients::resident());
         tokio::task::yield_now().await;
     }
 
     let lost = held.iter().filter(|guard| !guard.is_valid()).count();
     let made = scripts_and_deletes(&cluster) - made;
-    println!("{sent} wake-ups: {made} scripts and deletes, {} KiB more", most.saturating_sub(before) >> 10);
+    println!("{sent} wake-ups: {made} scripts and deletes, {} KiB more", peak.saturating_sub(before) >> 10);
     assert_eq!(lost, 0, "locks were lost");
-    assert_eq!(connections(&cluster), connected, "a connection was given up");
+    assert_eq!(connections(&cluster), connected, "a connection was closed");
     // The payload itself is in this process as well.
-    assert!(most < before + (64 << 20), "{} MiB more", (most - before) >> 20);
+    assert!(peak < before + (64 << 20), "{} MiB more", (peak - before) >> 20);
     for guard in held {
         guard.release().await.expect("released");
     }

@@ -21,7 +21,7 @@ use redquorum::{AcquireError, IntoNode, Redlock, RedlockBuilder};
 use tokio::sync::watch;
 
 /// The reply timeout for servers that may never reply.
-const REPLY: Duration = ms(200);
+const REPLY_TIMEOUT: Duration = ms(200);
 
 /// How many panics there were in this process, of any thread or task.
 fn panics() -> usize {
@@ -31,7 +31,7 @@ fn panics() -> usize {
         let usual = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             // A test that fails at the same time does not count here.
-            let ours = info.location().is_some_and(|place| place.file().starts_with("tests"));
+            let ours = info.location().is_some_and(|location| location.file().starts_with("tests"));
             PANICS.fetch_add(usize::from(!ours), Ordering::SeqCst);
             usual(info);
         }));
@@ -42,16 +42,16 @@ fn panics() -> usize {
 #[expect(deprecated, reason = "shared helpers end this builder with `build`")]
 fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
     clients::builder(nodes)
-        .reply_timeout(REPLY)
+        .reply_timeout(REPLY_TIMEOUT)
         .ttl(ms(2_000))
         .max_ttl(ms(2_000))
-        .connect_timeout(REPLY)
+        .connect_timeout(REPLY_TIMEOUT)
         .lazy()
 }
 
 /// A builder with longer timeouts, for a client that must succeed on a busy machine.
-fn patient<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    builder(nodes).ttl(SOON).max_ttl(SOON).reply_timeout(5 * REPLY)
+fn builder_with_long_timeouts<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
+    builder(nodes).ttl(SOON).max_ttl(SOON).reply_timeout(5 * REPLY_TIMEOUT)
 }
 
 /// Asserts that an error is one that replies can cause, names its key, and has no control character from a server.
@@ -69,42 +69,44 @@ fn assert_blames_the_nodes(error: &AcquireError, key: &str) {
         panic!("no reply can cause {error:?}");
     };
     assert_eq!(*named, key);
-    assert!(!text.contains(|sign: char| sign.is_control() && sign != '\n'), "{text:?}");
+    assert!(!text.contains(|character: char| character.is_control() && character != '\n'), "{text:?}");
 }
 
 /// Does everything that a client can do, once. No call may hang, whatever its result. Returns whether all calls succeeded.
-async fn everything(redlock: &Redlock, key: &str) -> bool {
+async fn use_every_call(redlock: &Redlock, key: &str) -> bool {
     async fn soon<T>(what: &str, work: impl IntoFuture<Output = T>) -> T {
         tokio::time::timeout(SOON, work).await.unwrap_or_else(|_| panic!("{what} hangs"))
     }
-    let mut well = true;
+    let mut succeeded = true;
     match soon("a plain lock", redlock.lock(key).without_waiting()).await {
         Ok(mut guard) => {
-            well &= soon("extending", guard.extend(ms(2_000)))
+            succeeded &= soon("extending", guard.extend(ms(2_000)))
                 .await
                 .inspect_err(|error| println!("{error:#}"))
                 .is_ok();
-            let _ = soon("looking", redlock.inspect(key)).await.expect("a key");
-            well &=
+            let _ = soon("inspecting", redlock.inspect(key)).await.expect("a key");
+            succeeded &=
                 soon("releasing", guard.release()).await.inspect_err(|error| println!("{error:#}")).is_ok();
         }
         Err(error) => {
-            well = false;
+            succeeded = false;
             assert_blames_the_nodes(&error, key);
         }
     }
-    match soon("an auto-renewed, fenced lock", redlock.lock(key).fenced().keep_alive().wait(REPLY)).await {
+    match soon("an auto-renewed, fenced lock", redlock.lock(key).fenced().keep_alive().wait(REPLY_TIMEOUT))
+        .await
+    {
         Ok(guard) => {
-            well &=
+            succeeded &=
                 soon("releasing", guard.release()).await.inspect_err(|error| println!("{error:#}")).is_ok();
         }
         Err(error) => {
-            well = false;
+            succeeded = false;
             assert_blames_the_nodes(&error, key);
         }
     }
     let _ = format!("{:?}", redlock.nodes());
-    well
+    succeeded
 }
 
 /// Well-formed replies of any kind and depth, with the words that real ones use.
@@ -191,7 +193,7 @@ fn send_arbitrary_replies(proxy: &Proxy, share: f64, seed: u64) {
 }
 
 /// Inputs that are hard to parse.
-fn traps() -> Vec<(&'static str, Vec<u8>)> {
+fn crafted_replies() -> Vec<(&'static str, Vec<u8>)> {
     let text = |text: &str| text.as_bytes().to_vec();
     vec![
         ("nested a hundred thousand deep", b"*1\r\n".repeat(100_000)),
@@ -214,21 +216,21 @@ fn traps() -> Vec<(&'static str, Vec<u8>)> {
         ("an attribute of a negative size", text("|-7\r\n+OK\r\n")),
         ("an empty error", text("-\r\n")),
         ("an error of blanks", text("-    \r\n")),
-        ("a number that is none", text(":12a\r\n")),
+        ("an invalid number", text(":12a\r\n")),
         ("a number too large", text(":99999999999999999999\r\n")),
-        ("a double that is none", text(",one\r\n")),
-        ("a truth that is none", text("#x\r\n")),
-        ("a big number that is none", text("(1x\r\n")),
+        ("an invalid double", text(",one\r\n")),
+        ("an invalid boolean", text("#x\r\n")),
+        ("an invalid big number", text("(1x\r\n")),
         ("an unknown type", text("@1\r\n")),
         ("a web page", text("HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")),
         ("half a reply", text("*3\r\n:1\r\n")),
         ("zeros", vec![0; 4_096]),
-        ("bytes that are no text", vec![b'+', 0xff, 0xfe, 0xc3, 0x28, b'\r', b'\n']),
+        ("invalid UTF-8", vec![b'+', 0xff, 0xfe, 0xc3, 0x28, b'\r', b'\n']),
         ("line feeds", text("\n\n\n\n")),
-        ("returns", text("\r\r\r\r")),
+        ("carriage returns", text("\r\r\r\r")),
         ("a wake-up without payload", text(">2\r\n+message\r\n+c\r\n")),
         ("a wake-up with a short payload", text(">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$3\r\nabc\r\n")),
-        ("a wake-up with half a letter", {
+        ("a wake-up with invalid UTF-8", {
             let mut bytes = text(">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$33\r\n");
             bytes.extend_from_slice(&[0xc3; 33]);
             bytes.extend_from_slice(b"\r\n");
@@ -246,13 +248,13 @@ async fn one_malicious_node_costs_at_most_one_vote() {
     let urls = [proxy.url(), cluster[1].url(), cluster[2].url()];
     for share in [0.1, 0.5, 1.0] {
         send_arbitrary_replies(&proxy, share, 1);
-        let redlock = patient(urls.clone()).build().await.expect("a client");
+        let redlock = builder_with_long_timeouts(urls.clone()).build().await.expect("a client");
         clients::until_votes(&redlock, |votes| {
             votes[1..].iter().all(|vote| *vote == redquorum::Outcome::Granted)
         })
         .await;
         for round in 0..30 {
-            assert!(everything(&redlock, &format!("k{round}")).await, "share {share}, round {round}");
+            assert!(use_every_call(&redlock, &format!("k{round}")).await, "share {share}, round {round}");
         }
         redlock.close(SOON).await;
     }
@@ -270,25 +272,25 @@ async fn the_client_recovers_after_all_nodes_misbehave() {
     for share in [0.05, 0.3, 1.0] {
         proxies.iter().zip(100..).for_each(|(proxy, seed)| send_arbitrary_replies(proxy, share, seed));
         for round in 0..25 {
-            everything(&redlock, &format!("k{share}-{round}")).await;
+            use_every_call(&redlock, &format!("k{share}-{round}")).await;
         }
     }
 
     proxies.iter().for_each(Proxy::pass);
 
     let until = Instant::now() + SOON;
-    while !everything(&redlock, "k").await {
-        assert!(Instant::now() < until, "never well again: {:?}", redlock.nodes());
+    while !use_every_call(&redlock, "k").await {
+        assert!(Instant::now() < until, "never recovered: {:?}", redlock.nodes());
     }
     // So far only a quorum is back, and `close` does not wait for a node that has been unusable for a TTL.
     eventually(2 * SOON, "every node has settled its cleanups", || redlock.pending_cleanups() == 0).await;
-    assert!(redlock.close(SOON).await, "debts are open");
+    assert!(redlock.close(SOON).await, "cleanups are pending");
     eventually(SOON, "nothing left", || clients::keys_left(&cluster) == 0).await;
     assert_eq!(panics(), 0);
 }
 
 /// How long the tests generate replies, streams and floods. Longer under `make soak`.
-fn for_so_long() -> Duration {
+fn generation_time() -> Duration {
     let seconds = std::env::var("REDQUORUM_HOSTILE_SECONDS");
     Duration::from_secs(
         seconds.map_or(2, |text| text.parse().expect("REDQUORUM_HOSTILE_SECONDS is a number")),
@@ -307,16 +309,16 @@ async fn crafted_replies_are_handled_or_close_the_connection() {
     let cluster = ServerSet::start(1);
     let proxy = Proxy::start(&cluster[0]);
     let before = resident();
-    for (name, bytes) in traps() {
+    for (name, bytes) in crafted_replies() {
         // In the handshake, and after it.
-        for place in [0, 1, 5, 14, 18] {
+        for first in [0, 1, 5, 14, 18] {
             let bytes = bytes.clone();
-            proxy.replace_replies(move |number| (number >= place).then(|| bytes.clone()));
+            proxy.replace_replies(move |number| (number >= first).then(|| bytes.clone()));
             let redlock = builder([proxy.url()]).build().await.expect("a client");
             let counted = panics();
-            everything(&redlock, "k").await;
+            use_every_call(&redlock, "k").await;
             redlock.close(Duration::ZERO).await;
-            assert_eq!(panics(), counted, "{name}, from reply {place} on");
+            assert_eq!(panics(), counted, "{name}, from reply {first} on");
         }
     }
     proxy.pass();
@@ -330,13 +332,13 @@ async fn crafted_replies_are_handled_or_close_the_connection() {
 /// discarded, and the connection stays in sync.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_with_out_of_sync_replies_is_closed() {
-    for slip in [Vec::new(), b":7\r\n:7\r\n".to_vec()] {
-        let lost = slip.is_empty();
+    for replacement in [Vec::new(), b":7\r\n:7\r\n".to_vec()] {
+        let lost = replacement.is_empty();
         let cluster = ServerSet::start(1);
         let proxy = Proxy::start(&cluster[0]);
-        let redlock = connected(patient([proxy.url()])).await;
+        let redlock = connected(builder_with_long_timeouts([proxy.url()])).await;
         let before = cluster[0].total_connections_received();
-        let mut once = Some(slip);
+        let mut once = Some(replacement);
         proxy.replace_replies(move |_| once.take());
 
         // With this many tasks, at least one call is always under way.
@@ -374,13 +376,13 @@ async fn a_connection_with_out_of_sync_replies_is_closed() {
         clients::all_vote(&redlock).await;
         // In both cases every reply matches its own request from here on.
         for round in 0..10 {
-            let key = format!("in step {round}");
+            let key = format!("in sync {round}");
             let guard = redlock.lock(&key).without_waiting().await.expect("granted");
             assert!(cluster[0].exists(&key), "{key} was said to be held");
             guard.release().await.expect("released");
             assert!(!cluster[0].exists(&key), "{key} was said to be released");
         }
-        assert!(everything(&redlock, "k").await);
+        assert!(use_every_call(&redlock, "k").await);
     }
 }
 
@@ -391,18 +393,18 @@ async fn an_endless_reply_times_out_and_is_freed() {
     let cluster = ServerSet::start(3);
     let proxy = Proxy::start(&cluster[0]);
     let urls = [proxy.url(), cluster[1].url(), cluster[2].url()];
-    let redlock = connected(patient(urls)).await;
+    let redlock = connected(builder_with_long_timeouts(urls)).await;
     let before = resident();
     // A mebibyte in place of each reply, without the end of a line.
     proxy.replace_replies(|_| Some([b"+".as_slice(), &vec![b'x'; 1 << 20]].concat()));
 
-    let mut most = 0;
+    let mut peak = 0;
     for round in 0..200 {
-        assert!(everything(&redlock, &format!("k{round}")).await, "round {round}");
-        most = most.max(resident());
+        assert!(use_every_call(&redlock, &format!("k{round}")).await, "round {round}");
+        peak = peak.max(resident());
     }
 
-    assert!(most < before + (256 << 20), "{} MiB more", (most - before) >> 20);
+    assert!(peak < before + (256 << 20), "{} MiB more", (peak - before) >> 20);
     proxy.pass();
     clients::all_vote(&redlock).await;
 }

@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use redquorum::{IntoNode, Redlock};
 
-use super::{builder, for_so_long};
+use super::{builder, generation_time};
 
 const SECRET: &str = "S3ntinel";
 
@@ -43,7 +43,7 @@ fn word(random: &mut StdRng) -> String {
 }
 
 /// A reply with such text, in each form in which a client reads text.
-fn answer(random: &mut StdRng, depth: u32) -> Vec<u8> {
+fn harmful_reply(random: &mut StdRng, depth: u32) -> Vec<u8> {
     let text = word(random);
     let line = text.replace("\r\n", "\n");
     let bulk = |mark: char, text: &str| format!("{mark}{}\r\n{text}\r\n", text.len()).into_bytes();
@@ -72,12 +72,12 @@ fn answer(random: &mut StdRng, depth: u32) -> Vec<u8> {
         // A holder and its remaining TTL, as scripts return them.
         7 => [b"*2\r\n".to_vec(), bulk('$', &text), b":1000\r\n".to_vec()].concat(),
         8 => [b"*3\r\n:1\r\n".to_vec(), bulk('$', &text), b":1000\r\n".to_vec()].concat(),
-        _ => [b"%1\r\n$11\r\nappendfsync\r\n".to_vec(), answer(random, depth - 1)].concat(),
+        _ => [b"%1\r\n$11\r\nappendfsync\r\n".to_vec(), harmful_reply(random, depth - 1)].concat(),
     }
 }
 
 /// All texts that a client gives about itself and about a lock.
-async fn say(logs: &LogCapture, redlock: &Redlock, key: &str) {
+async fn note_all_output(logs: &LogCapture, redlock: &Redlock, key: &str) {
     redlock.nodes().iter().for_each(|node| logs.note(node));
     match redlock.inspect(key).await {
         Ok(found) => logs.note(found),
@@ -108,7 +108,7 @@ async fn server_text_cannot_leak_passwords_or_control_characters() {
     // Unsolicited or rejected replies are not shown, so random ones may take a while to get harmful text into
     // the log.
     let was_harmful = || ["\\u{1b}", "***"].iter().all(|harmful| logs.text().contains(harmful));
-    let (until, mut round) = (Instant::now() + for_so_long(), 0);
+    let (until, mut round) = (Instant::now() + generation_time(), 0);
     while Instant::now() < until || round < 20 || round < 200 && !was_harmful() {
         let (share, from) = ([0.05, 0.3, 1.0][round % 3], [0, 0, 12, 40][round % 4]);
         let redlock =
@@ -116,10 +116,10 @@ async fn server_text_cannot_leak_passwords_or_control_characters() {
         tokio::time::sleep(ms(20)).await;
         let mut random = StdRng::seed_from_u64(33 + round as u64);
         proxy.replace_replies(move |number| {
-            (number >= from && random.random_bool(share)).then(|| answer(&mut random, 2))
+            (number >= from && random.random_bool(share)).then(|| harmful_reply(&mut random, 2))
         });
         for key in ["k", "\x1b[31m\nFORGED\u{202e}"] {
-            say(&logs, &redlock, key).await;
+            note_all_output(&logs, &redlock, key).await;
         }
         redlock.nodes().iter().for_each(|node| logs.note(node));
         redlock.close(Duration::ZERO).await;
@@ -128,17 +128,17 @@ async fn server_text_cannot_leak_passwords_or_control_characters() {
     }
     drop(listening);
 
-    let heard = logs.text();
+    let logged = logs.text();
     let mut lines = 0;
-    for line in heard.split('\n') {
+    for line in logged.split('\n') {
         let shown = line.escape_debug();
         assert!(!line.chars().any(|character| character.is_control()), "{shown}");
         assert!(!line.contains(['\u{202e}', '\u{2028}']), "{shown}");
         assert!(!line.starts_with(FORGED) && !line.contains(SECRET), "{shown}");
         lines += 1;
     }
-    println!("{round} clients said {lines} lines");
-    assert!(was_harmful(), "nothing harmful was said");
+    println!("{round} clients wrote {lines} lines");
+    assert!(was_harmful(), "no harmful text reached the log");
     let redlock = builder([url]).build().await.expect("a client");
     redlock.lock("after").wait(SOON).await.expect("acquired").release().await.expect("released");
 }
