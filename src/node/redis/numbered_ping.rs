@@ -5,7 +5,6 @@
 
 use redis::{Cmd, ErrorKind, RedisError, Value};
 
-use super::query::command;
 use crate::protocol::lock::message::{Denial, NodeFault};
 
 /// The `PING` of one write. Its number is random, so that it equals neither another write's nor a stored value.
@@ -28,7 +27,9 @@ impl NumberedPing {
     }
 
     pub(super) fn command(self) -> Cmd {
-        command!("PING", self.0)
+        let mut command = redis::cmd("PING");
+        command.arg(self.0);
+        command
     }
 
     /// Takes the replies to a write that ended with this `PING`, and returns those to its other commands.
