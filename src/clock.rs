@@ -17,8 +17,8 @@ mod alarm;
 mod tests;
 mod timer;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use tokio::task::AbortHandle;
 
 use self::timer::Timer;
 use crate::protocol::lock::Instant;
+use crate::sync::RwLock;
 
 /// The longest sleep before the clock is reread, since timers stop during suspend.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -95,7 +96,7 @@ impl RuntimeTimers {
     /// Runs `poll` if the calling thread is inside the runtime and its timers still work.
     fn inside<T>(&self, poll: impl FnOnce() -> T) -> Option<T> {
         let is_inside = Handle::try_current().is_ok_and(|here| here.id() == self.handle.id());
-        let runs = is_inside.then(|| self.runs.read().unwrap_or_else(PoisonError::into_inner))?;
+        let runs = is_inside.then(|| self.runs.read())?;
         runs.then(poll)
     }
 }
@@ -108,7 +109,7 @@ impl Drop for RuntimeTimers {
 
 impl Drop for ShutdownSentinel {
     fn drop(&mut self) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = false;
+        *self.0.write() = false;
     }
 }
 

@@ -1,9 +1,9 @@
 //! How a future wakes the thread that waits for it.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::task::Wake;
 
-use crate::sync::{Condvar, Mutex, MutexGuard};
+use crate::sync::{Condvar, Mutex};
 
 /// Wakes the thread that waits for a future. Not `thread::park`: each thread has one token, and the caller may use it
 /// for something else.
@@ -16,15 +16,11 @@ pub(crate) struct Signal {
 impl Signal {
     /// Waits until the future is to be polled again.
     pub(crate) fn wait(&self) {
-        let mut woken = self.lock();
+        let mut woken = self.woken.lock();
         while !*woken {
-            woken = self.changed.wait(woken).unwrap_or_else(PoisonError::into_inner);
+            woken = self.changed.wait(woken, None);
         }
         *woken = false;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, bool> {
-        self.woken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -34,7 +30,7 @@ impl Wake for Signal {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        *self.lock() = true;
+        *self.woken.lock() = true;
         self.changed.notify_one();
     }
 }

@@ -3,10 +3,9 @@
 //! On Linux it is a `timerfd` on the boot clock, which rings at once after a suspend. Elsewhere, or if the process has no file
 //! descriptor left, it is a condition variable whose wait ends often enough to notice one.
 
-use std::sync::{Condvar, Mutex, PoisonError};
-
 use super::{RECHECK_INTERVAL, system_now};
 use crate::protocol::lock::Instant;
+use crate::sync::{Condvar, Mutex};
 
 /// One alarm, for one waiting thread.
 #[derive(Debug, Default)]
@@ -31,7 +30,7 @@ impl Alarm {
 
     /// Replaces the time at which it rings. A time in the past rings at once.
     pub(crate) fn set(&self, at: Instant) {
-        *self.at.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
+        *self.at.lock() = Some(at);
         self.changed.notify_one();
         #[cfg(any(target_os = "linux", target_os = "android"))]
         if let Some(kernel) = &self.kernel {
@@ -54,12 +53,10 @@ impl Alarm {
         {
             return;
         }
-        let mut at = self.at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut at = self.at.lock();
         while at.take_if(|at| *at <= system_now()).is_none() {
-            at = match at.map(|at| at.since(system_now()).min(RECHECK_INTERVAL)) {
-                Some(left) => self.changed.wait_timeout(at, left).unwrap_or_else(PoisonError::into_inner).0,
-                None => self.changed.wait(at).unwrap_or_else(PoisonError::into_inner),
-            };
+            let left = at.map(|at| at.since(system_now()).min(RECHECK_INTERVAL));
+            at = self.changed.wait(at, left);
         }
     }
 }

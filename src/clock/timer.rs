@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::task::{Context, Poll, Waker};
 use std::{process, thread};
 
 use super::alarm::Alarm;
 use super::system_now;
 use crate::protocol::lock::Instant;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::Mutex;
 
 /// The sleeping futures, by their deadlines on the machine's clock.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ impl Timer {
     pub(crate) fn turn(&self) {
         self.alarm.wait();
         let due = {
-            let mut sleepers = self.lock();
+            let mut sleepers = self.sleepers.lock();
             let later = sleepers.by_deadline.split_off(&(system_now(), u64::MAX));
             sleepers.armed = later.keys().next().map(|(first, _)| *first).inspect(|at| self.alarm.set(*at));
             std::mem::replace(&mut sleepers.by_deadline, later)
@@ -95,13 +95,8 @@ impl Timer {
 
     /// Wakes the task of every sleep, and ends none of them.
     pub(super) fn wake_all(&self) {
-        let wakers: Vec<_> = self.lock().by_deadline.values().cloned().collect();
+        let wakers: Vec<_> = self.sleepers.lock().by_deadline.values().cloned().collect();
         wakers.into_iter().for_each(wake);
-    }
-
-    /// Never wake or drop a waker under this lock: that may drop a task, and with it another sleep.
-    fn lock(&self) -> MutexGuard<'_, Sleepers> {
-        self.sleepers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -124,7 +119,7 @@ impl Future for Sleep<'_> {
         }
         let waker = cx.waker().clone();
         self.waker = Some(waker.clone());
-        let mut sleepers = timer.lock();
+        let mut sleepers = timer.sleepers.lock();
         let id = *self.id.get_or_insert_with(|| {
             sleepers.last_id += 1;
             sleepers.last_id
@@ -142,7 +137,7 @@ impl Future for Sleep<'_> {
 
 impl Drop for Sleep<'_> {
     fn drop(&mut self) {
-        let waker = self.id.map(|id| self.timer.lock().by_deadline.remove(&(self.deadline, id)));
+        let waker = self.id.map(|id| self.timer.sleepers.lock().by_deadline.remove(&(self.deadline, id)));
         drop(waker);
     }
 }

@@ -2,12 +2,14 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot};
+
+use crate::sync::Mutex;
 
 /// A runtime that has not started a task for this long counts as blocked. Held locks need the new connection well within a TTL.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
@@ -122,7 +124,7 @@ impl FallbackThreads {
     }
 
     fn thread_of(&self, node: Arc<str>) -> Result<mpsc::UnboundedSender<ResultSender>, String> {
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.calls.lock();
         if let Some(running) = calls.get(&node).filter(|sender| !sender.is_closed()) {
             return Ok(running.clone());
         }

@@ -8,7 +8,7 @@ pub(crate) mod route;
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -26,6 +26,7 @@ use crate::protocol::lock::{Instant, NodeId, Timeouts};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::restart::{Eligibility, RestartDelay};
 use crate::registry::Wakeups;
+use crate::sync::Mutex;
 
 /// One server in memory, as seen over one route.
 #[derive(Clone)]
@@ -106,12 +107,12 @@ impl Server {
 
     /// When a message that is sent `now` arrives.
     fn arrival(&self, now: Instant) -> Instant {
-        now.after(self.route.conditions().distance)
+        now.after(self.route.conditions.lock().distance)
     }
 
     /// A different number for each client, and the same ones in each run.
     pub(crate) fn next_seed(&self) -> u64 {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.seed = StdRng::seed_from_u64(state.seed).next_u64();
         state.seed
     }
@@ -127,17 +128,17 @@ impl Server {
 
     /// Calls `access` with the server's data and its current time.
     pub(crate) fn with_store<T>(&self, access: impl FnOnce(&mut Store, Instant) -> T) -> T {
-        access(&mut self.lock().store, self.clock.now())
+        access(&mut self.state.lock().store, self.clock.now())
     }
 
     /// Sets the time since the server last lost data.
     pub(crate) fn set_age(&self, age: Duration) {
-        self.lock().memory = (self.clock.now(), age);
+        self.state.lock().memory = (self.clock.now(), age);
     }
 
     /// Deletes all data, and resets the time since the last data loss to zero.
     pub(crate) fn wipe(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.store.wipe();
         state.memory = (self.clock.now(), Duration::ZERO);
         drop(state);
@@ -147,7 +148,7 @@ impl Server {
 
     /// The server's vote eligibility, given the time since it last lost data.
     fn eligibility(&self, delay: Option<RestartDelay>) -> Eligibility {
-        let (at, age) = self.lock().memory;
+        let (at, age) = self.state.lock().memory;
         delay.map_or(Eligibility::COUNTS, |delay| {
             Eligibility::CountsFrom(at.after(delay.min_age().saturating_sub(age)))
         })
@@ -156,20 +157,20 @@ impl Server {
     /// The earliest time to execute a call that arrives `now`.
     fn schedule(&self, now: Instant) -> Instant {
         let spacing = self.faults().spacing;
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.busy_until = state.busy_until.max(now).after(spacing);
         state.busy_until
     }
 
     /// How many operations the server has executed.
     pub(crate) fn executed(&self) -> u64 {
-        self.lock().executed
+        self.state.lock().executed
     }
 
     /// Changes the faults. A server that stops hanging first executes its backlog.
     pub(crate) fn switch(&self, change: impl FnOnce(&mut Faults)) {
         {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             change(&mut state.faults);
             if !state.faults.hung {
                 let now = self.clock.now();
@@ -184,22 +185,24 @@ impl Server {
 
     /// The faults as they appear over this route.
     fn faults(&self) -> Faults {
-        let link = self.route.conditions().link;
-        let mut faults = self.lock().faults;
+        let link = self.route.conditions.lock().link;
+        let mut faults = self.state.lock().faults;
         faults.crashed |= link == Link::Reset;
         faults.hung |= link == Link::Silent;
         faults
     }
 
     fn execute(&self, operation: &Operation) -> Reply {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.executed += 1;
         let reply = self.route.execute(&mut state.store, operation, self.clock.now());
         let woken = state.wake_ups();
         drop(state);
         tracing::trace!(server = %self.name, ?operation, ?reply, "executed");
         for (listener, wake_up) in woken {
-            let Conditions { distance, link: Link::Open } = *listener.route.conditions() else { continue };
+            let Conditions { distance, link: Link::Open } = *listener.route.conditions.lock() else {
+                continue;
+            };
             let deliver = move || listener.wakeups.heard(listener.node, wake_up.owner, wake_up.key);
             if distance.is_zero() {
                 deliver();
@@ -212,36 +215,32 @@ impl Server {
 
     /// Makes the server stop sending wake-ups, as an ACL that forbids `PUBLISH` does.
     pub(crate) fn forbid_wake_ups(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.needs_polling = true;
         state.store.set_may_publish(false);
     }
 
     /// Subscribes a connection to wake-ups. Returns `true` if this server cannot publish them.
     fn subscribe(&self, wakeups: &Arc<Wakeups>, node: NodeId) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.store.subscribe(wakeups.client());
         state.listeners.push(Listener { wakeups: wakeups.clone(), node, route: self.route.clone() });
         state.needs_polling
     }
 
     fn unsubscribe(&self, wakeups: &Arc<Wakeups>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.store.unsubscribe(wakeups.client());
         state.listeners.retain(|listener| !Arc::ptr_eq(&listener.wakeups, wakeups));
     }
 
     fn execute_later(&self, operation: Operation) {
-        self.lock().late.push((operation, self.route.clone()));
+        self.state.lock().late.push((operation, self.route.clone()));
     }
 
     /// Whether all calls from closed connections have been executed.
     fn has_no_late_calls(&self) -> bool {
-        self.lock().late.is_empty()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ServerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().late.is_empty()
     }
 }
 
@@ -483,7 +482,7 @@ impl Session<'_> {
     fn end(&mut self, error: &str) {
         self.server.unsubscribe(self.wakeups);
         self.inbox.close(error.into());
-        let hung = self.server.lock().faults.hung;
+        let hung = self.server.state.lock().faults.hung;
         for waiting in self.waiting.drain(..) {
             if let (true, Progress::Sent { .. }, Some(request)) =
                 (hung, waiting.progress, waiting.call.request())

@@ -1,7 +1,6 @@
 //! A client's [`Admission`] behind a mutex, and the wakers of the requests in its backlog.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use smallvec::SmallVec;
@@ -10,6 +9,7 @@ use tokio::sync::Notify;
 use crate::metrics;
 use crate::protocol::load::admission::{Admission, Ticket};
 use crate::protocol::lock::Instant;
+use crate::sync::Mutex;
 
 #[derive(Debug)]
 pub(crate) struct Backlog {
@@ -66,7 +66,7 @@ impl Backlog {
     /// Changes the admission, and wakes the requests that it admits. `leaving` is the ticket of a caller that stops
     /// waiting.
     pub(crate) fn change<T>(&self, leaving: Option<Ticket>, change: impl FnOnce(&mut Admission) -> T) -> T {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let own_waker = leaving.and_then(|ticket| state.take_waker(ticket));
         let earlier_backlog = state.admission.backlog();
         let result = change(&mut state.admission);
@@ -95,7 +95,7 @@ impl Backlog {
         deadline: Option<Instant>,
         cx: &Context<'_>,
     ) -> Poll<()> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.admission.is_admitted(ticket) || deadline.is_some_and(|deadline| deadline <= state.passed) {
             return Poll::Ready(());
         }
@@ -115,7 +115,7 @@ impl Backlog {
 
     /// Wakes the requests whose deadline is `now` or earlier.
     pub(crate) fn pass_deadlines(&self, now: Instant) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.passed = state.passed.max(now);
         let mut due = Vec::new();
         while state.deadlines.first().is_some_and(|(deadline, _)| *deadline <= now)
@@ -129,7 +129,7 @@ impl Backlog {
 
     /// The next deadline of a request, or timeout of the admission.
     pub(crate) fn timeout(&self) -> Option<Instant> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let deadline = state.deadlines.first().map(|(deadline, _)| *deadline);
         state.armed = deadline.into_iter().chain(state.admission.poll_timeout()).min();
         state.armed
@@ -138,9 +138,5 @@ impl Backlog {
     /// Resolves when [`Backlog::timeout`] may have moved closer.
     pub(crate) async fn notified(&self) {
         self.has_earlier_timeout.notified().await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,12 +3,13 @@
 //! The node tasks store their readings here. The decisions are in [`lists_in_use`](crate::protocol::nodes::lists_in_use).
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use crate::protocol::lock::{Instant, NodeId, Quorum};
 use crate::protocol::nodes::lists_in_use::{Change, Compatibility, NodeLists, Record};
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::restart::PROBE_VALIDITY;
+use crate::sync::Mutex;
 
 /// The records of one client's nodes.
 #[derive(Debug)]
@@ -79,7 +80,7 @@ impl ListsInUse {
         if !self.announces || self.warned.get().is_some() {
             return;
         }
-        let mine = self.mine(&self.lock(), now);
+        let mine = self.mine(&self.seen.lock(), now);
         if let Some(others) = record.recent_conflict(&mine) {
             self.warn(node, &mine, others);
         }
@@ -97,7 +98,7 @@ impl ListsInUse {
 
     /// Stores the name and record from a probe. Warns once if conflicting clients are running.
     pub(crate) fn saw(&self, node: NodeId, name: Option<NodeName>, record: Option<Record>, now: Instant) {
-        let mut seen = self.lock();
+        let mut seen = self.seen.lock();
         let Some(place) = seen.get_mut(node.index()) else { return };
         place.name = name.map(|name| (name, now));
         // Not every probe reads the record.
@@ -125,7 +126,7 @@ impl ListsInUse {
         if !self.takes_locks.load(Ordering::Relaxed) {
             return None;
         }
-        let mut seen = self.lock();
+        let mut seen = self.seen.lock();
         let mine = self.mine(&seen, now);
         let place = seen.get_mut(node.index())?;
         // A client with `allow_other_lists` may be short-lived, such as a health check of one node. Record it only once
@@ -140,12 +141,12 @@ impl ListsInUse {
 
     /// The latest reading of each node's record.
     pub(crate) fn records(&self) -> Records {
-        self.lock().iter().map(|seen| seen.record.clone()).collect()
+        self.seen.lock().iter().map(|seen| seen.record.clone()).collect()
     }
 
     /// Whether any node's record shows a conflict that may keep this client from starting.
     pub(crate) fn shows_conflict(&self, now: Instant) -> bool {
-        let seen = self.lock();
+        let seen = self.seen.lock();
         let mine = self.mine(&seen, now);
         let mut records = seen.iter().flat_map(|seen| &seen.record);
         records.any(|record| record.compatibility(&mine, record) != Compatibility::Clear)
@@ -154,7 +155,7 @@ impl ListsInUse {
     /// Decides whether this client may start. `first` is the result of `records` when the check began. A majority of
     /// the nodes must agree on a conflict, so that one hostile node cannot lock clients out.
     pub(crate) fn compatibility(&self, first: &Records, now: Instant) -> Compatibility {
-        let seen = self.lock();
+        let seen = self.seen.lock();
         let mine = self.mine(&seen, now);
         let mut open = 0;
         let mut behind = Vec::new();
@@ -178,7 +179,7 @@ impl ListsInUse {
 
     /// The old and new node lists of a reconfiguration that may have finished before this client started.
     pub(crate) fn missed_migration(&self, now: Instant) -> Option<NodeLists> {
-        let seen = self.lock();
+        let seen = self.seen.lock();
         let mine = self.mine(&seen, now);
         seen.iter().find_map(|seen| seen.record.as_ref()?.missed_migration(&mine).cloned())
     }
@@ -195,10 +196,6 @@ impl ListsInUse {
             let name = name.filter(|(_, read)| now.since(*read) <= PROBE_VALIDITY).map(|(name, _)| name);
             (name, self.addresses.get(node.index()).map(ToString::to_string).unwrap_or_default())
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Box<[Seen]>> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,8 +4,8 @@
 //! would need an allocation and a wake-up for every node and command.
 
 use std::mem::{replace, take};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use smallvec::SmallVec;
@@ -65,7 +65,7 @@ impl Mailbox {
 
     /// Adds a reply, and wakes the driver unless the reply is a grant that cannot decide the current round.
     pub(crate) fn deliver(&self, answer: Answer) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let wakes = match state.deferrable.as_mut().filter(|_| answer.reply.is_granted()) {
             Some(grants) if grants.call != answer.call => false,
             Some(grants) if grants.count > 0 => {
@@ -85,7 +85,7 @@ impl Mailbox {
 
     /// Adds a signal for a waiter, and wakes it.
     pub(crate) fn signal(&self, signal: Signal) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.news.signals.get_or_insert_default().add(signal);
         wake(state);
     }
@@ -116,7 +116,7 @@ impl Mailbox {
         deferrable: Option<DeferrableGrants>,
         ready: impl FnOnce(&mut News) -> Option<T>,
     ) -> Poll<T> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let ready = ready(&mut state.news);
         state.deferrable = deferrable;
         let earlier = replace(&mut state.waker, ready.is_none().then(|| cx.waker().clone()));
@@ -127,17 +127,17 @@ impl Mailbox {
     }
 
     pub(crate) fn has_answers(&self) -> bool {
-        !self.lock().news.answers.is_empty()
+        !self.state.lock().news.answers.is_empty()
     }
 
     /// Takes all replies that have arrived.
     pub(crate) fn take(&self) -> Answers {
-        self.lock().news.take_answers()
+        self.state.lock().news.take_answers()
     }
 
     /// Visits the replies without taking them.
     pub(crate) fn peek(&self, mut visit: impl FnMut(&Answer)) {
-        self.lock().news.answers.iter().for_each(&mut visit);
+        self.state.lock().news.answers.iter().for_each(&mut visit);
     }
 
     /// Forbids resending this driver's writes. Call it before the driver's first release is handed to a node. A node
@@ -160,11 +160,6 @@ impl Mailbox {
     /// Whether the driver has ended, or has started an extension after `call`.
     pub(crate) fn has_superseded(&self, call: CallId) -> bool {
         self.is_over() || self.latest_extension.load(Ordering::SeqCst) > call.0
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // No operation leaves the state half-updated, so poisoning can be ignored.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

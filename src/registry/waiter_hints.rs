@@ -3,7 +3,6 @@
 //! Each table has its own mutex. A flag skips the mutex while the table is empty, as it is for a free lock on healthy nodes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::protocol::lock::message::{CallId, Key, Operation, Reply};
 use crate::protocol::lock::{Instant, NodeId, NodeSet};
@@ -11,13 +10,14 @@ use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::waiting::avoided_nodes::AvoidedNodes;
 use crate::protocol::waiting::contended_keys::{ContendedKeys, as_hint};
 use crate::protocol::waiting::possible_waiters::PossibleWaiters;
+use crate::sync::{Mutex, MutexGuard};
 
 /// Which keys have waiters, which may have some, and on which nodes they do not queue.
 #[derive(Debug, Default)]
 pub(crate) struct WaiterHints {
     is_any_contended: AtomicBool,
     contended_keys: Mutex<ContendedKeys>,
-    possible_waiters: Mutex<PossibleWaiters>,
+    pub(crate) possible_waiters: Mutex<PossibleWaiters>,
     is_any_avoided: AtomicBool,
     avoided_nodes: Mutex<AvoidedNodes>,
 }
@@ -40,7 +40,7 @@ impl WaiterHints {
             {
                 self.change_contended_keys(|keys| keys.released(key, node, hint));
             }
-            self.possible_waiters().released(key, node, reply, now);
+            self.possible_waiters.lock().released(key, node, reply, now);
         }
         if let Some(mut avoided_nodes) = self.avoidance() {
             avoided_nodes.handle_reply(sent.key(), reply, now);
@@ -54,22 +54,18 @@ impl WaiterHints {
 
     /// See [`ContendedKeys::contains`].
     pub(crate) fn is_contended(&self, key: &Key) -> bool {
-        self.is_any_contended.load(Ordering::Relaxed) && lock(&self.contended_keys).contains(key)
+        self.is_any_contended.load(Ordering::Relaxed) && self.contended_keys.lock().contains(key)
     }
 
     fn change_contended_keys(&self, change: impl FnOnce(&mut ContendedKeys)) {
-        let mut keys = lock(&self.contended_keys);
+        let mut keys = self.contended_keys.lock();
         change(&mut keys);
         self.is_any_contended.store(keys.count() > 0, Ordering::Relaxed);
     }
 
-    pub(crate) fn possible_waiters(&self) -> MutexGuard<'_, PossibleWaiters> {
-        lock(&self.possible_waiters)
-    }
-
     /// The avoided nodes with their tag and disputes; `None` if no node is avoided.
     pub(crate) fn avoidance(&self) -> Option<MutexGuard<'_, AvoidedNodes>> {
-        self.is_any_avoided.load(Ordering::Relaxed).then(|| lock(&self.avoided_nodes))
+        self.is_any_avoided.load(Ordering::Relaxed).then(|| self.avoided_nodes.lock())
     }
 
     pub(crate) fn avoided_nodes(&self) -> NodeSet {
@@ -78,13 +74,9 @@ impl WaiterHints {
 
     pub(crate) fn set_avoided_nodes(&self, nodes: NodeSet, name: impl Fn(NodeId) -> Option<NodeName>) {
         if !nodes.is_empty() || self.is_any_avoided.load(Ordering::Relaxed) {
-            let mut avoided_nodes = lock(&self.avoided_nodes);
+            let mut avoided_nodes = self.avoided_nodes.lock();
             avoided_nodes.set(nodes, name);
             self.is_any_avoided.store(!nodes.is_empty(), Ordering::Relaxed);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

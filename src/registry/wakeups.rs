@@ -1,8 +1,8 @@
 //! A client's waiter [`Cohorts`] behind a mutex, and the delivery of their signals to mailboxes.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use smallvec::SmallVec;
 
@@ -13,7 +13,7 @@ use crate::protocol::lock::message::{ClientId, Key, Owner};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::waiting::cohort::Cohorts;
 use crate::protocol::waiting::signal::Signal;
-use crate::sync::{AtomicBool, Mutex, MutexGuard, Notify};
+use crate::sync::{AtomicBool, Mutex, Notify};
 
 /// The waiters of one client.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Wakeups {
 
     /// Listens for wake-ups of `owner`, who waits for `key`.
     pub(crate) fn listen(self: &Arc<Self>, owner: Owner, key: Key, mailbox: Arc<Mailbox>) -> Listening {
-        let mut waiters = self.lock();
+        let mut waiters = self.waiters.lock();
         waiters.mailboxes.insert(owner, mailbox);
         waiters.cohorts.listen(owner, key);
         Listening { wakeups: self.clone(), owner }
@@ -90,7 +90,7 @@ impl Wakeups {
 
     /// When to call [`Wakeups::handle_timeout`], unless [`Wakeups::notified`] resolves first.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.lock().cohorts.poll_timeout()
+        self.waiters.lock().cohorts.poll_timeout()
     }
 
     /// Resolves when [`Wakeups::poll_timeout`] may have moved earlier.
@@ -111,7 +111,7 @@ impl Wakeups {
     /// may call back immediately.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Cohorts) -> T) -> T {
         let due = |cohorts: &Cohorts| cohorts.poll_timeout().unwrap_or(Instant::FAR_FUTURE);
-        let mut waiters = self.lock();
+        let mut waiters = self.waiters.lock();
         let was_due = due(&waiters.cohorts);
         let changed = change(&mut waiters.cohorts);
         let is_due_earlier = due(&waiters.cohorts) < was_due;
@@ -126,10 +126,6 @@ impl Wakeups {
         told.into_iter().for_each(|(mailbox, signal)| mailbox.signal(signal));
         changed
     }
-
-    fn lock(&self) -> MutexGuard<'_, Waiters> {
-        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Listening {
@@ -141,7 +137,7 @@ impl Listening {
 impl Drop for Listening {
     fn drop(&mut self) {
         let now = self.wakeups.clock.now();
-        let mut waiters = self.wakeups.lock();
+        let mut waiters = self.wakeups.waiters.lock();
         waiters.mailboxes.remove(&self.owner);
         waiters.cohorts.forget(self.owner, now);
     }

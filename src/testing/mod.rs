@@ -304,13 +304,13 @@ impl MemoryNode {
     /// Sets the time that each message takes over this route, in either direction. Not part of the stable API.
     #[doc(hidden)]
     pub fn set_distance(&self, distance: Duration) {
-        self.server.route.conditions().distance = distance;
+        self.server.route.conditions.lock().distance = distance;
     }
 
     /// Cuts or restores this route alone. Not part of the stable API.
     #[doc(hidden)]
     pub fn set_link(&self, link: Link) {
-        self.server.route.conditions().link = link;
+        self.server.route.conditions.lock().link = link;
         self.server.switch(|_| {});
     }
 
@@ -318,7 +318,7 @@ impl MemoryNode {
     /// stable API.
     #[doc(hidden)]
     pub fn observe(&self, observer: impl Fn(&Operation, Option<Holder>) + Send + Sync + 'static) {
-        *self.server.route.observer() = Some(Box::new(observer));
+        *self.server.route.observer.lock() = Some(Box::new(observer));
     }
 
     /// Forbids `PUBLISH`, as an ACL can, so that the node cannot wake waiters. Affects clients that connect after this

@@ -37,8 +37,6 @@ impl Clock {
 }
 
 pub(crate) mod alarm {
-    use std::sync::PoisonError;
-
     use super::NOW;
     use crate::protocol::lock::Instant;
     use crate::sync::{Condvar, Mutex};
@@ -55,17 +53,17 @@ pub(crate) mod alarm {
         }
 
         pub(crate) fn wait(&self) {
-            let mut at = self.at.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut at = self.at.lock();
             loop {
                 if let Some(at) = at.take() {
                     return NOW.set(at.max(NOW.get()));
                 }
-                at = self.changed.wait(at).unwrap_or_else(PoisonError::into_inner);
+                at = self.changed.wait(at, None);
             }
         }
 
         pub(crate) fn set(&self, at: Instant) {
-            *self.at.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
+            *self.at.lock() = Some(at);
             self.changed.notify_one();
         }
     }

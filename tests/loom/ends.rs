@@ -51,7 +51,7 @@ fn dropping_the_last_handle_on_the_worker_thread_does_not_deadlock() {
             let _ = block_on(over);
         });
 
-        *own.lock().expect("no panic") = Some(worker.expect("a thread"));
+        *own.lock() = Some(worker.expect("a thread"));
 
         drop(take(&own));
     });
@@ -59,5 +59,5 @@ fn dropping_the_last_handle_on_the_worker_thread_does_not_deadlock() {
 
 /// Not dropped under the lock.
 fn take(own: &Mutex<Option<Worker>>) -> Option<Worker> {
-    own.lock().expect("no panic").take()
+    own.lock().take()
 }

@@ -4,11 +4,39 @@
 //! contract, and are made of loom's locks. They send in two steps as tokio's do: a message is admitted, and then
 //! stored. So a channel may be closed between the two.
 
+pub(crate) use loom::sync::MutexGuard;
 pub(crate) use loom::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-pub(crate) use loom::sync::{Condvar, Mutex, MutexGuard};
 pub(crate) use loom::thread::{self, yield_now};
 
 use std::task::Waker;
+use std::time::Duration;
+
+#[derive(Debug, Default)]
+pub(crate) struct Mutex<T>(loom::sync::Mutex<T>);
+
+impl<T> Mutex<T> {
+    pub(crate) fn new(value: T) -> Self {
+        Self(loom::sync::Mutex::new(value))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Condvar(loom::sync::Condvar);
+
+impl Condvar {
+    /// Loom has no time, so only a notification ends the wait.
+    pub(crate) fn wait<'a, T>(&self, guard: MutexGuard<'a, T>, _: Option<Duration>) -> MutexGuard<'a, T> {
+        self.0.wait(guard).unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    pub(crate) fn notify_one(&self) {
+        self.0.notify_one();
+    }
+}
 
 /// As `futures::task::AtomicWaker`.
 #[derive(Debug, Default)]
@@ -49,7 +77,7 @@ impl Notify {
     }
 
     fn notify(&self, change: impl FnOnce(&mut Notifications)) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         change(&mut state);
         let wakers = std::mem::take(&mut state.wakers);
         drop(state);
@@ -57,9 +85,9 @@ impl Notify {
     }
 
     pub(crate) fn notified(&self) -> impl Future<Output = ()> {
-        let seen = lock(&self.0).broadcasts;
+        let seen = self.0.lock().broadcasts;
         std::future::poll_fn(move |cx| {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             if state.broadcasts != seen || std::mem::take(&mut state.has_permit) {
                 std::task::Poll::Ready(())
             } else {
@@ -68,10 +96,6 @@ impl Notify {
             }
         })
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 pub(crate) mod oneshot {
@@ -116,7 +140,7 @@ pub(crate) mod mpsc {
     use std::sync::Arc;
     use std::task::{Context, Poll};
 
-    use super::{AtomicWaker, Mutex, lock};
+    use super::{AtomicWaker, Mutex};
 
     pub(crate) mod error {
         /// Why there is no message.
@@ -161,14 +185,14 @@ pub(crate) mod mpsc {
     impl<T> UnboundedSender<T> {
         pub(crate) fn send(&self, message: T) -> Result<(), SendError<T>> {
             {
-                let mut state = lock(&self.0.state);
+                let mut state = self.0.state.lock();
                 if state.closed {
                     return Err(SendError(message));
                 }
                 state.coming += 1;
             }
             {
-                let mut state = lock(&self.0.state);
+                let mut state = self.0.state.lock();
                 state.coming -= 1;
                 state.messages.push_back(message);
             }
@@ -177,20 +201,20 @@ pub(crate) mod mpsc {
         }
 
         pub(crate) fn is_closed(&self) -> bool {
-            lock(&self.0.state).closed
+            self.0.state.lock().closed
         }
     }
 
     impl<T> Clone for UnboundedSender<T> {
         fn clone(&self) -> Self {
-            lock(&self.0.state).senders += 1;
+            self.0.state.lock().senders += 1;
             Self(self.0.clone())
         }
     }
 
     impl<T> Drop for UnboundedSender<T> {
         fn drop(&mut self) {
-            lock(&self.0.state).senders -= 1;
+            self.0.state.lock().senders -= 1;
             self.0.waker.wake();
         }
     }
@@ -198,7 +222,7 @@ pub(crate) mod mpsc {
     impl<T> UnboundedReceiver<T> {
         pub(crate) fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Option<T>> {
             self.0.waker.register(cx.waker());
-            let mut state = lock(&self.0.state);
+            let mut state = self.0.state.lock();
             match state.messages.pop_front() {
                 Some(message) => Poll::Ready(Some(message)),
                 None if (state.closed || state.senders == 0) && state.coming == 0 => Poll::Ready(None),
@@ -207,11 +231,11 @@ pub(crate) mod mpsc {
         }
 
         pub(crate) fn is_empty(&self) -> bool {
-            lock(&self.0.state).messages.is_empty()
+            self.0.state.lock().messages.is_empty()
         }
 
         pub(crate) fn try_recv(&mut self) -> Result<T, error::TryRecvError> {
-            let mut state = lock(&self.0.state);
+            let mut state = self.0.state.lock();
             let is_over = (state.closed || state.senders == 0) && state.coming == 0;
             let none = if is_over { error::TryRecvError::Disconnected } else { error::TryRecvError::Empty };
             state.messages.pop_front().ok_or(none)
@@ -222,7 +246,7 @@ pub(crate) mod mpsc {
         }
 
         pub(crate) fn close(&mut self) {
-            lock(&self.0.state).closed = true;
+            self.0.state.lock().closed = true;
         }
     }
 
@@ -230,7 +254,7 @@ pub(crate) mod mpsc {
         fn drop(&mut self) {
             self.close();
             // What is put in later goes with the last sender.
-            while let Some(message) = { lock(&self.0.state).messages.pop_front() } {
+            while let Some(message) = { self.0.state.lock().messages.pop_front() } {
                 drop(message);
             }
         }
@@ -243,7 +267,7 @@ pub(crate) mod watch {
     use std::sync::Arc;
     use std::task::{Poll, Waker};
 
-    use super::{Mutex, MutexGuard, lock};
+    use super::{Mutex, MutexGuard};
 
     #[derive(Debug)]
     struct State<T> {
@@ -282,11 +306,11 @@ pub(crate) mod watch {
         }
 
         pub(crate) fn subscribe(&self) -> Receiver<T> {
-            Receiver { state: self.0.clone(), seen: lock(&self.0).version }
+            Receiver { state: self.0.clone(), seen: self.0.lock().version }
         }
 
         pub(crate) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             let modified = modify(&mut state.value);
             if modified {
                 state.version += 1;
@@ -309,7 +333,7 @@ pub(crate) mod watch {
 
     impl<T> Drop for Sender<T> {
         fn drop(&mut self) {
-            let mut state = lock(&self.0);
+            let mut state = self.0.lock();
             state.over = true;
             let wakers = std::mem::take(&mut state.wakers);
             drop(state);
@@ -319,14 +343,14 @@ pub(crate) mod watch {
 
     impl<T> Receiver<T> {
         pub(crate) fn borrow_and_update(&mut self) -> Ref<'_, T> {
-            let state = lock(&self.state);
+            let state = self.state.lock();
             self.seen = state.version;
             Ref(state)
         }
 
         pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {
             poll_fn(|cx| {
-                let mut state = lock(&self.state);
+                let mut state = self.state.lock();
                 if state.version != self.seen {
                     self.seen = state.version;
                     return Poll::Ready(Ok(()));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::join_all;
@@ -23,6 +23,7 @@ use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::slots::Semaphore;
 use crate::runtime::epoch::Epoch;
 use crate::runtime::query::broadcast::Broadcast;
+use crate::sync::Mutex;
 
 const DEFAULT_LIMIT: usize = 10_000;
 
@@ -144,8 +145,7 @@ impl ListRequest {
                 ListError::Forbidden { nodes }
             });
         }
-        let Findings { locks: candidates, gates, truncated, .. } =
-            findings.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let Findings { locks: candidates, gates, truncated, .. } = findings.into_inner();
         // A writer may have the gate of a key that nobody holds.
         let gated = gates.keys().filter_map(|gate| key_of_auxiliary(gate, &epoch.config.prefix, GATE_SUFFIX));
         let mut unsettled: Vec<_> = gated.filter(|key| !candidates.contains_key(key)).collect();
@@ -193,7 +193,7 @@ impl ListRequest {
             match &reply {
                 Reply::Data(Data::PageTooLarge) if count > 1 => count = count.div_ceil(4),
                 Reply::Data(Data::Page { cursor: next, locks }) => {
-                    let mut findings = findings.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut findings = findings.lock();
                     locks.iter().for_each(|lock| findings.add(lock, node, epoch.nodes.len(), self.limit));
                     findings.examined += u64::from(count);
                     self.progress.iter().for_each(|progress| progress(findings.examined));

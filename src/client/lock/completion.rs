@@ -1,7 +1,7 @@
 //! Work under a lock that runs in a task of its own, so that neither its caller nor a loss can cut it off.
 
 use std::panic::resume_unwind;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use tokio::runtime::Handle;
@@ -14,6 +14,7 @@ use crate::client::LockRequest;
 use crate::client::error::Error;
 use crate::protocol::lock::message::Key;
 use crate::runtime::executor::thread::applications_runtime;
+use crate::sync::Mutex;
 
 /// # Work that must finish
 impl<G: Guard> LockRequest<G> {
@@ -235,7 +236,7 @@ enum Completion<T, E> {
 
 impl<T, E> ResultSlot<T, E> {
     fn replace(&self, next: Completion<T, E>) -> Completion<T, E> {
-        std::mem::replace(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner), next)
+        std::mem::replace(&mut self.state.lock(), next)
     }
 }
 

@@ -5,7 +5,7 @@
 //! may start only after all locks of epochs that share no list with it have ended.
 
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::connect::{connected, first_attempts};
@@ -23,6 +23,7 @@ use crate::runtime::epoch::Epoch;
 use crate::runtime::lease::renewal::Renewer;
 use crate::runtime::request::places::SharedPlaces;
 use crate::runtime::tasks::start::{ClientSettings, start};
+use crate::sync::RwLock;
 
 /// Backoff, from 1 ms to 50 ms, for polling whether locks and cleanups have ended. Polling costs only a client that
 /// closes or changes its nodes, whereas a notification would cost every release.
@@ -157,17 +158,17 @@ impl Epochs {
 
     /// The epoch that takes new locks.
     pub(crate) fn present(&self) -> Arc<RunningEpoch> {
-        self.in_use().present.clone()
+        self.in_use.read().present.clone()
     }
 
     /// Whether `running` has been replaced, so that a request it rejected can be repeated in the current one.
     pub(crate) fn is_after(&self, running: &Arc<RunningEpoch>) -> bool {
-        !Arc::ptr_eq(&self.in_use().present, running)
+        !Arc::ptr_eq(&self.in_use.read().present, running)
     }
 
     /// All epochs that have not ended.
     pub(crate) fn all(&self) -> Vec<Arc<RunningEpoch>> {
-        let in_use = self.in_use();
+        let in_use = self.in_use.read();
         in_use.earlier.iter().chain([&in_use.present]).cloned().collect()
     }
 
@@ -176,7 +177,7 @@ impl Epochs {
         let until = self.settings.clock.now().after(deadline);
         let epochs = {
             // Cancel under the lock, so that a concurrent change either precedes this or sees it.
-            let in_use = self.in_use();
+            let in_use = self.in_use.read();
             in_use.present.epoch.closing.cancel();
             in_use.earlier.iter().chain([&in_use.present]).cloned().collect::<Vec<_>>()
         };
@@ -231,7 +232,7 @@ impl Epochs {
 
     /// Whether any earlier epoch that matches `kind` still has locks.
     fn has_earlier_locks(&self, kind: impl Fn(&RunningEpoch) -> bool) -> Result<bool, ChangeError> {
-        let in_use = self.in_use();
+        let in_use = self.in_use.read();
         still_serves(&in_use.present)?;
         let now = self.clock().now();
         Ok(in_use.earlier.iter().any(|running| kind(running) && running.epoch.open_work.has_locks(now)))
@@ -287,7 +288,7 @@ impl Epochs {
     fn replace(self: &Arc<Self>, next: RunningEpoch) -> Result<(), ChangeError> {
         tracing::info!(nodes = %next.lists, "the client has other nodes for new locks");
         let before = {
-            let mut in_use = self.in_use_mut();
+            let mut in_use = self.in_use.write();
             still_serves(&in_use.present)?;
             let before = std::mem::replace(&mut in_use.present, Arc::new(next));
             in_use.earlier.push(before.clone());
@@ -305,16 +306,8 @@ impl Epochs {
         // Locks that were turned into parts may be valid until then, and must block an incompatible change.
         running.epoch.clock.sleep_until(running.epoch.open_work.transferred_until()).await;
         if let Some(epochs) = epochs.upgrade() {
-            epochs.in_use_mut().earlier.retain(|earlier| !Arc::ptr_eq(earlier, &running));
+            epochs.in_use.write().earlier.retain(|earlier| !Arc::ptr_eq(earlier, &running));
         }
-    }
-
-    fn in_use(&self) -> RwLockReadGuard<'_, InUse> {
-        self.in_use.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn in_use_mut(&self) -> RwLockWriteGuard<'_, InUse> {
-        self.in_use.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

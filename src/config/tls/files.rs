@@ -3,11 +3,13 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, thread};
 
 use tokio::sync::{Semaphore, oneshot};
+
+use crate::sync::Mutex;
 
 /// A large CA bundle is about a tenth of this.
 const MAX_FILE_MIB: u64 = 4;
@@ -86,7 +88,7 @@ impl<T: Clone + Send + 'static> Reloaded<T> {
         if let Some(trouble) = self.take_unlogged_error() {
             tracing::warn!(safety = true, %trouble, "a TLS file is unusable, so its last good contents stay in use");
         }
-        self.state().last_good.clone()
+        self.state.lock().last_good.clone()
     }
 
     /// Tokio's blocking pool is not used, because the runtime's shutdown would wait for a hung read.
@@ -106,7 +108,7 @@ impl<T: Clone + Send + 'static> Reloaded<T> {
     }
 
     fn store(&self, loaded: Result<T, String>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match loaded {
             Ok(value) => {
                 state.last_good = value;
@@ -121,16 +123,12 @@ impl<T: Clone + Send + 'static> Reloaded<T> {
     }
 
     fn take_unlogged_error(&self) -> Option<String> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.is_error_logged {
             return None;
         }
         state.is_error_logged = true;
         state.error.clone()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -151,8 +149,7 @@ mod tests {
         let (disk, contents) = mpsc::channel();
         let contents = Mutex::new(contents);
         disk.send("first").unwrap();
-        let file = Reloaded::new(move || contents.lock().unwrap().recv().map_err(|error| error.to_string()))
-            .unwrap();
+        let file = Reloaded::new(move || contents.lock().recv().map_err(|error| error.to_string())).unwrap();
 
         for _ in 0..3 {
             assert_eq!(file.current().await, "first");

@@ -6,7 +6,7 @@ mod series;
 mod versions;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use self::node_gauges::NodeGauges;
@@ -19,6 +19,7 @@ use crate::protocol::lock::Instant;
 use crate::protocol::lock::in_doubt::CleanupCounts;
 use crate::protocol::lock::lease::{End, Event, Lease, NotExtended, Released};
 use crate::protocol::lock::message::Reply;
+use crate::sync::RwLock;
 
 pub(crate) const IS_ENABLED: bool = true;
 
@@ -70,8 +71,8 @@ fn register_failures(kind: Kind) {
 /// The same for a kind of lock, on its first use in this process.
 fn register_kind(kind: &'static str) {
     static KNOWN: RwLock<BTreeSet<&str>> = RwLock::new(BTreeSet::new());
-    if !KNOWN.read().unwrap_or_else(PoisonError::into_inner).contains(kind) {
-        KNOWN.write().unwrap_or_else(PoisonError::into_inner).insert(kind);
+    if !KNOWN.read().contains(kind) {
+        KNOWN.write().insert(kind);
         register_failures(Some(kind));
     }
 }

@@ -4,11 +4,12 @@
 //! tallied, and the gauge is 1 only if they all agree. A client that is still making its first connection has no report yet.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::recorders::{self, Recorders, tick};
 use super::series::Series;
+use crate::sync::Mutex;
 
 const UP: &str = "redquorum_node_up";
 const VOTES: &str = "redquorum_node_votes";
@@ -43,7 +44,7 @@ impl NodeGauges {
 
     /// Withdraws this client's reports, and ignores its later ones.
     pub(crate) fn unlist(&self) {
-        let Some(reports) = lock(&self.reports).take() else { return };
+        let Some(reports) = self.reports.lock().take() else { return };
         drop(reports);
         Series::of_node("redquorum_node_listed", &self.node).add(-1.0);
         for gauge in [UP, VOTES] {
@@ -53,7 +54,7 @@ impl NodeGauges {
 
     fn report(&self, gauge: &'static str, value: bool) {
         let tally = {
-            let mut reports = lock(&self.reports);
+            let mut reports = self.reports.lock();
             let Some(reports) = reports.as_mut() else { return };
             match reports.get(gauge) {
                 Some(last) if last.value == value && last.tally.recorders == recorders::current() => {
@@ -103,7 +104,7 @@ impl Tally {
         static TALLIES: Mutex<BTreeMap<Id, Arc<Tally>>> = Mutex::new(BTreeMap::new());
 
         let recorders = recorders::current();
-        let mut tallies = lock(&TALLIES);
+        let mut tallies = TALLIES.lock();
         tallies.retain(|_, tally| Arc::strong_count(tally) > 1);
         let entry = tallies.entry((recorders, gauge, node.clone()));
         entry.or_insert_with(|| Arc::new(Self { recorders, ..Self::default() })).clone()
@@ -136,8 +137,4 @@ impl Drop for Report {
     fn drop(&mut self) {
         self.tally.count_of(self.value).fetch_sub(1, Ordering::SeqCst);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

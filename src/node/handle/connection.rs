@@ -1,7 +1,7 @@
 //! The status of a node's connection. The node's task changes it, and it decides whether a call is accepted.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use super::{Inbox, Node, NodeState, Outgoing};
 use crate::metrics;
@@ -65,7 +65,7 @@ impl ConnectionStatus {
     }
 
     pub(super) fn error(&self) -> ServerMessage {
-        self.error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.error.lock().clone()
     }
 
     fn set_state(&self, state: State) {
@@ -174,7 +174,7 @@ impl Inbox {
 
     fn set_down(&mut self, error: ServerMessage, next: u64) {
         let status = &self.shared.connection;
-        *status.error.lock().unwrap_or_else(PoisonError::into_inner) = error.clone();
+        *status.error.lock() = error.clone();
         status.id.store(next, Ordering::Release);
         status.suspect.store(false, Ordering::Relaxed);
         status.set_state(State::Down(error));

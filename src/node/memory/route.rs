@@ -1,11 +1,11 @@
 //! One client's way to an in-memory server.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::node::store::Store;
 use crate::protocol::lock::Instant;
 use crate::protocol::lock::message::{Holder, Operation, Reply};
+use crate::sync::Mutex;
 
 /// What a route does with its messages. Not part of the stable API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,13 +20,13 @@ pub enum Link {
 }
 
 /// Is told each operation that the server has executed, and who has its key afterwards.
-type Observer = Box<dyn Fn(&Operation, Option<Holder>) + Send + Sync>;
+pub(crate) type Observer = Box<dyn Fn(&Operation, Option<Holder>) + Send + Sync>;
 
 #[derive(Default)]
 pub(crate) struct Route {
-    conditions: Mutex<Conditions>,
+    pub(crate) conditions: Mutex<Conditions>,
     /// The mutex keeps the public types that contain a route `UnwindSafe`.
-    observer: Mutex<Option<Observer>>,
+    pub(crate) observer: Mutex<Option<Observer>>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -37,18 +37,10 @@ pub(crate) struct Conditions {
 }
 
 impl Route {
-    pub(crate) fn conditions(&self) -> MutexGuard<'_, Conditions> {
-        self.conditions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn observer(&self) -> MutexGuard<'_, Option<Observer>> {
-        self.observer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Executes an operation that has come over this route.
     pub(super) fn execute(&self, store: &mut Store, operation: &Operation, now: Instant) -> Reply {
         let reply = store.execute(operation, now);
-        if let Some(observer) = &*self.observer() {
+        if let Some(observer) = &*self.observer.lock() {
             observer(operation, store.holder(operation.key(), now));
         }
         reply

@@ -1,12 +1,13 @@
 //! The nodes' clocks as last read, and the pauses of the client's own clock that these readings have revealed.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::{NodeTable, lock};
+use super::NodeTable;
 use crate::protocol::lock::{Instant, NodeId, Quorum};
 use crate::protocol::nodes::restart::{ClientClock, Jump, Paused};
+use crate::sync::Mutex;
 
 /// The offset of a node whose clock has not been read.
 const UNREAD: i64 = i64::MIN;
@@ -85,8 +86,8 @@ impl NodeTable {
     /// Records a forward jump of a node's clock and requests probes of all nodes. If the jump reveals a pause of the
     /// client's clock, `put_forward` corrects the clock before any task learns of the pause.
     pub(crate) fn jumped(&self, node: NodeId, jump: Jump, put_forward: impl FnOnce(Duration)) {
-        let mut client = lock(&self.clocks.client);
-        let mut last = lock(&self.clocks.pauses.last);
+        let mut client = self.clocks.client.lock();
+        let mut last = self.clocks.pauses.last.lock();
         if let Some(pause) = *last {
             // All node tables share `last`. Record it here, so that the clock is not advanced twice for one pause.
             client.handle_pause(pause);
@@ -107,6 +108,6 @@ impl NodeTable {
 
     /// The most recent pause of the client's clock.
     pub(crate) fn paused(&self) -> Option<Paused> {
-        *lock(&self.clocks.pauses.last)
+        *self.clocks.pauses.last.lock()
     }
 }

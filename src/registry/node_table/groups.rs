@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use super::{NodeEntry, NodeTable, lock};
+use super::{NodeEntry, NodeTable};
 use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::group::Confirmation;
@@ -95,6 +95,6 @@ impl NodeTable {
         node: NodeId,
         update: impl FnOnce(&mut GroupInfo) -> T,
     ) -> Option<T> {
-        Some(update(&mut lock(&self.entry(node)?.group)))
+        Some(update(&mut self.entry(node)?.group.lock()))
     }
 }

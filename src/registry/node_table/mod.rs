@@ -20,8 +20,8 @@ mod stalls;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use smallvec::SmallVec;
@@ -37,6 +37,7 @@ pub(crate) use self::server_info::{Remembered, ScriptUse, ServerInfo};
 use self::stalls::Stalls;
 use crate::protocol::lock::{NodeId, NodeSet, Quorum, RoundTrip};
 use crate::protocol::nodes::restart::FirstUse;
+use crate::sync::Mutex;
 
 /// The shared state of one set of nodes. `change_nodes` creates a new table.
 #[derive(Debug)]
@@ -125,8 +126,4 @@ impl NodeTable {
     pub(crate) fn round_trip(&self, node: NodeId) -> RoundTrip {
         RoundTrip::from_bits(self.entry(node).map_or(0, |entry| entry.round_trip.load(Ordering::Relaxed)))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

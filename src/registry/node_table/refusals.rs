@@ -1,12 +1,12 @@
 //! The nodes that refuse all writes, as when they are full. A grant counts whatever this says. The status, the metrics,
 //! admission and `change_nodes` read it.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{NodeEntry, NodeTable, lock};
+use super::{NodeEntry, NodeTable};
 use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::lock::{Instant, NodeId};
+use crate::sync::Mutex;
 
 #[derive(Debug, Default)]
 pub(super) struct Refusal {
@@ -19,12 +19,12 @@ impl NodeTable {
     pub(crate) fn set_refusal(&self, node: NodeId, reason: Option<ServerMessage>) {
         let Some(NodeEntry { refusal, .. }) = self.entry(node) else { return };
         refusal.is_set.store(reason.is_some(), Ordering::Relaxed);
-        *lock(&refusal.reason) = reason;
+        *refusal.reason.lock() = reason;
     }
 
     /// The server's error, if it refuses all writes.
     pub(crate) fn refusal(&self, node: NodeId) -> Option<ServerMessage> {
-        lock(&self.entry(node)?.refusal.reason).clone()
+        self.entry(node)?.refusal.reason.lock().clone()
     }
 
     pub(crate) fn refuses_writes(&self, node: NodeId) -> bool {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{NodeTable, lock};
+use super::NodeTable;
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Double, Evidence, Id, Identity, Memory, Role, double};
 
@@ -93,13 +93,13 @@ impl NodeRecord {
 
 impl NodeTable {
     pub(crate) fn server_info(&self, node: NodeId) -> ServerInfo {
-        self.entry(node).map(|entry| lock(&entry.record).server_info.clone()).unwrap_or_default()
+        self.entry(node).map(|entry| entry.record.lock().server_info.clone()).unwrap_or_default()
     }
 
     /// Stores a node's latest report and checks all nodes for duplicates. Each new duplicate is logged once.
     pub(crate) fn note(&self, node: NodeId, server_info: ServerInfo) {
         // All stay locked, or a verdict from older reports could overwrite a newer one.
-        let mut records: Vec<_> = self.entries.iter().map(|entry| lock(&entry.record)).collect();
+        let mut records: Vec<_> = self.entries.iter().map(|entry| entry.record.lock()).collect();
         let Some(record) = records.get_mut(node.index()) else { return };
         if server_info.role == Some(Role::Replica) && server_info.marker.is_some() {
             record.marker_as_replica = server_info.marker.as_deref().map(Id::of);
@@ -126,12 +126,12 @@ impl NodeTable {
     /// Saves the node's evidence for the next table.
     pub(crate) fn remember(&self, node: NodeId, remembered: Remembered) {
         if let Some(entry) = self.entry(node) {
-            lock(&entry.record).remembered = Some(remembered);
+            entry.record.lock().remembered = Some(remembered);
         }
     }
 
     /// The evidence that was inherited from the previous table, or saved since.
     pub(crate) fn remembered(&self, node: NodeId) -> Option<Remembered> {
-        lock(&self.entry(node)?.record).remembered.clone()
+        self.entry(node)?.record.lock().remembered.clone()
     }
 }

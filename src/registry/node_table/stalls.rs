@@ -1,13 +1,13 @@
 //! The nodes' stalls, and which nodes they make [erratic](crate::protocol::load::delay::erratic).
 
-use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
 use tokio::sync::Notify;
 
-use super::{NodeTable, lock};
+use super::NodeTable;
 use crate::protocol::load::delay::erratic::ErraticNodes;
 use crate::protocol::lock::{Instant, NodeId, NodeSet, Quorum};
+use crate::sync::Mutex;
 
 #[derive(Debug)]
 pub(super) struct Stalls {
@@ -23,7 +23,7 @@ impl Stalls {
 
 impl NodeTable {
     pub(crate) fn note_stall(&self, node: NodeId, now: Instant) {
-        lock(&self.stalls.record).handle_stall(node, now);
+        self.stalls.record.lock().handle_stall(node, now);
         self.stalls.noted.notify_one();
     }
 
@@ -34,7 +34,7 @@ impl NodeTable {
 
     /// Updates [`NodeTable::is_erratic`], and returns when that is due again.
     pub(crate) fn judge_stalls(&self, usable: NodeSet, now: Instant) -> Option<Instant> {
-        let mut record = lock(&self.stalls.record);
+        let mut record = self.stalls.record.lock();
         let erratic = record.judge(usable, now);
         for (index, entry) in self.entries.iter().enumerate() {
             entry.is_erratic.store(erratic.contains(NodeId::new(index)), Ordering::Relaxed);

@@ -1,8 +1,8 @@
 //! What an epoch has yet to finish, for `close`, a change of nodes and the end of the program.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
@@ -13,6 +13,7 @@ use crate::protocol::lock::holder_view::HolderView;
 use crate::protocol::lock::in_doubt::CleanupCounts;
 use crate::protocol::lock::message::{HolderValue, Owner};
 use crate::registry::CleanupChannel;
+use crate::sync::Mutex;
 
 /// The locks that guards hold, by owner.
 pub(crate) type Held = Arc<Mutex<HashMap<Owner, HeldLock>>>;
@@ -63,7 +64,7 @@ impl OpenWork {
     /// count, even if its guard still exists.
     pub(crate) fn has_locks(&self, now: Instant) -> bool {
         let (leases, over) = {
-            let held = self.held();
+            let held = self.held.lock();
             let here = held.values().filter(|lock| lock.epoch == self.id()).map(|lock| &lock.watched);
             let over: Vec<_> = here.filter(|watched| watched.lost_by(now).is_some()).cloned().collect();
             // Read the count while holding the mutex. A lease is removed from the map before the count is decremented,
@@ -81,20 +82,12 @@ impl OpenWork {
 
     /// Whether a guard of this client holds the lock with this value.
     pub(crate) fn holds(&self, value: &HolderValue) -> bool {
-        matches!(value, HolderValue::Owner(owner) if self.held().contains_key(owner))
+        matches!(value, HolderValue::Owner(owner) if self.held.lock().contains_key(owner))
     }
 
     /// Records that this client holds the lock of `owner`, until its entry is removed from `held`.
     pub(crate) fn register(&self, owner: Owner, watched: Arc<Watched>) {
-        self.held().insert(owner, HeldLock { watched, epoch: self.id() });
-    }
-
-    pub(crate) fn held(&self) -> MutexGuard<'_, HashMap<Owner, HeldLock>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn minimum_holds(&self) -> MutexGuard<'_, HashMap<Owner, Instant>> {
-        self.minimum_holds.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock().insert(owner, HeldLock { watched, epoch: self.id() });
     }
 
     /// Whether no lease, call or cleanup is open, no minimum hold ends by `until`, and no cleanup was discarded.
@@ -104,7 +97,7 @@ impl OpenWork {
 
     /// Whether keys may exist that nothing will delete: those of minimum holds, and of cleanups that did not fit into their queue.
     pub(crate) fn leaves_keys_to_expire(&self, now: Instant) -> bool {
-        !self.minimum_holds().is_empty() || now < self.balance.borrow().dropped_keys_until
+        !self.minimum_holds.lock().is_empty() || now < self.balance.borrow().dropped_keys_until
     }
 
     /// Whether the release of every dropped guard has had its reply, or must wait for a node that is away.
@@ -117,18 +110,18 @@ impl OpenWork {
 
     /// Whether a dropped guard has left its release to the renewal task, which was using the lease.
     pub(crate) fn has_unsent_releases(&self) -> bool {
-        self.held().values().any(HeldLock::is_released)
+        self.held.lock().values().any(HeldLock::is_released)
     }
 
     /// Whether a guard or a request still has a lease.
     pub(crate) fn has_unreleased_leases(&self) -> bool {
-        let held = self.held();
+        let held = self.held.lock();
         !held.values().all(HeldLock::is_released) || self.leases.load(Ordering::SeqCst) > held.len()
     }
 
     /// Whether any guard of this client is valid.
     pub(crate) fn holds_valid_locks(&self, now: Instant) -> bool {
-        self.held().values().any(|lock| lock.watched.lost_by(now).is_none())
+        self.held.lock().values().any(|lock| lock.watched.lost_by(now).is_none())
     }
 
     /// Whether only cleanups remain, and their nodes have been silent for a key's whole lifetime.
@@ -140,7 +133,7 @@ impl OpenWork {
     /// Whether nothing is outstanding except cleanups in the janitor's queue, and minimum holds that outlast `until`.
     fn only_cleanups_remain(&self, until: Instant) -> bool {
         self.leases.load(Ordering::SeqCst) == 0
-            && self.minimum_holds().values().all(|end| *end > until)
+            && self.minimum_holds.lock().values().all(|end| *end > until)
             && self.nodes.iter().all(Node::is_idle)
             && self.cleanups.under_way() == 0
     }

@@ -4,14 +4,13 @@
 //! nodes give it, so that a test on the paused clock takes the same course each time.
 
 #[cfg(feature = "testing")]
-use std::sync::{Mutex, PoisonError};
-
 use rand::TryRng;
 use rand::rngs::{SysError, SysRng};
 #[cfg(feature = "testing")]
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::node::Address;
+use crate::sync::Mutex;
 
 pub(crate) enum Random {
     System,
@@ -33,7 +32,7 @@ impl Random {
         match self {
             Self::System => rand::random(),
             #[cfg(feature = "testing")]
-            Self::Seeded(generator) => generator.lock().unwrap_or_else(PoisonError::into_inner).next_u64(),
+            Self::Seeded(generator) => generator.lock().next_u64(),
         }
     }
 
@@ -45,7 +44,7 @@ impl Random {
             Self::System => SysRng.try_fill_bytes(&mut bytes)?,
             #[cfg(feature = "testing")]
             Self::Seeded(generator) => {
-                generator.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(&mut bytes);
+                generator.lock().fill_bytes(&mut bytes);
             }
         }
         Ok(bytes)

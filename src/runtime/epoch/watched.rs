@@ -4,7 +4,7 @@
 //! byte of the release is sent (rule 8).
 
 use std::future::Future;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::clock::{Clock, Process};
@@ -12,7 +12,7 @@ use crate::protocol::lock::holder_view::HolderView;
 pub use crate::protocol::lock::holder_view::Lost;
 use crate::protocol::lock::lease::Lease;
 use crate::protocol::lock::{Instant, Validity};
-use crate::sync::{Mutex, MutexGuard, Notify};
+use crate::sync::{Mutex, Notify};
 
 /// How long before the deadline the holder is woken. Waking a thousand tasks on a busy machine takes milliseconds: with
 /// a lead time of 2 ms, 1 % of them woke too late.
@@ -28,7 +28,7 @@ pub(crate) struct Watched {
 
 impl Watched {
     pub(crate) fn view(&self) -> HolderView {
-        *self.lock()
+        *self.view.lock()
     }
 
     /// Publishes the lease's current state.
@@ -50,7 +50,7 @@ impl Watched {
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut HolderView) -> T) -> T {
-        let mut view = self.lock();
+        let mut view = self.view.lock();
         let before = *view;
         let result = change(&mut view);
         let has_changed = *view != before;
@@ -100,10 +100,5 @@ impl Watched {
                 process = Process::MayHaveForked;
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HolderView> {
-        // The view is replaced as a whole, so poisoning can be ignored.
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,8 +3,8 @@
 //! This file knows how long to wait. [`main_thread`](super::main_thread) and [`callers_runtime`](super::callers_runtime) know when.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{process, thread};
 
@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::thread::{ClientThread, POLL_INTERVAL, SHUTDOWN_TIMEOUT};
 use crate::node::redis::LINGER;
+use crate::sync::Mutex;
 
 /// The releases of one epoch's dropped guards.
 pub(in crate::runtime) trait Releases: Debug + Send + Sync {
@@ -55,7 +56,7 @@ impl Exit {
     }
 
     pub(super) fn register(&self, epoch: Arc<dyn Releases>) {
-        let mut epochs = self.epochs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut epochs = self.epochs.lock();
         epochs.retain(|earlier| !earlier.has_ended());
         epochs.push(epoch);
     }
@@ -90,7 +91,7 @@ impl Exit {
     }
 
     fn epochs(&self) -> Vec<Arc<dyn Releases>> {
-        self.epochs.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.epochs.lock().clone()
     }
 
     fn wait_until(&self, limit: Duration, is_done: impl Fn() -> bool) {

@@ -5,12 +5,14 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use tracing::Dispatch;
 use tracing::dispatcher::{self, WeakDispatch};
 use tracing::subscriber::NoSubscriber;
+
+use crate::sync::Mutex;
 
 /// The first subscriber under which the client was built or used. Once that has been dropped, the next caller's follows.
 #[derive(Debug, Default)]
@@ -28,7 +30,7 @@ impl CallersSubscriber {
         dispatcher::get_default(|current| {
             // Setting even an empty subscriber would make `tracing` stop forwarding events to `log`.
             if !current.is::<NoSubscriber>() {
-                let mut dispatch = self.dispatch.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut dispatch = self.dispatch.lock();
                 *dispatch = Some(current.downgrade());
                 self.is_known.store(true, Ordering::Relaxed);
             }
@@ -51,7 +53,7 @@ impl CallersSubscriber {
         if has_global {
             return None;
         }
-        let dispatch = self.dispatch.lock().unwrap_or_else(PoisonError::into_inner);
+        let dispatch = self.dispatch.lock();
         let current = dispatch.as_ref()?.upgrade();
         if current.is_none() {
             self.is_known.store(false, Ordering::Relaxed);

@@ -3,7 +3,7 @@
 //! `tests/loom` checks every interleaving of its start and shutdown.
 
 use std::convert::Infallible;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, process};
 
@@ -87,9 +87,9 @@ impl End {
     /// Returns whether the work has ended within `timeout`.
     fn wait(&self, timeout: Duration) -> bool {
         let started = Instant::now();
-        let mut has_come = self.has_come.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut has_come = self.has_come.lock();
         while !*has_come && let Some(left) = timeout.checked_sub(started.elapsed()) {
-            has_come = self.changed.wait_timeout(has_come, left).unwrap_or_else(PoisonError::into_inner).0;
+            has_come = self.changed.wait(has_come, Some(left));
         }
         *has_come
     }
@@ -100,7 +100,7 @@ struct EndOnDrop(Arc<End>);
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        *self.0.has_come.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *self.0.has_come.lock() = true;
         self.0.changed.notify_one();
     }
 }

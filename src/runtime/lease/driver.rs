@@ -191,7 +191,7 @@ impl Driver {
         let was_held = self.lease.validity().is_some();
         if was_held && let Some(ranks) = self.epoch.ranks(self.lease.key()) {
             self.lease.note_queues(self.epoch.queues(&ranks));
-            self.epoch.waiter_hints.possible_waiters().releasing(self.lease.key(), ranks.set());
+            self.epoch.waiter_hints.possible_waiters.lock().releasing(self.lease.key(), ranks.set());
         }
         self.mutate(|lease, clock| end(lease, clock.now()));
         let (Epoch { waiter_hints, wakeups, clock, .. }, lease) = (&*self.epoch, &self.lease);
@@ -357,7 +357,7 @@ impl Drop for Driver {
         }
         // Only now may `close` stop waiting for the lease, as its releases have been handed to the nodes.
         if self.is_registered {
-            self.epoch.open_work.held().remove(&self.lease.owner());
+            self.epoch.open_work.held.lock().remove(&self.lease.owner());
         }
         self.counted = None;
         if let Some(loss) = loss {

@@ -1,11 +1,12 @@
 //! The gate of a read-write lock: a second lock, which a writer holds to keep new readers out.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use tokio::runtime::Handle;
 
 use super::handle::LeaseHandle;
 use crate::runtime::epoch::watched::Lost;
+use crate::sync::Mutex;
 
 /// A writer's hold on the gate. The gate is renewed until this value is dropped or the writer's lock ends. So a writer
 /// that hangs with an expired or revoked guard blocks nobody.
@@ -35,7 +36,7 @@ impl Gate {
 impl Drop for Gate {
     fn drop(&mut self) {
         // Unlock before releasing: the release wakes the next waiter, which may drop the writer's guard at once.
-        let handle = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let handle = self.0.lock().take();
         if let Some(handle) = handle {
             handle.release_now();
         }

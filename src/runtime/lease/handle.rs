@@ -34,7 +34,7 @@ impl LeaseHandle {
         let slot = Slot::new(renewer, driver, schedule.is_some());
         match schedule.zip(due) {
             Some((schedule, due)) => renewer.renew(&slot, schedule, due),
-            None => drop(renewer.unrenewed().insert(slot.id, Arc::downgrade(&slot))),
+            None => drop(renewer.unrenewed.lock().insert(slot.id, Arc::downgrade(&slot))),
         }
         // `check_all` stores its time first, so either its order covers this lease or the lease sees that time.
         if started < renewer.data_loss_seen() {

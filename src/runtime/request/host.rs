@@ -323,7 +323,7 @@ impl Host for RequestHost {
     }
 
     fn possible_waiters(&self, key: &Key, node: NodeId) -> Option<Clue> {
-        self.epoch.waiter_hints.possible_waiters().clue(key, node, self.now())
+        self.epoch.waiter_hints.possible_waiters.lock().clue(key, node, self.now())
     }
 
     fn attempts_in_flight(&self, queue: &Key) -> u32 {

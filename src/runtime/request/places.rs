@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 
 use super::running::Running;
@@ -19,6 +19,7 @@ use crate::protocol::waiting::places::{Id, Places, Removed, cede_timeout};
 use crate::protocol::waiting::strategy::Wait;
 use crate::runtime::epoch::Epoch;
 use crate::runtime::epoch::timer::Timer;
+use crate::sync::Mutex;
 
 /// All groups of one epoch.
 #[derive(Default)]
@@ -82,7 +83,7 @@ struct PlaceWaker {
 impl Wake for PlaceWaker {
     fn wake(self: Arc<Self>) {
         let Some(group) = self.group.upgrade() else { return };
-        let caller = lock(&group.state).notify(self.place);
+        let caller = group.state.lock().notify(self.place);
         caller.into_iter().for_each(Waker::wake);
     }
 }
@@ -100,7 +101,7 @@ impl State {
 impl SharedPlaces {
     /// Whether others wait with the same request.
     pub(super) fn has_callers_like(&self, running: &Running) -> bool {
-        self.count.load(Ordering::Relaxed) > 0 && lock(&self.groups).contains_key(&GroupKey::of(running))
+        self.count.load(Ordering::Relaxed) > 0 && self.groups.lock().contains_key(&GroupKey::of(running))
     }
 
     /// Waits with the others of its kind, for a request that [has a place](crate::protocol::request::Request::has_place)
@@ -164,11 +165,11 @@ impl SharedPlaces {
     fn join(&self, running: Box<Running>) -> Caller<'_> {
         let key = Arc::new(GroupKey::of(&running));
         let (_, started) = running.request.wait();
-        let mut groups = lock(&self.groups);
+        let mut groups = self.groups.lock();
         let new_group = || Arc::new(Group { key: key.clone(), state: Mutex::default() });
         let group = groups.entry(key.clone()).or_insert_with(new_group).clone();
         self.count.store(groups.len(), Ordering::Relaxed);
-        let mut state = lock(&group.state);
+        let mut state = group.state.lock();
         let id = state.places.join(None, started, |id| Place {
             running: Some(running),
             caller: id,
@@ -211,7 +212,7 @@ impl Caller<'_> {
     /// Borrows the place that is ceded to the caller, or else its own, and calls `adopt` if another caller had it last. If
     /// another thread still uses it, tries again at once: a step is short, and the caller has no timer yet.
     fn poll_borrow(&mut self, cx: &mut Context<'_>, adopt: impl FnOnce(&mut Running)) -> Poll<Borrowed> {
-        let mut state = lock(&self.group.state);
+        let mut state = self.group.state.lock();
         let ceded = state.places.ceded_to(self.id).filter(|place| state.places.of_place(*place).is_some());
         let pair = match ceded {
             Some(place) => state.places.of_place(place),
@@ -243,7 +244,7 @@ impl Caller<'_> {
         if !place.running.request.has_won() || place.is_ceded {
             return None;
         }
-        let mut state = lock(&self.group.state);
+        let mut state = self.group.state.lock();
         if let Some(until) = state.places.of_place(place.id)?.place.ceded_until {
             return (now < until).then_some(until);
         }
@@ -257,7 +258,7 @@ impl Caller<'_> {
 
     /// Ends a borrow. Meanwhile the place may have passed to another caller, or have been given up.
     fn give_back(&mut self, Borrowed { id, running, .. }: Borrowed) {
-        let mut state = lock(&self.group.state);
+        let mut state = self.group.state.lock();
         let Some(pair) = state.places.of_place(id) else {
             drop(state);
             return drop(running);
@@ -275,7 +276,7 @@ impl Caller<'_> {
 
     /// Ready if the caller's present place has news, or another is ceded to it.
     fn poll_news(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut state = lock(&self.group.state);
+        let mut state = self.group.state.lock();
         let has_ceded_place = state.places.ceded_to(self.id).is_some();
         let Some(pair) = state.places.of_caller(self.id) else { return Poll::Pending };
         if pair.place.has_news || has_ceded_place {
@@ -314,7 +315,7 @@ impl Caller<'_> {
         &self,
         remove: impl FnOnce(&mut Places<Option<Waker>, Place>) -> Option<Removed<Option<Waker>, Place>>,
     ) -> Option<Box<Running>> {
-        let mut state = lock(&self.group.state);
+        let mut state = self.group.state.lock();
         let removed = remove(&mut state.places)?;
         state.active.remove(&removed.id);
         let mut changed = Vec::new();
@@ -329,9 +330,9 @@ impl Caller<'_> {
         let is_empty = state.places.is_empty();
         drop(state);
         if is_empty {
-            let mut groups = lock(&self.places.groups);
+            let mut groups = self.places.groups.lock();
             let is_current = groups.get(&self.group.key).is_some_and(|group| Arc::ptr_eq(group, &self.group));
-            if is_current && lock(&self.group.state).places.is_empty() {
+            if is_current && self.group.state.lock().places.is_empty() {
                 groups.remove(&self.group.key);
                 self.places.count.store(groups.len(), Ordering::Relaxed);
             }
@@ -345,8 +346,4 @@ impl Drop for Caller<'_> {
     fn drop(&mut self) {
         drop(self.remove(|places| places.leave(self.id)));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

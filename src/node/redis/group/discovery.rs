@@ -2,7 +2,7 @@
 //!
 //! [`crate::protocol::nodes::group::discovery`] decides what follows from the seeds' replies.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::join_all;
@@ -23,6 +23,7 @@ use crate::protocol::nodes::group::discovery::{Choice, Verdict, Vote, decide, st
 use crate::protocol::nodes::group::discovery_pause;
 use crate::protocol::nodes::reconnect::Failure;
 use crate::protocol::nodes::restart::Id;
+use crate::sync::Mutex;
 
 /// A primary that the seeds have named.
 #[derive(Clone, Debug)]
@@ -73,12 +74,12 @@ impl Locator {
 
     /// Directs the next [`Locator::primary`] to this server.
     pub(crate) fn redirect_to(&self, named: Named) {
-        self.state().hint = Some(named);
+        self.state.lock().hint = Some(named);
     }
 
     /// Records a successful connection to the chosen primary, and the cluster nodes that it knows.
     pub(crate) fn handle_connected(&self, choice: Choice<Server>, members: Vec<Id>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.is_established |= choice.has_majority;
         state.last = Some(choice);
         state.members = members;
@@ -91,7 +92,7 @@ impl Locator {
 
     /// The server to connect to. `address` has the current credentials.
     pub(crate) async fn primary(&self, settings: &Settings, address: &Address) -> Result<Named, Failed> {
-        let hint = self.state().hint.take();
+        let hint = self.state.lock().hint.take();
         match hint {
             Some(named) => Ok(named),
             None => self.search(settings, address).await,
@@ -120,7 +121,7 @@ impl Locator {
         current: &Server,
     ) -> bool {
         let (verdict, seeds) = self.poll(settings, address, Purpose::Recheck).await;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // After a redirect, `last` is not `current`: seeds that lag behind still name the server that redirected.
         let is_overruled =
             state.last.as_ref().is_some_and(|last| verdict.overrules(last, state.is_established));
@@ -158,7 +159,7 @@ impl Locator {
         self.remember_replicas(&mut names, settings);
         let timeout = settings.stall_timeout();
         let asker = Asker { address, options: &settings.connection, prefix: &settings.prefix, timeout };
-        let asks_replicas = purpose == Purpose::Connect && self.state().last.is_some();
+        let asks_replicas = purpose == Purpose::Connect && self.state.lock().last.is_some();
         let asked = names.iter_mut().filter(|name| name.is_configured || asks_replicas);
         let mut poll = Poll::start(asker, asked);
         let mut deadline = None;
@@ -167,7 +168,7 @@ impl Locator {
             let has_votes = self.verdict(poll.seeds(), 0, purpose, settings) != Verdict::NoVotes;
             let skips_silent = has_votes && purpose == Purpose::Connect;
             let is_awaited = |seed: &&Seed| {
-                seed.result.is_none() && !(skips_silent && self.state().is_silent(&seed.server))
+                seed.result.is_none() && !(skips_silent && self.state.lock().is_silent(&seed.server))
             };
             let awaited = if is_over { 0 } else { poll.seeds().filter(is_awaited).count() };
             match self.verdict(poll.seeds(), awaited, purpose, settings) {
@@ -183,7 +184,7 @@ impl Locator {
         };
         let mut seeds = poll.finish();
         names.iter_mut().for_each(|name| name.remember(&seeds));
-        self.state().update_silent(&seeds, is_over);
+        self.state.lock().update_silent(&seeds, is_over);
         if verdict == Verdict::Tied {
             let _ = tokio::time::timeout(timeout, resolve_primaries(&mut seeds)).await;
             verdict = self.verdict(seeds.iter(), 0, purpose, settings);
@@ -198,7 +199,7 @@ impl Locator {
         purpose: Purpose,
         settings: &Settings,
     ) -> Verdict<Server> {
-        let state = self.state();
+        let state = self.state.lock();
         let configured = seeds.clone().filter(|seed| seed.is_configured).count();
         let mut votes: Vec<_> = seeds.filter_map(|seed| state.vote(seed, settings)).collect();
         if purpose == Purpose::Recheck && !state.is_established {
@@ -211,7 +212,7 @@ impl Locator {
 
     /// Builds the error for a failed search, which lists each seed's reply.
     fn failure(&self, seeds: &[Seed], settings: &Settings, address: &Address) -> Failed {
-        let state = self.state();
+        let state = self.state.lock();
         let describe = |seed: &Seed| match (&seed.result, state.vote(seed, settings)) {
             (Some(Err(failed)), _) => format!("{}: {}", seed.server, failed.reason),
             (_, None) => format!("{}: no reply", seed.server),
@@ -256,10 +257,6 @@ impl Locator {
                 names.push(Name::new(replica, false));
             }
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

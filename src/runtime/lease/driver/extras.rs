@@ -97,7 +97,7 @@ impl Driver {
         let Some(runtime) = self.extras.take().and_then(|extras| extras.runtime) else { return };
         let lease = self.lease.clone();
         let owner = lease.owner();
-        self.epoch.open_work.minimum_holds().insert(owner, until);
+        self.epoch.open_work.minimum_holds.lock().insert(owner, until);
         self.mutate(|lease, _| lease.transfer());
         let mailbox = self.mailbox.take();
         let hold = std::mem::take(&mut self.hold);
@@ -114,7 +114,7 @@ impl Driver {
                 let mut driver = Self::new(lease, hold, epoch.clone());
                 driver.mailbox = mailbox;
                 drop(driver);
-                epoch.open_work.minimum_holds().remove(&owner);
+                epoch.open_work.minimum_holds.lock().remove(&owner);
             }),
         );
     }

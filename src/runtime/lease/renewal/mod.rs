@@ -11,7 +11,7 @@ pub(crate) mod task;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -21,6 +21,7 @@ use crate::clock::Clock;
 use crate::protocol::lock::lease::Event;
 use crate::protocol::lock::renewal::Renewal;
 use crate::protocol::lock::{Instant, Ttl};
+use crate::sync::{Mutex, MutexGuard};
 
 /// The renewed leases that the task has yet to adopt. Most are released before that, and so never wake it.
 #[derive(Default)]
@@ -30,10 +31,6 @@ struct Fresh {
     due: Option<Instant>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The sender of orders to a client's renewal task.
 pub(crate) struct Renewer {
     orders: mpsc::UnboundedSender<Order>,
@@ -41,7 +38,7 @@ pub(crate) struct Renewer {
     next: AtomicU64,
     fresh: Arc<Mutex<Fresh>>,
     /// The guards' slots that are not renewed.
-    unrenewed: Mutex<BTreeMap<LeaseId, Weak<Slot>>>,
+    pub(super) unrenewed: Mutex<BTreeMap<LeaseId, Weak<Slot>>>,
     /// In nanoseconds: rounds that started before this time may have preceded a loss of data.
     data_loss_seen: AtomicU64,
 }
@@ -93,7 +90,7 @@ impl Renewer {
 
     /// Has the task renew this lease. The task is woken only if it would otherwise adopt the lease too late.
     pub(super) fn renew(&self, slot: &Arc<Slot>, schedule: Renewal, due: Instant) {
-        let mut fresh = lock(&self.fresh);
+        let mut fresh = self.fresh.lock();
         fresh.leases.insert(slot.id, (slot.clone(), schedule));
         if fresh.due.is_none_or(|planned| due < planned) {
             fresh.due = Some(due);
@@ -105,9 +102,9 @@ impl Renewer {
     /// Stops listing the slot of a guard that ends. Afterwards only the task or an order can share the slot with its guard.
     pub(super) fn forget(&self, slot: &Slot) {
         if slot.is_renewed {
-            lock(&self.fresh).leases.remove(&slot.id);
+            self.fresh.lock().leases.remove(&slot.id);
         } else {
-            self.unrenewed().remove(&slot.id);
+            self.unrenewed.lock().remove(&slot.id);
         }
     }
 
@@ -115,16 +112,12 @@ impl Renewer {
     pub(crate) fn check_all(&self, now: Instant) {
         // A round that started at the same clock reading may have come first.
         self.data_loss_seen.store(now.after(Duration::from_nanos(1)).as_nanos(), Ordering::SeqCst);
-        let unrenewed = self.unrenewed().values().filter_map(Weak::upgrade).collect();
+        let unrenewed = self.unrenewed.lock().values().filter_map(Weak::upgrade).collect();
         self.order(Order::CheckAll { unrenewed, seen: self.data_loss_seen() });
     }
 
     pub(super) fn check(&self, slot: &Arc<Slot>) {
         self.order(Order::Check { slot: slot.clone(), seen: self.data_loss_seen() });
-    }
-
-    pub(super) fn unrenewed(&self) -> MutexGuard<'_, BTreeMap<LeaseId, Weak<Slot>>> {
-        lock(&self.unrenewed)
     }
 
     pub(super) fn data_loss_seen(&self) -> Instant {
@@ -176,16 +169,11 @@ impl Slot {
     }
 
     pub(super) fn lock(&self) -> Locked<'_> {
-        // A panic in the protocol leaves the lease in a sound state, so poisoning can be ignored.
-        lock(&self.driver)
+        self.driver.lock()
     }
 
     pub(super) fn try_lock(&self) -> Option<Locked<'_>> {
-        match self.driver.try_lock() {
-            Ok(locked) => Some(locked),
-            Err(TryLockError::Poisoned(error)) => Some(error.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
+        self.driver.try_lock()
     }
 
     /// Locks the slot for its guard. `None` if the renewal task may hold the mutex on this thread.

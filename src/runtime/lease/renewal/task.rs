@@ -1,13 +1,13 @@
 //! The renewal task: it wakes each auto-renewed lease for its replies and its timers.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{Fresh, IN_RENEWAL_TASK, LeaseId, Order, Orders, Slot, lock};
+use super::{Fresh, IN_RENEWAL_TASK, LeaseId, Order, Orders, Slot};
 use crate::clock::Clock;
 use crate::node::redis::MAX_BATCH;
 use crate::node::{Cork, Node};
@@ -16,6 +16,7 @@ use crate::protocol::lock::lease::{Event, NotExtended};
 use crate::protocol::lock::renewal::{Due, Renewal};
 use crate::runtime::epoch::watched::Lost;
 use crate::runtime::lease::driver::Driver;
+use crate::sync::Mutex;
 
 /// The most undecided extensions: about half of a node's limit for releases, so that those always find room. At a
 /// round trip of 10 ms this allows 200,000 a second.
@@ -118,7 +119,7 @@ fn give_up(driver: &mut Driver, now: Instant) -> bool {
 
 impl Work {
     fn adopt_fresh_leases(&mut self) {
-        let fresh = std::mem::take(&mut *lock(&self.fresh));
+        let fresh = std::mem::take(&mut *self.fresh.lock());
         for (id, (slot, mut schedule)) in fresh.leases {
             if let Some(driver) = slot.lock().as_ref().filter(|driver| driver.is_on_single_group()) {
                 schedule.hasten(driver.lease(), self.leases.len() + 1, driver.jitter());
@@ -304,7 +305,7 @@ impl Work {
     }
 
     fn adoption_due(&self) -> Instant {
-        lock(&self.fresh).due.unwrap_or(Instant::FAR_FUTURE)
+        self.fresh.lock().due.unwrap_or(Instant::FAR_FUTURE)
     }
 }
 
