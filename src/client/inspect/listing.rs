@@ -97,7 +97,7 @@ pub struct Listing {
 
 /// What the scans have found so far. Each map keeps only its lowest keys, up to the limit.
 #[derive(Default)]
-struct Findings {
+struct ScanResults {
     locks: BTreeMap<Key, Candidate>,
     gates: BTreeMap<Key, Candidate>,
     truncated: bool,
@@ -132,8 +132,8 @@ impl ListRequest {
         if epoch.is_shut_down() {
             return Err(ListError::Closed);
         }
-        let findings = Mutex::default();
-        let ends = join_all((0..epoch.nodes.len()).map(|node| self.scan(epoch, node, &findings))).await;
+        let results = Mutex::default();
+        let ends = join_all((0..epoch.nodes.len()).map(|node| self.scan(epoch, node, &results))).await;
         let scanned = nodes_where(&ends, |end| matches!(end, Reply::Data(Data::Page { .. })));
         if !epoch.quorum.is_reached_by(scanned) {
             let nodes = NodeTroubles::of(&ends, &epoch.nodes);
@@ -145,7 +145,7 @@ impl ListRequest {
                 ListError::Forbidden { nodes }
             });
         }
-        let Findings { locks: candidates, gates, truncated, .. } = findings.into_inner();
+        let ScanResults { locks: candidates, gates, truncated, .. } = results.into_inner();
         // A writer may have the gate of a key that nobody holds.
         let gated = gates.keys().filter_map(|gate| key_of_auxiliary(gate, &epoch.config.prefix, GATE_SUFFIX));
         let mut unsettled: Vec<_> = gated.filter(|key| !candidates.contains_key(key)).collect();
@@ -182,7 +182,7 @@ impl ListRequest {
     }
 
     /// Scans one node, and returns its last reply.
-    async fn scan(&self, epoch: &Epoch, node: usize, findings: &Mutex<Findings>) -> Reply {
+    async fn scan(&self, epoch: &Epoch, node: usize, results: &Mutex<ScanResults>) -> Reply {
         let prefix = Key::new(&epoch.config.prefix[..]);
         let only = [NodeId::new(node)].into_iter().collect();
         let mut cursor = 0;
@@ -193,10 +193,10 @@ impl ListRequest {
             match &reply {
                 Reply::Data(Data::PageTooLarge) if count > 1 => count = count.div_ceil(4),
                 Reply::Data(Data::Page { cursor: next, locks }) => {
-                    let mut findings = findings.lock();
-                    locks.iter().for_each(|lock| findings.add(lock, node, epoch.nodes.len(), self.limit));
-                    findings.examined += u64::from(count);
-                    self.progress.iter().for_each(|progress| progress(findings.examined));
+                    let mut results = results.lock();
+                    locks.iter().for_each(|lock| results.add(lock, node, epoch.nodes.len(), self.limit));
+                    results.examined += u64::from(count);
+                    self.progress.iter().for_each(|progress| progress(results.examined));
                     if *next == 0 {
                         return reply;
                     }
@@ -211,7 +211,7 @@ impl ListRequest {
     }
 }
 
-impl Findings {
+impl ScanResults {
     fn add(&mut self, Scanned { key, found, record }: &Scanned, node: usize, nodes: usize, limit: usize) {
         let is_gate = key.ends_with(GATE_SUFFIX);
         if !is_gate && RESERVED_SUFFIXES.iter().any(|suffix| key.ends_with(suffix.as_bytes())) {

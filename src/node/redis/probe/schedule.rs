@@ -42,7 +42,7 @@ const MARKER_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_CLOCK_DIVERGENCE: Duration = Duration::from_secs(1);
 
 /// A probe result that the session must act on.
-pub(crate) enum Finding {
+pub(crate) enum ProbeEvent {
     /// The node's identity for ranking queue nodes, which changes with its marker.
     Named(NodeName),
     /// The server has closed all of this client's old connections.
@@ -218,16 +218,18 @@ impl<'a> Prober<'a> {
     }
 
     /// Drives the current job, and handles its result. Call repeatedly until it returns `None`.
-    pub(crate) fn poll(&mut self, address: &Address, cx: &mut Context<'_>) -> Option<Finding> {
+    pub(crate) fn poll(&mut self, address: &Address, cx: &mut Context<'_>) -> Option<ProbeEvent> {
         while let Poll::Ready(result) = self.job.as_mut()?.as_mut().poll(cx) {
             self.job = None;
-            let finding = result.map(|done| self.handle(done, address)).unwrap_or_else(|error| {
+            let event = result.map(|done| self.handle(done, address)).unwrap_or_else(|error| {
                 // A redirect means that the marker's hash slot has moved since the handshake. Reconnect, since DNS or a
                 // proxy may lead to the slot's new owner.
                 match error.code() {
-                    Some("MOVED") => return Some(Finding::Reconnect("another cluster node owns the slot")),
+                    Some("MOVED") => {
+                        return Some(ProbeEvent::Reconnect("another cluster node owns the slot"));
+                    }
                     Some("CLUSTERDOWN") if self.settings.address.topology().is_cluster() => {
-                        return Some(Finding::Reconnect("this cluster node is cut off"));
+                        return Some(ProbeEvent::Reconnect("this cluster node is cut off"));
                     }
                     _ => {}
                 }
@@ -239,14 +241,14 @@ impl<'a> Prober<'a> {
                 None
             });
             self.findings.log.flush_missing();
-            if finding.is_some() {
-                return finding;
+            if event.is_some() {
+                return event;
             }
         }
         None
     }
 
-    fn handle(&mut self, done: Done, address: &Address) -> Option<Finding> {
+    fn handle(&mut self, done: Done, address: &Address) -> Option<ProbeEvent> {
         let now = TokioInstant::now();
         match done {
             Done::Probed(mut probe) => {
@@ -257,10 +259,10 @@ impl<'a> Prober<'a> {
                 if self.findings.is_demoted
                     || (self.findings.is_replica() && self.settings.address.topology().is_group())
                 {
-                    return Some(Finding::Reconnect("the node is a replica"));
+                    return Some(ProbeEvent::Reconnect("the node is a replica"));
                 }
                 self.follow_up(&probe, now);
-                return self.findings.name().map(Finding::Named);
+                return self.findings.name().map(ProbeEvent::Named);
             }
             Done::Counted(count) => {
                 let count = count?;
@@ -273,10 +275,10 @@ impl<'a> Prober<'a> {
                 self.due.marker = now;
                 self.probe_by(now);
             }
-            Done::ScriptsAllowed(true) => return Some(Finding::ScriptsAllowed),
+            Done::ScriptsAllowed(true) => return Some(ProbeEvent::ScriptsAllowed),
             Done::OldConnection(id, Some(true)) => {
                 self.due.old_connections = (now, OLD_CONNECTION_PAUSE);
-                return self.old_connections.handle_closed(id).then_some(Finding::OldConnectionsClosed);
+                return self.old_connections.handle_closed(id).then_some(ProbeEvent::OldConnectionsClosed);
             }
             Done::OldConnection(_, None) => self.due.old_connections.0 += Duration::from_secs(86_400),
             Done::CopiedMarkerDeleted(false)

@@ -31,7 +31,7 @@ use super::pipeline::{OutOfSync, Pipeline};
 use super::probe::findings::Findings;
 use super::probe::lists;
 use super::probe::old_connections::OldConnections;
-use super::probe::schedule::{Finding, Prober};
+use super::probe::schedule::{ProbeEvent, Prober};
 use super::server_error;
 use super::settings::Settings;
 use crate::node::Inbox;
@@ -356,15 +356,15 @@ impl<'a> Session<'a> {
 
     /// Advances the probes and the confirmations.
     fn poll_prober(&mut self, cx: &mut Context<'_>) -> Result<(), Ended> {
-        while let Some(finding) = self.prober.poll(&self.link.address, cx) {
-            match finding {
-                Finding::Named(name) => self.inbox.rename(name),
-                Finding::OldConnectionsClosed => {
+        while let Some(event) = self.prober.poll(&self.link.address, cx) {
+            match event {
+                ProbeEvent::Named(name) => self.inbox.rename(name),
+                ProbeEvent::OldConnectionsClosed => {
                     self.pipeline.late.forget();
                     self.inbox.report_old_connections_closed();
                 }
-                Finding::Reconnect(reason) => return Err(Ended::to_leave(reason)),
-                Finding::ScriptsAllowed => return Err(Ended::to_reconnect("scripts may be used again")),
+                ProbeEvent::Reconnect(reason) => return Err(Ended::to_leave(reason)),
+                ProbeEvent::ScriptsAllowed => return Err(Ended::to_reconnect("scripts may be used again")),
             }
         }
         self.monitor.as_mut().map_or(Ok(()), |monitor| Ok(monitor.poll(cx)?))

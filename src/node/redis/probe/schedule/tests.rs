@@ -57,12 +57,12 @@ fn marker() -> MarkerValue {
     MarkerValue::Found(b"x:0"[..].into())
 }
 
-fn poll(prober: &mut Prober<'_>) -> Option<Finding> {
+fn poll(prober: &mut Prober<'_>) -> Option<ProbeEvent> {
     prober.poll(&prober.settings.address, &mut Context::from_waker(Waker::noop()))
 }
 
 /// Runs the current job and those that follow from it.
-async fn finish(prober: &mut Prober<'_>) -> Vec<Finding> {
+async fn finish(prober: &mut Prober<'_>) -> Vec<ProbeEvent> {
     let mut findings = Vec::new();
     while prober.job.is_some() {
         findings.extend(poll(prober));
@@ -71,7 +71,7 @@ async fn finish(prober: &mut Prober<'_>) -> Vec<Finding> {
     findings
 }
 
-async fn tick_after(prober: &mut Prober<'_>, pause: Duration) -> Vec<Finding> {
+async fn tick_after(prober: &mut Prober<'_>, pause: Duration) -> Vec<ProbeEvent> {
     tokio::time::advance(pause).await;
     prober.tick(TokioInstant::now(), Capabilities::default());
     finish(prober).await
@@ -154,7 +154,7 @@ async fn an_old_connection_is_checked_with_backoff_until_it_is_closed_or_the_ser
             findings.extend(tick_after(&mut prober, ms(pause)).await);
             assert_eq!(count(&received, "CLIENT TRACKING ASK REDIRECT 7"), expected, "{reply:?}");
         }
-        assert_eq!(matches!(findings[..], [Finding::OldConnectionsClosed]), is_closed);
+        assert_eq!(matches!(findings[..], [ProbeEvent::OldConnectionsClosed]), is_closed);
     }
 }
 
@@ -186,7 +186,7 @@ async fn a_probe_asks_for_a_new_connection_only_if_that_may_reach_the_primary() 
     ] {
         let mut node = Node::new(address);
         let findings = tick_after(&mut node.prober(reply).await.0, PROBE_INTERVAL).await;
-        assert_eq!(matches!(findings[..], [Finding::Reconnect(_)]), expected, "{address} {reply:?}");
+        assert_eq!(matches!(findings[..], [ProbeEvent::Reconnect(_)]), expected, "{address} {reply:?}");
     }
 }
 
