@@ -28,6 +28,6 @@ pub(crate) mod url;
 #[cfg(feature = "runtime")]
 pub(crate) use address::Address;
 #[cfg(feature = "runtime")]
-pub(crate) use handle::{Call, Cork, Inbox, Limits, Node, Outgoing, State, node};
+pub(crate) use handle::{Call, Cork, Inbox, Node, Outgoing, State, node};
 #[cfg(fuzzing)]
 pub use redis::fuzz;

@@ -591,13 +591,12 @@ impl RawNode {
             node_table: crate::registry::NodeTable::new(quorum),
             lists_in_use: crate::registry::ListsInUse::new(quorum, Vec::new(), false),
         };
-        let limits = crate::node::Limits { backlog: settings.backlog };
         let id = settings.node;
         let waiter_hints = Arc::default();
         let (node, inbox) = crate::node::node(
             id,
             settings.address.name().clone(),
-            limits,
+            settings.backlog,
             cleanups,
             waiter_hints,
             settings.node_table.clone(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use loom::future::block_on;
 use loom::thread;
 
-use crate::node::handle::{Inbox, Limits, Node, Outgoing, node};
+use crate::node::handle::{Inbox, Node, Outgoing, node};
 use crate::protocol::lock::in_doubt::{Cleanup, Doubt};
 use crate::protocol::lock::message::{CallId, ConnectionId, Key, Operation, Owner, Reply};
 use crate::protocol::lock::{Drift, Instant, NodeId, Ttl};
@@ -22,9 +22,8 @@ fn connected() -> (Node, Inbox, Arc<CleanupChannel>, mpsc::UnboundedReceiver<Not
 
 fn connected_with(backlog: usize) -> (Node, Inbox, Arc<CleanupChannel>, mpsc::UnboundedReceiver<Notice>) {
     let (cleanups, notices) = CleanupChannel::channel();
-    let limits = Limits { backlog };
     let (node, mut inbox) =
-        node(NodeId::new(0), "n1".into(), limits, cleanups.clone(), Arc::default(), Arc::new(NodeTable));
+        node(NodeId::new(0), "n1".into(), backlog, cleanups.clone(), Arc::default(), Arc::new(NodeTable));
     inbox.open(NodeName::of(b"n1"), false);
     (node, inbox, cleanups, notices)
 }

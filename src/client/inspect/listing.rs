@@ -145,7 +145,7 @@ impl ListRequest {
                 ListError::Forbidden { nodes }
             });
         }
-        let ScanResults { locks: candidates, gates, truncated, .. } = results.into_inner();
+        let ScanResults { locks: candidates, gates, truncated, .. } = std::mem::take(&mut *results.lock());
         // A writer may have the gate of a key that nobody holds.
         let gated = gates.keys().filter_map(|gate| key_of_auxiliary(gate, &epoch.config.prefix, GATE_SUFFIX));
         let mut unsettled: Vec<_> = gated.filter(|key| !candidates.contains_key(key)).collect();

@@ -345,11 +345,14 @@ impl Report {
     }
 
     pub(crate) fn new(round: &Round, nodes: &[Node]) -> Self {
-        let started = round.started();
-        let nodes = round.votes().zip(nodes).map(|(vote, node)| NodeReport::new(vote, node, started));
+        let nodes = round.votes().zip(nodes).map(|(vote, node)| NodeReport::new(vote, node, round.started()));
+        Self::of_nodes(round.quorum(), nodes.collect())
+    }
+
+    fn of_nodes(quorum: Quorum, nodes: Arc<[NodeReport]>) -> Self {
         Self {
-            quorum: round.quorum(),
-            nodes: nodes.collect(),
+            quorum,
+            nodes,
             done: GRANTED,
             is_own: false,
             is_slot: false,
@@ -649,25 +652,10 @@ mod tests {
                 fault: None,
                 holder_kind: None,
             };
-            let report = of_nodes(outcomes.iter().map(node).collect());
+            let report =
+                Report::of_nodes(Quorum::of(outcomes.len()).unwrap(), outcomes.iter().map(node).collect());
 
             assert_eq!(report.is_split(), split, "{report}");
-        }
-    }
-
-    fn of_nodes(nodes: Vec<NodeReport>) -> Report {
-        let quorum = Quorum::of(nodes.len()).unwrap();
-        Report {
-            quorum,
-            nodes: nodes.into(),
-            done: "granted",
-            is_own: false,
-            is_slot: false,
-            is_overload: false,
-            is_too_young: false,
-            is_lost_in_failover: false,
-            quorum_delay_ms: None,
-            hint: None,
         }
     }
 
@@ -682,7 +670,7 @@ mod tests {
             fault: None,
             holder_kind: None,
         };
-        let of = of_nodes(vec![node]);
+        let of = Report::of_nodes(Quorum::of(1).unwrap(), [node].into());
         for (report, word) in [
             (of.clone(), "granted"),
             (of.clone().of_an_extension(), "extended"),

@@ -12,17 +12,10 @@ use crate::protocol::lock::message::{NotSent, Operation};
 use crate::protocol::lock::{Instant, RoundTrip};
 use crate::sync::{AtomicU64, AtomicUsize};
 
-/// Bounds on one node's calls.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
-    /// The number of queued or in-flight calls at which calls that may create a key are rejected.
-    /// Other calls are rejected at twice this number.
-    pub(crate) backlog: usize,
-}
-
 #[derive(Debug)]
 pub(super) struct NodeLoad {
-    limits: Limits,
+    /// The number of queued or in-flight calls at which those that may create a key are rejected.
+    backlog: usize,
     open_calls: OpenCalls,
     /// See [`InFlight`].
     open_polls: AtomicUsize,
@@ -32,9 +25,9 @@ pub(super) struct NodeLoad {
 }
 
 impl NodeLoad {
-    pub(super) fn new(limits: Limits) -> Self {
+    pub(super) fn new(backlog: usize) -> Self {
         Self {
-            limits,
+            backlog,
             open_calls: OpenCalls(AtomicUsize::new(0)),
             open_polls: AtomicUsize::new(0),
             poll_window: AtomicUsize::new(usize::MAX),
@@ -46,7 +39,7 @@ impl NodeLoad {
     /// Reserves a place in the backlog. Calls that cannot create a key have twice the limit, so that overload never blocks the
     /// release of an accepted set.
     pub(super) fn reserve(&self, operation: &Operation) -> Result<(), NotSent> {
-        let limit = if operation.creates() { self.limits.backlog } else { 2 * self.limits.backlog };
+        let limit = if operation.creates() { self.backlog } else { 2 * self.backlog };
         if self.begin_call() >= limit {
             self.end_call();
             return Err(NotSent::Backlog);

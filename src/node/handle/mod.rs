@@ -20,7 +20,6 @@ use self::connection::ConnectionStatus;
 pub(crate) use self::connection::State;
 pub(crate) use self::cork::Cork;
 use self::cork::CorkState;
-pub(crate) use self::load::Limits;
 use self::load::NodeLoad;
 use super::silence_log::SilenceLog;
 use crate::protocol::load::delay::ShortestDelay;
@@ -66,11 +65,11 @@ pub(crate) struct Inbox {
     silence_log: SilenceLog,
 }
 
-/// Creates a node's handle and the inbox for its task.
+/// Creates a node's handle and the inbox for its task. `backlog` limits the node's open calls.
 pub(crate) fn node(
     id: NodeId,
     address: Arc<str>,
-    limits: Limits,
+    backlog: usize,
     cleanups: Arc<CleanupChannel>,
     waiter_hints: Arc<WaiterHints>,
     node_table: Arc<NodeTable>,
@@ -79,7 +78,7 @@ pub(crate) fn node(
         id,
         connection: ConnectionStatus::new(&address),
         address,
-        load: NodeLoad::new(limits),
+        load: NodeLoad::new(backlog),
         cork: CorkState::default(),
         missed_lock: AtomicBool::new(false),
         node_table,

@@ -102,7 +102,7 @@ impl Drop for LeaseHandle {
     fn drop(&mut self) {
         self.slot.renewer.forget(&self.slot);
         // Release here if possible, because the runtime may end before the renewal task runs again.
-        let driver = self.slot.try_lock().map(|mut locked| locked.take());
+        let driver = self.slot.driver.try_lock().map(|mut locked| locked.take());
         if self.slot.is_renewed || driver.is_none() {
             // End the validity before the release, which may be sent later by the task. One that has run out is a loss.
             self.watched.expire_by(self.slot.renewer.clock.now());
@@ -126,7 +126,7 @@ impl Drop for Borrowed<'_> {
         let Some(driver) = self.driver.take() else { return };
         let started = driver.lease().round().started();
         // The task wakes nobody while it holds an empty slot, so this cannot deadlock.
-        *self.slot.lock() = Some(driver);
+        *self.slot.driver.lock() = Some(driver);
         // The task may have found the slot empty when it wanted to check the lease.
         let renewer = &self.slot.renewer;
         if started < renewer.data_loss_seen() || Arc::strong_count(self.slot) > 1 {

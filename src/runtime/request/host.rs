@@ -65,7 +65,7 @@ pub(super) struct RequestHost {
     ticket: Option<Ticket>,
     waiting: Option<Box<Waiting>>,
     query: Option<BoxFuture<'static, Vec<Reply>>>,
-    stopped: Option<Box<NotAcquired>>,
+    pub(super) stopped: Option<Box<NotAcquired>>,
 }
 
 struct RunningLease {
@@ -103,11 +103,6 @@ impl RequestHost {
 
     pub(super) fn metrics_kind(&self) -> metrics::Kind {
         self.metrics_kind
-    }
-
-    /// Whether [`RequestHost::check`] will fail.
-    pub(super) fn has_stopped(&self) -> bool {
-        self.stopped.is_some()
     }
 
     /// Fails if the client cannot go on with the request.

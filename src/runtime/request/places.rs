@@ -188,7 +188,7 @@ impl Borrowed {
     /// Feeds the request what has arrived, and then its timeouts if they are due. Returns whether it still has its place.
     fn step(&mut self, mut is_due: bool) -> bool {
         let Running { request, host } = &mut *self.running;
-        while request.has_place() && !host.has_stopped() {
+        while request.has_place() && host.stopped.is_none() {
             if host.poll_input(request, &mut Context::from_waker(&self.waker)).is_ready() {
                 continue;
             }

@@ -20,7 +20,7 @@ use crate::config::{BACKLOG, Config};
 #[cfg(feature = "testing")]
 use crate::node::memory;
 use crate::node::redis::{self, Settings};
-use crate::node::{self, Address, Limits, Node};
+use crate::node::{self, Address, Node};
 use crate::protocol::lock::NodeId;
 use crate::protocol::lock::in_doubt::CleanupCounts;
 use crate::protocol::lock::message::ClientId;
@@ -89,7 +89,6 @@ pub(crate) fn start(
     let shutdown = CancellationToken::new();
     let mut tasks = Tasks { closing: closing.clone(), shutdown: shutdown.clone(), futures: Vec::new() };
     let (cleanups, from_nodes) = CleanupChannel::channel();
-    let limits = Limits { backlog: BACKLOG };
     let waiter_hints = Arc::new(WaiterHints::default());
     let random = Random::for_nodes(&nodes);
     let client = ClientId::from_bytes(random.unique_bytes().unwrap_or_else(|_| Uuid::new_v4().into_bytes()));
@@ -103,7 +102,7 @@ pub(crate) fn start(
         let (handle, inbox) = node::node(
             id,
             address.name(),
-            limits,
+            BACKLOG,
             cleanups.clone(),
             waiter_hints.clone(),
             node_table.clone(),

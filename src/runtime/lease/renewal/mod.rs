@@ -157,10 +157,8 @@ pub(super) struct Slot {
     pub(super) is_renewed: bool,
     /// The orders of the renewal task of the lease's epoch.
     pub(super) renewer: Arc<Renewer>,
-    driver: Mutex<Option<Driver>>,
+    pub(super) driver: Mutex<Option<Driver>>,
 }
-
-pub(super) type Locked<'a> = MutexGuard<'a, Option<Driver>>;
 
 impl Slot {
     pub(super) fn new(renewer: &Arc<Renewer>, driver: Driver, is_renewed: bool) -> Arc<Self> {
@@ -168,16 +166,9 @@ impl Slot {
         Arc::new(Self { id, is_renewed, renewer: renewer.clone(), driver: Mutex::new(Some(driver)) })
     }
 
-    pub(super) fn lock(&self) -> Locked<'_> {
-        self.driver.lock()
-    }
-
-    pub(super) fn try_lock(&self) -> Option<Locked<'_>> {
-        self.driver.try_lock()
-    }
-
     /// Locks the slot for its guard. `None` if the renewal task may hold the mutex on this thread.
-    pub(super) fn lock_for_guard(&self) -> Option<Locked<'_>> {
-        if IN_RENEWAL_TASK.try_with(|()| ()).is_ok() { self.try_lock() } else { Some(self.lock()) }
+    pub(super) fn lock_for_guard(&self) -> Option<MutexGuard<'_, Option<Driver>>> {
+        let is_in_task = IN_RENEWAL_TASK.try_with(|()| ()).is_ok();
+        if is_in_task { self.driver.try_lock() } else { Some(self.driver.lock()) }
     }
 }

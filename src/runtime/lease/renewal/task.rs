@@ -121,7 +121,7 @@ impl Work {
     fn adopt_fresh_leases(&mut self) {
         let fresh = std::mem::take(&mut *self.fresh.lock());
         for (id, (slot, mut schedule)) in fresh.leases {
-            if let Some(driver) = slot.lock().as_ref().filter(|driver| driver.is_on_single_group()) {
+            if let Some(driver) = slot.driver.lock().as_ref().filter(|driver| driver.is_on_single_group()) {
                 schedule.hasten(driver.lease(), self.leases.len() + 1, driver.jitter());
             }
             self.leases.insert(id, Renewing::new(slot, schedule));
@@ -152,7 +152,7 @@ impl Work {
             Order::Release { id } => {
                 self.unschedule(id);
                 if let Some(entry) = self.leases.remove(&id) {
-                    let driver = entry.slot.lock().take();
+                    let driver = entry.slot.driver.lock().take();
                     drop(driver);
                 }
             }
@@ -178,7 +178,9 @@ impl Work {
         let id = slot.id;
         if !slot.is_renewed {
             // If the guard is using the driver, it repeats the order afterwards.
-            let Some(ttl) = slot.lock().as_ref().map(|driver| driver.lease().longest_ttl()) else { return };
+            let Some(ttl) = slot.driver.lock().as_ref().map(|driver| driver.lease().longest_ttl()) else {
+                return;
+            };
             let schedule = Renewal::checks_only(ttl);
             self.leases.entry(id).or_insert_with(|| Renewing::new(slot, schedule));
         }
@@ -198,7 +200,7 @@ impl Work {
     fn end(&mut self, id: LeaseId) {
         self.unschedule(id);
         let Some(entry) = self.leases.remove(&id) else { return };
-        if let Some(driver) = entry.slot.lock().as_mut() {
+        if let Some(driver) = entry.slot.driver.lock().as_mut() {
             driver.watched().end(Lost::Closed);
         }
     }
@@ -212,7 +214,7 @@ impl Work {
         while let Some((_, id)) = self.in_flight.first().copied().filter(|(at, _)| *at <= now) {
             self.reschedule(id, Due::Nothing);
             if let Some(entry) = self.leases.get(&id)
-                && let Some(driver) = entry.slot.lock().as_mut()
+                && let Some(driver) = entry.slot.driver.lock().as_mut()
             {
                 driver.take_answers();
                 driver.mutate(|lease, _| entry.schedule.handle_timeout(lease, now));
@@ -232,7 +234,7 @@ impl Work {
         let cork = Cork::new(&self.nodes);
         for id in &batch {
             if let Some(entry) = self.leases.get_mut(id)
-                && let Some(driver) = entry.slot.lock().as_mut()
+                && let Some(driver) = entry.slot.driver.lock().as_mut()
                 && !driver.watched().view().is_outlived_by(driver.lease(), now)
             {
                 driver.is_renewal_late = entry.schedule.is_late(driver.lease(), now);
@@ -248,7 +250,7 @@ impl Work {
     fn process(&mut self, id: LeaseId) {
         let leases = self.leases.len();
         let Some(Renewing { slot, schedule, .. }) = self.leases.get_mut(&id).map(Box::as_mut) else { return };
-        let waits_for = slot.lock().as_mut().map_or(Due::Nothing, |driver| {
+        let waits_for = slot.driver.lock().as_mut().map_or(Due::Nothing, |driver| {
             let waker = Waker::from(Arc::new(ReplyWaker(id, self.replied.clone())));
             while driver.poll_replies(&mut Context::from_waker(&waker)).is_ready() {}
             let now = self.clock.now();

@@ -21,7 +21,7 @@ use super::super::tests::{bulk, connected, count, echo, round_trip, serve, serve
 use super::*;
 use crate::clock::Clock;
 use crate::config::{Credentials, CredentialsProvider};
-use crate::node::{Call, Cork, Limits, Node, Outgoing, State, node};
+use crate::node::{Call, Cork, Node, Outgoing, State, node};
 use crate::protocol::lock::in_doubt::{Cleanup, Doubt};
 use crate::protocol::lock::message::{CallId, Key, NotSent, Owner};
 use crate::protocol::lock::message::{Operation, Reply};
@@ -53,10 +53,15 @@ impl Fixture {
     fn new() -> Self {
         let settings = settings("redis://192.0.2.1");
         let (cleanups, _) = CleanupChannel::channel();
-        let limits = Limits { backlog: settings.backlog };
         let name = settings.address.name().clone();
-        let (node, inbox) =
-            node(settings.node, name, limits, cleanups, Arc::default(), settings.node_table.clone());
+        let (node, inbox) = node(
+            settings.node,
+            name,
+            settings.backlog,
+            cleanups,
+            Arc::default(),
+            settings.node_table.clone(),
+        );
         let shutdown = CancellationToken::new();
         let mailbox = Mailbox::new();
         Self { node, inbox, history: History::new(&settings), settings, shutdown, mailbox }
