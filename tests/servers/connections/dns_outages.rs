@@ -3,13 +3,15 @@
 #![cfg(target_os = "linux")]
 
 use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clients::{
     NEVER, SOON, TTL, all_vote, builder, connected, held_on_all, ms, sets, undelayed, until_votes,
     without_timeouts,
 };
 use harness::{Group, Lookups, Mode, NameServer, Network, Proxy, Server, ServerSet, Sharded, eventually};
-use redquorum::{Health, Outcome, Redlock};
+use redquorum::{Credentials, Health, Outcome, Redlock};
 
 const NAME: &str = "node.redquorum.test";
 
@@ -84,6 +86,23 @@ async fn a_lock_survives_a_dead_resolver_over_tls() {
     let server = Server::builder().tls_with(harness::Certificate::NameOnly).start();
     let url = server.url().replace("127.0.0.1", "localhost");
     let redlock = connected(builder([url]).tls_root_certificates_file(server.ca())).await;
+
+    assert_lock_survives(&dns, &redlock, &[server]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_survives_a_dead_resolver_while_a_new_password_is_refused() {
+    let Some(dns) = name_server() else { return };
+    let server = Server::start();
+    server.command(&["ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all"]);
+    let is_rotated = Arc::<AtomicBool>::default();
+    let seen = is_rotated.clone();
+    let builder = builder([by_name(server.url())]).credentials_provider(move |_| {
+        let password = if seen.load(Ordering::SeqCst) { "new" } else { "old" };
+        std::future::ready(Ok::<_, String>(Credentials::new("app", password)))
+    });
+    let redlock = connected(builder).await;
+    is_rotated.store(true, Ordering::SeqCst);
 
     assert_lock_survives(&dns, &redlock, &[server]).await;
 }

@@ -96,6 +96,7 @@ async fn a_redirect_loop_ends() {
                 let words: Vec<String> = redis::from_redis_value(command).expect("a command");
                 let reply = match words[0].as_str() {
                     "HELLO" => "+OK\r\n".to_owned(),
+                    "PING" if words.len() > 1 => format!("${}\r\n{}\r\n", words[1].len(), words[1]),
                     "CLUSTER" if words[1] == "MYID" => "$2\r\nid\r\n".to_owned(),
                     "CLUSTER" => "$10\r\nid myself\n\r\n".to_owned(),
                     _ => format!("-MOVED 1 {other}\r\n"),

@@ -152,15 +152,18 @@ impl Connector {
         address: &Address,
         findings: &mut Findings,
     ) -> Result<Link, Failed> {
-        let is_refused = |result: &Result<Link, Failed>| {
-            result.as_ref().is_err_and(|failed| failed.reason.fault() == NodeFault::LoginRefused)
-        };
+        let fault = |result: &Result<Link, Failed>| result.as_ref().err().map(|failed| failed.reason.fault());
         let result = self.connect_with(settings, address, findings).boxed().await;
+        // A refusal at a name's last address may be a stranger's, so it is reported as the lookup's failure.
+        let may_be_refused = matches!(
+            fault(&result),
+            Some(NodeFault::LoginRefused | NodeFault::Unresolved | NodeFault::LookupTimeout)
+        );
         let last = self.last_login.as_ref().filter(|last| last.credentials() != address.credentials());
-        let Some(last) = last.filter(|_| is_refused(&result)) else { return result };
+        let Some(last) = last.filter(|_| may_be_refused) else { return result };
         let fallback =
             self.connect_with(settings, &address.with_credentials_of(last), findings).boxed().await;
-        if is_refused(&fallback) {
+        if fault(&fallback) == Some(NodeFault::LoginRefused) {
             self.last_login = None;
         }
         fallback.or(result)
