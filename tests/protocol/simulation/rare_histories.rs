@@ -1,11 +1,19 @@
 //! Histories that are too rare for the fixed seeds, and that a check could mistake for a broken promise.
 
 use super::checks::invariants::Invariant;
+use super::engine::draw::Draw;
 use super::engine::trace::Trace;
 use super::engine::world::World;
 
 fn world(seed: u64) -> World {
     World::new(seed, None, Trace::new(true))
+}
+
+/// The same plan with other random choices. When a change alters a history, these find its situation again far sooner than
+/// new seeds do.
+fn redrawn(mut world: World, choices: u64) -> World {
+    world.draw = Draw::new(choices);
+    world
 }
 
 /// For a history that is known only with holders that heal when they extend. Any further command would alter it.
@@ -79,10 +87,9 @@ fn a_release_skips_a_client_whose_reservation_has_expired() {
 /// A failover has brought back the giver's queue entry.
 #[test]
 fn the_release_of_a_transferred_lock_may_reserve_the_key_for_its_own_owner() {
-    assert_passes(
-        356_452_466_525_855,
-        &["is o30 at n1", "n1: Promote", "resumes o30", "hand over o30: HandedOver"],
-    );
+    let mut world = redrawn(world(356_452_466_525_855), 8_416);
+    world.plan.transfers = 1_000;
+    assert_world_passes(world, &["is o61 at n3", "n3: Promote", "resumes o61", "hand over o61: HandedOver"]);
 }
 
 #[test]
@@ -106,7 +113,7 @@ fn a_waiter_returns_to_the_best_node_after_failovers_to_earlier_clocks() {
 fn waiters_that_keep_waking_each_other_still_get_the_lock() {
     let untraced = |seed| World::new(seed, None, Trace::default());
     let two_nodes = untraced(118_844_791_315_972);
-    let two_queues = without_standing_aside(without_early_healing(untraced(21_646_575_146_193)));
+    let two_queues = redrawn(untraced(21_646_575_146_193), 57);
     for (name, mut world) in [("two nodes", two_nodes), ("two queues", two_queues)] {
         let violation = world.run();
 
