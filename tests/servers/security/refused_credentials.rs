@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use clients::{SOON, TTL, builder, connected, ms};
-use harness::{Group, Server, Sharded, eventually};
+use harness::{Group, LogCapture, Server, Sharded, eventually};
 use redquorum::{Credentials, Redlock};
 
 /// A client that logs in as `old`, until the test rotates its credentials to those of `new`.
@@ -133,4 +133,25 @@ async fn a_broken_connection_is_replaced_while_the_new_credentials_are_refused()
             guard.extend(TTL).await.expect("still held");
         }
     }
+}
+
+/// Connections that break within a minute would otherwise hide a mistyped password until the old one is removed.
+#[tokio::test]
+async fn a_reconnection_with_the_last_credentials_is_logged() {
+    let (log, _capturing) = LogCapture::start();
+    let server = Server::start();
+    add_user(&server, "old");
+    let is_rotated = Arc::<AtomicBool>::default();
+    let seen = is_rotated.clone();
+    let builder = builder([server.url()]).credentials_provider(move |_| {
+        let password = if seen.load(Ordering::SeqCst) { "mistyped" } else { "old-password" };
+        std::future::ready(Ok::<_, String>(Credentials::new("old", password)))
+    });
+    let _redlock = connected(builder).await;
+
+    is_rotated.store(true, Ordering::SeqCst);
+    server.command(&["CLIENT", "KILL", "USER", "old"]);
+
+    eventually(SOON, "a warning", || log.text().contains("credentials were not renewed")).await;
+    assert!(log.text().contains("WRONGPASS") && !log.text().contains("mistyped"), "{}", log.text());
 }

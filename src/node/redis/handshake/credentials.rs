@@ -35,6 +35,11 @@ impl Fetch {
     }
 }
 
+/// Reports that a connection goes on with earlier credentials. It loses its locks if those are removed.
+pub(in crate::node::redis) fn warn_not_renewed(settings: &Settings, why: &str) {
+    tracing::warn!(safety = true, node = %settings.node, address = %settings.address.name(), %why, "credentials were not renewed");
+}
+
 impl fmt::Debug for Fetch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Fetch").field("in_progress", &self.0.is_some()).finish()

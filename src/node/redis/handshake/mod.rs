@@ -166,6 +166,9 @@ impl Connector {
         if fault(&fallback) == Some(NodeFault::LoginRefused) {
             self.last_login = None;
         }
+        if let (Err(failed), Ok(link)) = (&result, &fallback) {
+            credentials::warn_not_renewed(settings, &link.address.redact(&failed.reason));
+        }
         fallback.or(result)
     }
 

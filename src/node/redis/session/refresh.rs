@@ -15,7 +15,7 @@ use crate::node::redis::address::Address;
 use crate::node::redis::connect::Dialer;
 use crate::node::redis::connect::dns::Peer;
 use crate::node::redis::handshake::Link;
-use crate::node::redis::handshake::credentials::MAX_FETCH_TIME;
+use crate::node::redis::handshake::credentials::{MAX_FETCH_TIME, warn_not_renewed};
 use crate::node::redis::query::{command, query, query_unproven};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
@@ -90,7 +90,7 @@ impl Login {
                 Ok(Err(why)) => why,
                 Err(_) => "the provider has not returned".into(),
             };
-            tracing::warn!(node = %settings.node, address = %self.address.name(), %why, "credentials were not renewed");
+            warn_not_renewed(settings, &why);
         }
     }
 
