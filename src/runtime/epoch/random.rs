@@ -3,13 +3,13 @@
 //! A client with any real node uses the operating system's. One whose nodes are all in memory draws from a seed that those
 //! nodes give it, so that a test on the paused clock takes the same course each time.
 
-#[cfg(feature = "testing")]
 use rand::TryRng;
 use rand::rngs::{SysError, SysRng};
 #[cfg(feature = "testing")]
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::node::Address;
+#[cfg(feature = "testing")]
 use crate::sync::Mutex;
 
 pub(crate) enum Random {
