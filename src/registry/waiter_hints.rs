@@ -17,7 +17,8 @@ use crate::sync::{Mutex, MutexGuard};
 pub(crate) struct WaiterHints {
     is_any_contended: AtomicBool,
     contended_keys: Mutex<ContendedKeys>,
-    pub(crate) possible_waiters: Mutex<PossibleWaiters>,
+    /// Boxed, because it is too large for the stack of a loom model.
+    pub(crate) possible_waiters: Mutex<Box<PossibleWaiters>>,
     is_any_avoided: AtomicBool,
     avoided_nodes: Mutex<AvoidedNodes>,
 }
