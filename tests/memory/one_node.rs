@@ -72,6 +72,7 @@ async fn answer(
         let answer = match name.as_str() {
             "INFO" => "$22\r\nredis_version:7.0.15\r\n\r\n",
             "EVALSHA" => ":0\r\n",
+            "PING" => "+PONG\r\n",
             "SET" if !*told.borrow() => {
                 let _ = told.wait_for(|told| *told).await;
                 "-ERR syntax error\r\n"
