@@ -8,20 +8,20 @@ use harness::{Server, ServerSet, alone, eventually};
 use redis::FromRedisValue;
 
 /// How often a server has executed each command that came over a connection. Commands of scripts and of the harness do not
-/// count.
+/// count, nor does `PING`.
 fn commands(server: &Server) -> Vec<(String, u64)> {
     let text = String::from_redis_value(server.command(&["INFO", "commandstats"])).expect("a text");
     let calls = text.lines().filter_map(|line| {
         let (command, stats) = line.strip_prefix("cmdstat_")?.split_once(':')?;
         let calls = stats.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
-        (!["info", "get", "getrange", "del", "exists", "pttl", "keys"].contains(&command))
+        (!["info", "get", "getrange", "del", "exists", "pttl", "keys", "ping"].contains(&command))
             .then(|| (command.to_owned(), calls))
     });
     calls.collect()
 }
 
 /// An uncontended lock costs each node two commands, the second one at its release, and no connection of its own. Each
-/// command is followed by its `PING`.
+/// write adds a `PING`, and a release can share its write with the next set.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_uncontended_lock_costs_two_commands_and_their_pings_per_node() {
     const CYCLES: u64 = 100;
@@ -31,6 +31,8 @@ async fn an_uncontended_lock_costs_two_commands_and_their_pings_per_node() {
     let connections: Vec<_> = cluster.iter().map(Server::total_connections_received).collect();
     eventually(SOON, "the first lock is released", || keys_left(&cluster) == 0).await;
     let sum = |server: &Server| commands(server).iter().map(|(_, calls)| calls).sum::<u64>();
+    let pings = |server: &Server| server.commandstats("ping");
+    let pings_before: Vec<_> = cluster.iter().map(pings).collect();
     let before: Vec<_> = cluster.iter().map(|server| (sum(server), sets(server), scripts(server))).collect();
 
     // In step with every node, because one that lags gets its releases in batches.
@@ -50,8 +52,10 @@ async fn an_uncontended_lock_costs_two_commands_and_their_pings_per_node() {
         })
         .await;
         // Probes go by time, not by locks: about ten commands every five seconds.
-        let (extra, probes) = (sum(server) - all - 4 * CYCLES, 1 + started.elapsed().as_secs() / 5);
+        let (extra, probes) = (sum(server) - all - 2 * CYCLES, 1 + started.elapsed().as_secs() / 5);
         assert!(extra <= 15 * probes, "{extra} more in {probes} probe intervals: {:?}", commands(server));
+        let pings = pings(server) - pings_before[index];
+        assert!(pings <= 2 * CYCLES + 15 * probes, "{pings} in {probes} probe intervals");
         assert_eq!(sets(server) - sets_before, CYCLES);
         assert_eq!(server.total_connections_received(), connections[index]);
         assert_eq!(server.connected_clients(), 1);
