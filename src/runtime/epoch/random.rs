@@ -43,9 +43,7 @@ impl Random {
         match self {
             Self::System => SysRng.try_fill_bytes(&mut bytes)?,
             #[cfg(feature = "testing")]
-            Self::Seeded(generator) => {
-                generator.lock().fill_bytes(&mut bytes);
-            }
+            Self::Seeded(generator) => generator.lock().fill_bytes(&mut bytes),
         }
         Ok(bytes)
     }
