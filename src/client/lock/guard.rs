@@ -222,8 +222,8 @@ impl LockGuard {
     /// [`ReleaseError`] tells whether the lock had already been lost, or the release is merely unconfirmed. Neither
     /// needs a retry.
     ///
-    /// If the connections close during the release of a valid lock, a missing key counts as released by it. `Ok` then
-    /// does not rule out that somebody deleted the key by hand.
+    /// If the client reconnects during the release of a valid lock, it cannot tell who deleted the key, and counts the lock
+    /// as released. `Ok` then does not rule out that somebody deleted or overwrote the key by hand.
     ///
     /// # Cancellation safety
     ///

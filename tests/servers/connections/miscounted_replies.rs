@@ -9,7 +9,7 @@ use clients::{NEVER, SOON, TTL, builder, connected, ms};
 use futures::StreamExt;
 use futures::future::join_all;
 use harness::{Miscount, Proxy, Server, eventually};
-use redquorum::{LockGuard, LockState, Once, Redlock};
+use redquorum::{Health, LockGuard, LockState, Once, Redlock};
 
 /// Long enough for an extension to show in a key's TTL.
 const LONGER: Duration = Duration::from_secs(60);
@@ -129,9 +129,16 @@ impl Scenario<'_> {
                     .expect(result.is_ok().then(|| self.server.pttl(key) > Some(TTL)), "an extension");
             }
         }
-        let connections = self.proxy.traffic().accepted;
+        // The proxy counts a connection before its handshake, so the count would miss a reconnection that is under way.
+        let is_connected = || matches!(self.redlock.nodes()[0].health, Health::Up | Health::Suspect);
+        let mut connections = 0;
+        eventually(3 * SOON, "the client has a connection", || {
+            connections = self.proxy.traffic().accepted;
+            is_connected()
+        })
+        .await;
         let releases = join_all(guards.drain(count / 2..).map(LockGuard::release)).await;
-        // As documented, a missing key counts as released if the connection closes during the release.
+        // As documented, a missing key counts as released if the client reconnects during the release.
         let was_repeated = self.proxy.traffic().accepted > connections;
         for (number, (result, key)) in releases.iter().zip(&keys[count / 2..]).enumerate() {
             if number % 2 == 0 {
