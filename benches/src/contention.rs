@@ -197,14 +197,15 @@ fn at(sorted: &[u64], share: f64) -> f64 {
     sorted.get(index).map_or(0.0, |number| *number as f64)
 }
 
-/// The number of commands sent to the nodes: scripts, native compare-and-deletes and plain sets. A script that hands a key
-/// over makes a set of its own, which is not counted: each such script publishes once.
+/// The number of commands sent to the nodes: scripts, native compare-and-deletes, plain sets and pings. A script that hands
+/// a key over makes a set of its own, which is not counted: each such script publishes once.
 fn commands(nodes: &Nodes) -> u64 {
     let count = |names: &[&str]| -> u64 {
         let of = |name: &str| nodes.healthy().iter().map(|server| server.commandstats(name)).sum::<u64>();
         names.iter().map(|name| of(name)).sum()
     };
-    count(&["evalsha", "eval", "delifeq", "delex", "set", "msetex"]).saturating_sub(count(&["publish"]))
+    count(&["evalsha", "eval", "delifeq", "delex", "set", "msetex", "ping"])
+        .saturating_sub(count(&["publish"]))
 }
 
 impl Contention {
