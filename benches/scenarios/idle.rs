@@ -1,6 +1,6 @@
 //! What idle clients with default settings cost one node. Each node of a quorum has the same cost.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use harness::Server;
@@ -10,7 +10,7 @@ use redquorum_bench::settings::Settings;
 use redquorum_bench::table::Table;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// A whole number of probe intervals.
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const WINDOW: Duration = Duration::from_secs(15);
 
 #[tokio::main]
@@ -30,24 +30,28 @@ pub async fn run(settings: &Settings) -> crate::Outcome {
         // Until the server has shrunk the buffers of the handshakes.
         tokio::time::sleep(window / 3).await;
 
-        let (before, began) = (totals(&server), Instant::now());
+        let before = totals(&server);
         tokio::time::sleep(window).await;
-        let (after, seconds) = (totals(&server), began.elapsed().as_secs_f64());
+        let after = totals(&server);
 
-        let [bytes, cpu] = std::array::from_fn(|index| (after[index] - before[index]) / seconds);
+        let [bytes, cpu, probes] = std::array::from_fn(|index| after[index] - before[index]);
+        // After a rewrite of the marker, all clients probe at once, and the window can just miss such a burst.
+        let seconds = probes / clients.len() as f64 * PROBE_INTERVAL.as_secs_f64();
         let memory = (number(&server, "memory", "used_memory") - empty) / clients.len() as f64;
-        let figures = [bytes / 1e3, cpu * 100.0, memory / 1e3].map(|figure| format!("{figure:.1}"));
+        let figures =
+            [bytes / seconds / 1e3, cpu / seconds * 100.0, memory / 1e3].map(|figure| format!("{figure:.1}"));
         table.push([name.to_owned()].into_iter().chain(figures));
     }
     publish("idle", &table)?;
     Ok(())
 }
 
-/// The server's network bytes and CPU seconds so far.
-fn totals(server: &Server) -> [f64; 2] {
+/// The server's network bytes, CPU seconds and probes so far. Each probe has one `TIME`.
+fn totals(server: &Server) -> [f64; 3] {
     [
         number(server, "stats", "total_net_input_bytes") + number(server, "stats", "total_net_output_bytes"),
         number(server, "cpu", "used_cpu_sys") + number(server, "cpu", "used_cpu_user"),
+        server.commandstats("time") as f64,
     ]
 }
 
