@@ -29,7 +29,7 @@ pub fn waits(run: &Run, file: &Path) -> Drawn {
     let method = format!(
         "{N} nodes, and each holder works for {}. The figures are medians of {} tests, and the dots show one of them.",
         tick(first.hold as f64),
-        run.rounds,
+        first.rounds.len(),
     );
     text(&root, &method, (24, 65), 14, PALE)?;
     let micros =
