@@ -37,15 +37,11 @@ rm -rf "$figures"
 peers --bench sick-node --bench calls --bench peers --bench overload -- "$@"
 own -- open-loop capacity confirm "$@"
 
-# The rest mostly sleep, so they can overlap. Only the short TTLs of wide-area must not meet the 1,000 handshakes of idle.
+# server-cost only counts commands and mostly sleeps, so it can run beside others.
 own -- server-cost "$@" &
 server_cost=$!
-own -- wide-area "$@"
-own -- idle "$@" &
-idle=$!
-own -- cold-start "$@"
+own -- wide-area idle cold-start "$@"
 wait "$server_cost"
-wait "$idle"
 
 output=docs
 [[ " $* " != *" --quick "* ]] || output=$figures/page
