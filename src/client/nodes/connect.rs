@@ -9,7 +9,7 @@ use crate::client::error::{BuildError, NodeTroubles};
 use crate::config::{DEFAULT_STARTUP_TIMEOUT, LONGEST_CONNECT};
 use crate::node::{Node, State};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
-use crate::protocol::lock::{Instant, NodeId};
+use crate::protocol::lock::{Instant, NodeId, NodeSet};
 use crate::protocol::nodes::lists_in_use::{Compatibility, ENTRY_LIFETIME};
 use crate::runtime::epoch::Epoch;
 
@@ -19,6 +19,9 @@ const TIME_FOR_ALL: Duration = Duration::from_millis(100);
 
 /// They also get at least this long after the quorum. It is all that a hung node costs a client far from its nodes.
 const GRACE_FOR_THE_REST: Duration = Duration::from_millis(50);
+
+/// How long the last nodes get if the list looks wrong. Without them, the error could not name the right address.
+const GRACE_FOR_ADVICE: Duration = Duration::from_secs(2);
 
 /// Poll interval for the nodes' records of which lists are in use.
 const READ_RECORDS_EVERY: Duration = Duration::from_millis(250);
@@ -84,10 +87,27 @@ pub(crate) async fn connected(epoch: &Epoch, limit: Duration) -> Result<(), Buil
             _ = futures::future::select_all(changes) => {}
         }
     }
+    let advice_due = epoch.clock.now().after(GRACE_FOR_ADVICE);
+    while topology::depends_on(epoch, connecting(&mut states)) {
+        let changes = states.iter_mut().map(|state| Box::pin(state.changed()));
+        tokio::select! {
+            biased;
+            () = epoch.clock.sleep_until(advice_due) => break,
+            _ = futures::future::select_all(changes) => {}
+        }
+    }
     topology::check(epoch)?;
     // The grace period may have completed the quorum.
     let up = epoch.nodes.iter().map(|node| *node.state().borrow() == State::Up);
     if reached || is_quorum(epoch, up) { Ok(()) } else { Err(not_connected(epoch, limit)) }
+}
+
+/// The nodes whose first connection attempt is under way.
+fn connecting(states: &mut [watch::Receiver<State>]) -> NodeSet {
+    (0..states.len())
+        .filter(|index| *states[*index].borrow_and_update() == State::Connecting)
+        .map(NodeId::new)
+        .collect()
 }
 
 /// Waits for every node's first connection attempt, but not beyond `until`.

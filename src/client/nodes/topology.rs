@@ -25,6 +25,12 @@ pub(crate) fn check(epoch: &Epoch) -> Result<(), BuildError> {
     Err(BuildError::Topology { reason: reasons.join("; ") })
 }
 
+/// Whether some nodes are unfit, and those that are still `connecting` could cause the error of [`check`] or add to its advice.
+pub(super) fn depends_on(epoch: &Epoch, connecting: NodeSet) -> bool {
+    let unfit = replicas_of_listed_servers(epoch) | misconfigured(epoch);
+    !unfit.is_empty() && !connecting.is_empty() && !epoch.quorum.is_reached_without(unfit | connecting)
+}
+
 /// The nodes whose address cannot work as written.
 pub(super) fn misconfigured(epoch: &Epoch) -> NodeSet {
     let fault = |node: &NodeId| epoch.nodes.get(node.index())?.state().borrow().fault();

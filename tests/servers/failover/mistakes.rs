@@ -4,8 +4,8 @@ use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 
-use clients::SOON;
-use harness::{Group, Port, Server};
+use clients::{SOON, ms};
+use harness::{Group, Port, Proxy, Server, eventually};
 use redquorum::{BuildError, InvalidRequest, Redlock};
 
 use super::{builder, confirmed, endpoint};
@@ -36,6 +36,35 @@ async fn sentinels_or_replicas_as_nodes_get_a_working_address_suggestion() {
         redlock.try_acquire("k").await.expect(&error).release().await.expect("released");
         assert_eq!(super::group_of(&redlock).confirm, Some(1));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_suggestion_includes_a_member_that_connects_late() {
+    let group = Group::stable(3, 3);
+    for members in [&group[..], group.sentinels()] {
+        for late in 0..members.len() {
+            let proxies: Vec<_> = members.iter().map(Proxy::start).collect();
+            proxies[late].slow_connect(ms(300));
+
+            let error = topology_error(proxies.iter().map(Proxy::url)).await;
+
+            assert!(error.contains("n1, n2, n3"), "{late}: {error}");
+            assert!(suggested(&error).contains(&proxies[0].port().to_string()), "{late}: {error}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_hung_primary_does_not_hold_up_the_suggestion() {
+    let group = Group::stable(3, 0);
+    let is_synced =
+        |replica: &Server| replica.info("replication", "master_link_status").as_deref() == Some("up");
+    eventually(SOON, "the replicas have loaded the data", || group[1..].iter().all(is_synced)).await;
+    group[0].freeze();
+
+    let error = topology_error(group.iter().map(Server::url)).await;
+
+    assert!(error.contains("redis://PRIMARY?confirm=1"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
