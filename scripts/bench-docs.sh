@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures every table and plot of docs/benchmarks.md and docs/design/measurements.md in one run, and writes them into
+# Measures every table and plot of docs/benchmarks.md and docs/reference/measurements.md in one run, and writes them into
 # those pages. Use an idle machine.
 #
 #   scripts/bench-docs.sh [SECONDS]   SECONDS is the length of a round, 0.4 by default

@@ -11,7 +11,7 @@ from pathlib import Path
 
 TABLE = re.compile(r"(<!-- begin ([a-z-]+) -->\n).*?(<!-- end \2 -->)", re.DOTALL)
 PLOT = re.compile(r"\]\((?:\.\./)?benchmarks/([a-z-]+\.svg)\)")
-PAGES = ["benchmarks.md", "design/measurements.md"]
+PAGES = ["benchmarks.md", "reference/measurements.md"]
 
 
 def refresh(docs: Path, figures: Path, output: Path) -> None:

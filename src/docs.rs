@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | Start | [concepts], [guide], [service_tests], [migrating] |
 //! | Tasks | [jobs], [primitives], [fencing], [failover], [operations], [troubleshooting] |
-//! | Reference | [cli], [addresses], [defaults], [errors], [limits], [safety], [security], [servers], [acl], [keys], [metrics], [clients], [benchmarks], [changelog] |
+//! | Reference | [cli], [addresses], [defaults], [errors], [limits], [safety], [security], [servers], [acl], [keys], [metrics], [clients], [benchmarks], [changelog], [further details](crate::docs::reference) |
 //! | Contributing | [design], [testing] |
 //!
 //! These modules exist only in the documentation. Diagrams appear as their source text, and plots only as their captions;
@@ -13,7 +13,7 @@
 // Pages link to each other by reference labels that resolve to file names. The first definition of a label wins in
 // Markdown, so these definitions redirect the links to modules without a build script.
 macro_rules! document {
-    ($(#[doc = $summary:literal] $name:ident $file:literal $({ $($below:tt)* })?)*) => {$(
+    ($(#[doc = $summary:literal] $name:ident $file:literal $({ $($below:tt)* })? $([$alias:item])?)*) => {$(
         #[doc = $summary]
         ///
         /// [acl.md]: crate::docs::acl
@@ -55,26 +55,11 @@ macro_rules! document {
         /// [design/groups.md#the-stop-hook]: crate::docs::design::groups#the-stop-hook
         /// [design/guard.md]: crate::docs::design::guard
         /// [design/guard.md#setting-up-the-process]: crate::docs::design::guard#setting-up-the-process
-        /// [design/keys.md]: crate::docs::design::keys
-        /// [design/measurements.md]: crate::docs::design::measurements
-        /// [design/measurements.md#failover]: crate::docs::design::measurements#failover
-        /// [design/measurements.md#method]: crate::docs::design::measurements#method
-        /// [design/measurements.md#what-a-client-costs-a-server]: crate::docs::design::measurements#what-a-client-costs-a-server
         /// [design/guard.md#corner-cases]: crate::docs::design::guard#corner-cases
         /// [design/guard.md#exit-without-close]: crate::docs::design::guard#exit-without-close
-        /// [design/other-clients.md]: crate::docs::design::other_clients
-        /// [design/permissions.md]: crate::docs::design::permissions
-        /// [design/permissions.md#without-scripts]: crate::docs::design::permissions#without-scripts
         /// [design/primitives.md]: crate::docs::design::primitives
         /// [design/reconfiguration.md]: crate::docs::design::reconfiguration
         /// [design/reconfiguration.md#stale-clients]: crate::docs::design::reconfiguration#stale-clients
-        /// [design/run.md]: crate::docs::design::run
-        /// [design/run.md#cron-syntax]: crate::docs::design::run#cron-syntax
-        /// [design/run.md#nested-calls]: crate::docs::design::run#nested-calls
-        /// [design/run.md#retention-of-a-named-period]: crate::docs::design::run#retention-of-a-named-period
-        /// [design/run.md#signals-and-terminals]: crate::docs::design::run#signals-and-terminals
-        /// [design/trust.md]: crate::docs::design::trust
-        /// [design/trust.md#features-enabled-in-shared-crates]: crate::docs::design::trust#features-enabled-in-shared-crates
         /// [design/waiting.md]: crate::docs::design::waiting
         /// [design/waiting.md#a-client-without-a-quorum]: crate::docs::design::waiting#a-client-without-a-quorum
         /// [design/waiting.md#corner-cases]: crate::docs::design::waiting#corner-cases
@@ -138,6 +123,21 @@ macro_rules! document {
         /// [primitives.md#leader-election]: crate::docs::primitives#leader-election
         /// [primitives.md#pass-a-lock-to-another-process]: crate::docs::primitives#pass-a-lock-to-another-process
         /// [primitives.md#revoking-a-lock]: crate::docs::primitives#revoking-a-lock
+        /// [reference/keys.md]: crate::docs::reference::keys
+        /// [reference/measurements.md]: crate::docs::reference::measurements
+        /// [reference/measurements.md#failover]: crate::docs::reference::measurements#failover
+        /// [reference/measurements.md#method]: crate::docs::reference::measurements#method
+        /// [reference/measurements.md#what-a-client-costs-a-server]: crate::docs::reference::measurements#what-a-client-costs-a-server
+        /// [reference/other-clients.md]: crate::docs::reference::other_clients
+        /// [reference/permissions.md]: crate::docs::reference::permissions
+        /// [reference/permissions.md#without-scripts]: crate::docs::reference::permissions#without-scripts
+        /// [reference/run.md]: crate::docs::reference::run
+        /// [reference/run.md#cron-syntax]: crate::docs::reference::run#cron-syntax
+        /// [reference/run.md#nested-calls]: crate::docs::reference::run#nested-calls
+        /// [reference/run.md#retention-of-a-named-period]: crate::docs::reference::run#retention-of-a-named-period
+        /// [reference/run.md#signals-and-terminals]: crate::docs::reference::run#signals-and-terminals
+        /// [reference/trust.md]: crate::docs::reference::trust
+        /// [reference/trust.md#features-enabled-in-shared-crates]: crate::docs::reference::trust#features-enabled-in-shared-crates
         /// [safety.md]: crate::docs::safety
         /// [safety.md#assumptions]: crate::docs::safety#assumptions
         /// [safety.md#replicated-groups]: crate::docs::safety#replicated-groups
@@ -161,6 +161,7 @@ macro_rules! document {
         #[doc = include_str!($file)]
         pub mod $name {
             $(document! { $($below)* })?
+            $($alias)?
         }
     )*};
 }
@@ -196,27 +197,19 @@ document! {
         groups "../docs/design/groups.md"
         /// Renewal, the client's thread and resuming.
         guard "../docs/design/guard.md"
-        /// Every key that a client writes.
-        keys "../docs/design/keys.md"
-        /// Overload, distance, memory and the cost to a server.
-        measurements "../docs/design/measurements.md"
-        /// How other lock libraries behave, and their equivalent calls.
-        other_clients "../docs/design/other-clients.md"
-        /// What the client gives up without each ACL permission.
-        permissions "../docs/design/permissions.md"
         /// How the primitives are built from leases.
         primitives "../docs/design/primitives.md"
         /// Quorums of two node lists.
         reconfiguration "../docs/design/reconfiguration.md"
-        /// How `redquorum run` stops its command.
-        run "../docs/design/run.md"
-        /// Defences against faulty servers and other users.
-        trust "../docs/design/trust.md"
         /// The wait queue.
         waiting "../docs/design/waiting.md"
         /// Commands, batches and scripts.
         wire "../docs/design/wire.md"
-    }
+    } [
+        // Releases have published these pages under `design`, and links to them must keep working.
+        #[doc(inline)]
+        pub use super::reference::{keys, measurements, other_clients, permissions, run, trust};
+    ]
     /// Each error, and how to respond.
     errors "../docs/errors.md"
     /// Sentinel, Redis Cluster and hosted primaries.
@@ -251,4 +244,22 @@ document! {
     testing "../docs/testing.md"
     /// Causes and fixes, by symptom.
     troubleshooting "../docs/troubleshooting.md"
+}
+
+/// Details and tables for look-up.
+pub mod reference {
+    document! {
+        /// Every key that a client writes.
+        keys "../docs/reference/keys.md"
+        /// Overload, distance, memory and the cost to a server.
+        measurements "../docs/reference/measurements.md"
+        /// How other lock libraries behave, and their equivalent calls.
+        other_clients "../docs/reference/other-clients.md"
+        /// What the client gives up without each ACL permission.
+        permissions "../docs/reference/permissions.md"
+        /// How `redquorum run` stops its command.
+        run "../docs/reference/run.md"
+        /// Defences against faulty servers and other users.
+        trust "../docs/reference/trust.md"
+    }
 }

@@ -1,4 +1,4 @@
-//! The tables and plots of `docs/benchmarks.md` and `docs/design/measurements.md`. A run leaves them in `target/bench/`, where
+//! The tables and plots of `docs/benchmarks.md` and `docs/reference/measurements.md`. A run leaves them in `target/bench/`, where
 //! `make bench-docs` collects them.
 
 use std::path::PathBuf;

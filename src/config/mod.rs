@@ -411,7 +411,7 @@ mod tests {
     #[test]
     fn lock_names_with_an_auxiliary_key_suffix_are_refused() {
         let rows =
-            include_str!("../../docs/design/keys.md").lines().filter(|line| !line.contains("| Channel |"));
+            include_str!("../../docs/reference/keys.md").lines().filter(|line| !line.contains("| Channel |"));
         let names = rows.filter_map(|row| Some(row.strip_prefix("| `")?.split_once('`')?.0));
         let helpers: Vec<_> = names.filter(|name| name.contains("redquorum:")).collect();
         for name in &helpers {
@@ -421,7 +421,7 @@ mod tests {
         for suffix in RESERVED_SUFFIXES {
             assert!(
                 helpers.iter().any(|name| name.ends_with(suffix)),
-                "{suffix} is not in docs/design/keys.md"
+                "{suffix} is not in docs/reference/keys.md"
             );
         }
     }

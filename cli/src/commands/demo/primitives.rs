@@ -10,7 +10,7 @@ const ELECTION: &str = "scheduler";
 const JOB: &str = "billing";
 const PERIOD: &str = "2027-01";
 
-/// The keys that these steps leave on the servers, as `docs/design/keys.md` names them.
+/// The keys that these steps leave on the servers, as `docs/reference/keys.md` names them.
 pub fn records(prefix: &str) -> [String; 5] {
     let period: String = PERIOD.bytes().map(|byte| format!("{byte:02x}")).collect();
     [
