@@ -1,22 +1,24 @@
-//! Compiles the libraries that the harness preloads into servers.
+//! Compiles the libraries that the harness preloads into servers, and a program for tests of signals.
 
 use std::env;
 use std::process::Command;
 
+const LIBRARY: &[&str] = &["-shared", "-fPIC"];
+
 fn main() {
-    compile("backdate.c", "BACKDATE_LIBRARY");
-    compile("no_jemalloc.c", "NO_JEMALLOC_LIBRARY");
+    compile("backdate.c", LIBRARY, "backdate.so", "BACKDATE_LIBRARY");
+    compile("no_jemalloc.c", LIBRARY, "no_jemalloc.so", "NO_JEMALLOC_LIBRARY");
+    compile("signal_log.c", &[], "signal_log", "SIGNAL_LOG_PROGRAM");
 }
 
-/// Passes the library's path to the harness in `variable`.
-fn compile(source: &str, variable: &str) {
-    let library =
-        format!("{}/{}", env::var("OUT_DIR").expect("cargo sets OUT_DIR"), source.replace(".c", ".so"));
+/// Passes the output's path to the harness in `variable`.
+fn compile(source: &str, kind: &[&str], output: &str, variable: &str) {
+    let output = format!("{}/{output}", env::var("OUT_DIR").expect("cargo sets OUT_DIR"));
     println!("cargo::rerun-if-changed={source}");
-    println!("cargo::rustc-env={variable}={library}");
+    println!("cargo::rustc-env={variable}={output}");
     if env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux") {
-        let flags = ["-shared", "-fPIC", "-O2", "-Wall", "-Werror", source, "-o", &library];
-        let status = Command::new(env::var_os("CC").unwrap_or("cc".into())).args(flags).status();
+        let flags = ["-O2", "-Wall", "-Werror", source, "-o", &output];
+        let status = Command::new(env::var_os("CC").unwrap_or("cc".into())).args(kind).args(flags).status();
         assert!(status.expect("a C compiler").success(), "{source} does not compile");
     }
 }

@@ -163,7 +163,8 @@ fn write_if_ready(line: &[u8]) {
     let stderr = io::stderr();
     let ready = poll(&mut [PollFd::new(&stderr, PollFlags::OUT)], Some(&rustix::time::Timespec::default()));
     if matches!(ready, Ok(1..)) {
-        let _ = rustix::io::write(&stderr, line.get(..512).unwrap_or(line));
+        let _ =
+            crate::signals::sigttou::blocked(|| rustix::io::write(&stderr, line.get(..512).unwrap_or(line)));
     }
 }
 

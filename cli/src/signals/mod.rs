@@ -1,4 +1,5 @@
 //! Signal handling that all commands share.
 
 pub mod ctrl_c;
+pub mod sigttou;
 pub mod startup;

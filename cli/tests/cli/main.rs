@@ -32,6 +32,7 @@ mod run;
 mod schedules;
 mod schema;
 mod shared_server;
+mod signals;
 mod status;
 mod streams;
 mod support;

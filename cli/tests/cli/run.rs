@@ -505,13 +505,16 @@ fn a_key_may_begin_with_a_dash() {
 fn sigtstp_suspends_only_run_and_its_command() {
     let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
     // The CLI shares a job with another process, under a shell with job control.
-    let inner = cli(&cluster, &["run", "--ttl", "60s", "job", "--", "sleep", "60"]);
+    let mut inner = cli(&cluster, &["run", "--ttl", "60s", "job", "--", "sh", "-c", ": > $0; exec sleep 60"]);
+    inner.arg(scratch.path("up"));
     let script = "set -m; (sh -c 'while :; do date +%s%N > $0; sleep 0.01; done' $0/beat & exec \"$@\") & echo $! > $0/pid; \
                   while [ -e $0/pid ]; do sleep 0.05; done";
     let mut shell = std::process::Command::new("bash");
     wrap(shell.args(["-c", script]).arg(scratch.dir()), &inner);
     let shell = spawn(shell);
     eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+    // Until its command starts, the CLI is a standby, which is suspended only on a terminal.
+    eventually("the command is up", || scratch.path("up").exists());
     let pid = scratch.pid("pid");
     let state = || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();

@@ -53,6 +53,11 @@ impl Terminal {
     pub fn type_in(&self, keys: &str) {
         self.tmux(&["send-keys", keys]);
     }
+
+    /// Types a line and presses Enter.
+    pub fn enter(&self, line: &str) {
+        self.tmux(&["send-keys", "-l", &format!("{line}\r")]);
+    }
 }
 
 impl Drop for Terminal {

@@ -53,6 +53,9 @@ pub use soak::{repeats, soak_size};
 pub use stand_in::{Quirk, StandIn};
 pub use tls::Certificate;
 
+/// The path of a program whose two processes record the signals that they get. See `signal_log.c`.
+pub const SIGNAL_LOG: &str = env!("SIGNAL_LOG_PROGRAM");
+
 /// The workspace root, in which cargo, make and the scripts run.
 pub fn top() -> &'static Path {
     let own = Path::new(env!("CARGO_MANIFEST_DIR"));

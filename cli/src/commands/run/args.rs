@@ -23,6 +23,10 @@ use crate::exit::Failure;
 /// process group. After a stop signal, such as TERM, the lock is held until everything that the command started
 /// has ended. Once the group is empty, processes outside it, such as ssh-agent, get TERM.
 ///
+/// Your shell runs pipes, redirections and && outside the lock, even if the command is skipped. So put them into
+/// the command: -- bash -o pipefail -c './dump | gzip > db.gz'. With pipefail, a failure of ./dump fails the command.
+/// To count another exit code as a success, test for it there: -- sh -c 'rsync -a src/ dst/ || [ $? = 24 ]'.
+///
 /// If the lock cannot be renewed, the command gets --signal, and is killed before the next holder can begin. On
 /// Linux this includes processes that left the group. Remote work, as of psql or ssh, can go on.
 ///
@@ -47,6 +51,13 @@ pub struct Args {
     /// The signal that stops the command when the lock is lost: TERM, INT, HUP, … or a number
     #[arg(short, long, value_name = "SIGNAL", default_value = "TERM", value_parser = SignalName, hide_possible_values = true)]
     pub signal: String,
+
+    /// Sends signals, including --signal, only to the command's own process: for a server that stops its workers itself
+    ///
+    /// After a stop signal, the lock is still held until all processes have ended. After a loss, all are still killed.
+    /// A shell passes no signals on, so let it start the server with `exec`.
+    #[arg(long)]
+    pub signal_main_only: bool,
 
     /// How long before the end of validity the command is asked to stop; at most half the TTL [default: a quarter of the TTL]
     #[arg(short, long, value_name = "TIME", value_parser = parse_duration)]

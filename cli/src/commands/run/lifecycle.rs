@@ -30,7 +30,7 @@ use crate::output::format::{millis, time};
 use crate::output::json::Event;
 use crate::output::{Output, stderr};
 use crate::runtime::start_runtime;
-use crate::signals::ctrl_c;
+use crate::signals::{ctrl_c, sigttou};
 
 /// How long to wait at exit for pending releases. Whatever remains expires with its TTL.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ pub fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8, Fail
     // A normal shutdown would block on a DNS lookup that is still in progress.
     runtime.shutdown_background();
     if let Some(path) = &args.metrics {
-        write_metrics(&job, path, &code, began.elapsed());
+        sigttou::blocked(|| write_metrics(&job, path, &code, began.elapsed()));
     }
     code
 }
@@ -220,6 +220,7 @@ impl Job<'_> {
             leader_start: group.leader_start,
             mark,
             signal: self.signal as i32,
+            signals_leader_only: self.args.signal_main_only,
             grace: self.deadlines.time_to_kill(),
             key: self.output.json.then(|| self.args.key.clone()),
         };

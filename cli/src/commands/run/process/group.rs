@@ -148,6 +148,13 @@ impl ProcessGroup {
         }
     }
 
+    /// Sends a signal to the command's own process, unless it has been reaped and its PID may have been reused.
+    pub fn signal_leader(&self, signal: Signal) {
+        if self.ended.is_none() {
+            let _ = kill(self.leader, signal);
+        }
+    }
+
     /// Whether the group has no processes left.
     ///
     /// This is checked as soon as the leader is reaped, and the result is latched. Otherwise an unrelated
@@ -396,7 +403,7 @@ fn children(of: Pid) -> Vec<Pid> {
 }
 
 /// All PIDs listed in `/proc`.
-fn processes() -> impl Iterator<Item = Pid> {
+pub fn processes() -> impl Iterator<Item = Pid> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw)
 }

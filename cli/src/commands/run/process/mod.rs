@@ -5,6 +5,7 @@
 pub(super) mod deadlines;
 pub(super) mod group;
 pub(super) mod launch;
+pub(super) mod policy;
 pub(super) mod signals;
 pub(super) mod terminal;
 pub(super) mod watchdog;

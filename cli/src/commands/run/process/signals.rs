@@ -5,15 +5,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use nix::sys::signal::Signal;
+use nix::sys::signal::{SigSet, Signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
+use super::policy::{self, Action, Place, Stage};
+use super::terminal::{Terminal, setting, suspend_self};
 use crate::exit::Failure;
 use crate::signals::startup;
 
-/// The signals that are forwarded to the command.
-const FORWARDED: [Signal; 9] = [
+/// The signals on which the [`policy`] decides. Any other has its default effect on `run`.
+pub const HANDLED: [Signal; 11] = [
     Signal::SIGHUP,
     Signal::SIGINT,
     Signal::SIGQUIT,
@@ -21,11 +23,13 @@ const FORWARDED: [Signal; 9] = [
     Signal::SIGUSR1,
     Signal::SIGUSR2,
     Signal::SIGTSTP,
+    Signal::SIGTTIN,
+    Signal::SIGTTOU,
     Signal::SIGCONT,
     Signal::SIGWINCH,
 ];
 
-/// A stream of SIGCHLD and the forwarded signals.
+/// A stream of SIGCHLD and the handled signals.
 pub struct Signals {
     incoming: mpsc::UnboundedReceiver<Signal>,
     /// The number of the last termination signal. The signal handler stores it directly, because the stream of signals
@@ -39,7 +43,8 @@ impl Signals {
         let (sender, incoming) = mpsc::unbounded_channel();
         let ignored = startup::ignored();
         startup::catch_sigxfsz(&ignored)?;
-        let handled = FORWARDED.into_iter().filter(|signal| !ignored.contains(*signal));
+        let_command_ask_for_terminal(&ignored)?;
+        let handled = HANDLED.into_iter().filter(|signal| !ignored.contains(*signal));
         let stop = Arc::<AtomicUsize>::default();
         for kind in handled.chain([Signal::SIGCHLD]) {
             if startup::TERMINATION_SIGNALS.contains(&kind) {
@@ -71,19 +76,31 @@ impl Signals {
         }
     }
 
-    /// Waits for a termination signal while no command is running. SIGTSTP suspends this process, and other
-    /// signals are discarded.
+    /// Waits for a termination signal while no command is running. Job control may suspend this process meanwhile.
     pub async fn next_termination(&mut self) -> Signal {
         loop {
             let signal = self.next().await;
-            if startup::TERMINATION_SIGNALS.contains(&signal) {
-                return signal;
-            }
-            if signal == Signal::SIGTSTP {
-                crate::commands::run::process::terminal::suspend_self(false);
+            match policy::on_signal(signal, Stage::Standby, setting(Terminal::open().as_ref())) {
+                Action::Exit => return signal,
+                Action::Suspend => suspend_self(false),
+                _ => {}
             }
         }
     }
+}
+
+/// Keeps the command from inheriting an ignored SIGTTIN or SIGTTOU in the foreground, as inside `$(…)`. It would not be
+/// suspended for using the terminal, which is how `run` learns of that, and its reads would fail. Lending the terminal in
+/// advance would instead take it from the rest of a pipeline.
+///
+/// `exec` resets a handler to the default action. These handlers do nothing, so `run` still ignores the signals.
+fn let_command_ask_for_terminal(ignored: &SigSet) -> std::io::Result<()> {
+    for kind in ignored.iter().filter(|kind| policy::asks_for_terminal(*kind)) {
+        if Terminal::open().is_some_and(|terminal| terminal.place() == Place::Foreground) {
+            let _ = signal(SignalKind::from_raw(kind as i32))?;
+        }
+    }
+    Ok(())
 }
 
 /// Parses a signal name or number: `TERM`, `SIGTERM` or `15`.

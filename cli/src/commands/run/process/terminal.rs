@@ -2,29 +2,43 @@
 //!
 //! The command runs in its own process group, and only the foreground group can read from the terminal and
 //! receive Ctrl-C. The command is put in the foreground at once if `run` is the terminal's only user. In a
-//! pipeline that would take the terminal from the other programs, so it is delayed until the command uses the
-//! terminal. The terminal's settings are restored afterwards.
+//! pipeline that would take the terminal from the other programs, `run`'s *peers*, so there it goes to whichever group
+//! was last suspended for using it.
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
 
-use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpgrp, getsid};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
+
+use super::group::{parent, processes};
+use super::policy::{Place, Setting};
+use crate::signals::{sigttou, startup};
 
 /// The controlling terminal.
 pub struct Terminal {
     tty: File,
+    /// The settings to restore when the command gives up the terminal.
     saved_settings: Option<Termios>,
-    own_group: rustix::process::Pid,
-    lent: bool,
+    loan: Loan,
+    /// Whether a peer has asked for the terminal. The settings are then the peer's too, and are no longer restored.
+    is_shared: bool,
+}
+
+/// Whether the command has been put in the foreground.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loan {
+    Never,
+    Open,
+    Returned,
 }
 
 impl Terminal {
     /// Returns `None` if this process has no controlling terminal.
     pub fn open() -> Option<Self> {
         let tty = File::options().read(true).write(true).open("/dev/tty").ok()?;
-        Some(Self { tty, saved_settings: None, own_group: rustix::process::getpgrp(), lent: false })
+        Some(Self { tty, saved_settings: None, loan: Loan::Never, is_shared: false })
     }
 
     /// Puts `group` in the foreground if both stdin and stdout are terminals, that is, outside a pipeline.
@@ -34,80 +48,112 @@ impl Terminal {
         }
     }
 
-    /// Puts `group` in the foreground. Returns false if that was already done, or if `run` is itself in the
-    /// background.
+    /// Puts `group` in the foreground, unless the job is in the background. Returns whether it is there now.
     pub fn lend(&mut self, group: Pid) -> bool {
-        if self.lent || tcgetpgrp(&self.tty).ok() != Some(self.own_group) {
+        if self.place() == Place::Background {
             return false;
         }
-        let Some(group) = rustix::process::Pid::from_raw(group.as_raw()) else { return false };
-        self.saved_settings = tcgetattr(&self.tty).ok();
-        self.lent = self.set_foreground(group);
-        self.lent
+        if self.loan != Loan::Open && !self.is_shared {
+            self.saved_settings = tcgetattr(&self.tty).ok();
+        }
+        let is_lent = self.set_foreground(group);
+        if is_lent {
+            self.loan = Loan::Open;
+        }
+        is_lent
     }
 
-    /// Makes `run` the foreground process group again and restores the terminal's settings, if the command had been put
-    /// in the foreground.
-    pub fn take_back(&mut self) {
-        if !std::mem::take(&mut self.lent) {
-            return;
+    /// Makes `run`'s group the foreground again and restores the terminal's settings. Returns false if the command did
+    /// not have the terminal.
+    pub fn take_back(&mut self) -> bool {
+        let was_lent = self.is_lent();
+        if self.loan == Loan::Open {
+            self.loan = Loan::Returned;
         }
-        self.set_foreground(self.own_group);
-        if let Some(saved_settings) = &self.saved_settings {
-            with_sigttou_blocked(|| tcsetattr(&self.tty, OptionalActions::Drain, saved_settings).is_ok());
+        if was_lent {
+            self.set_foreground(getpgrp());
+            if let Some(settings) = &self.saved_settings {
+                let _ = sigttou::blocked(|| tcsetattr(&self.tty, OptionalActions::Drain, settings));
+            }
         }
+        was_lent
     }
 
+    /// Like [`Self::take_back`], but leaves the settings alone: the command may be reading a password without echo.
+    pub fn share(&mut self) {
+        self.is_shared = true;
+        self.saved_settings = None;
+        self.take_back();
+    }
+
+    /// Whether the command has the terminal. The shell takes it away if it finds the job suspended.
     pub fn is_lent(&self) -> bool {
-        self.lent
+        let shell = controller().and_then(|pid| getpgid(Some(pid)).ok());
+        self.loan == Loan::Open && shell.is_none_or(|shell| self.foreground() != Some(shell))
     }
 
-    /// Puts `group` in the foreground if possible, and returns whether it is there now.
-    pub fn ensure_foreground(&mut self, group: Pid) -> bool {
-        let foreground = tcgetpgrp(&self.tty).ok().map(|pid| pid.as_raw_nonzero().get());
-        (self.lent && foreground == Some(group.as_raw())) || self.lend(group)
+    pub fn place(&self) -> Place {
+        if self.foreground() == Some(getpgrp()) || self.is_lent() {
+            Place::Foreground
+        } else {
+            Place::Background
+        }
     }
 
-    fn set_foreground(&self, group: rustix::process::Pid) -> bool {
-        with_sigttou_blocked(|| tcsetpgrp(&self.tty, group).is_ok())
+    fn foreground(&self) -> Option<Pid> {
+        tcgetpgrp(&self.tty).ok().map(|group| Pid::from_raw(group.as_raw_nonzero().get()))
+    }
+
+    fn set_foreground(&self, group: Pid) -> bool {
+        let Some(group) = rustix::process::Pid::from_raw(group.as_raw()) else { return false };
+        sigttou::blocked(|| tcsetpgrp(&self.tty, group).is_ok())
     }
 }
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        self.take_back();
+        if self.take_back() {
+            resume_peers();
+        }
     }
 }
 
-/// Runs `act` with SIGTTOU blocked, which would otherwise suspend a background process that changes the
-/// terminal.
-fn with_sigttou_blocked(act: impl FnOnce() -> bool) -> bool {
-    let mut mask = SigSet::empty();
-    mask.add(Signal::SIGTTOU);
-    let Ok(before) = mask.thread_swap_mask(nix::sys::signal::SigmaskHow::SIG_BLOCK) else { return false };
-    let done = act();
-    let _ = before.thread_set_mask();
-    done
+/// The present surroundings of this process.
+pub fn setting(terminal: Option<&Terminal>) -> Setting {
+    let session = |pid| getsid(Some(pid)).ok();
+    let place = terminal.map_or(Place::NoTerminal, Terminal::place);
+    let has_controller = controller().is_some_and(|pid| session(pid) == session(Pid::this()));
+    // Inside `$(…)`, the shell ignores SIGTSTP and is itself part of this process group.
+    let is_in_substitution = place == Place::Foreground && startup::ignored().contains(Signal::SIGTSTP);
+    Setting {
+        place,
+        can_be_resumed: has_controller && !is_in_substitution,
+        has_peers: has_peers(),
+        has_lent_terminal: terminal.is_some_and(|terminal| terminal.loan != Loan::Never),
+    }
 }
 
-/// Suspends this process, or its whole process group if `whole_job` is set, as Ctrl-Z would. Returns true
-/// once resumed.
-///
-/// Returns false at once if no shell could resume it, that is, if the nearest ancestor outside the group is
-/// in another session.
-pub fn suspend_self(whole_job: bool) -> bool {
-    let own_group = getpgrp();
-    let session = session_of(Pid::this());
-    let mut ancestor = crate::commands::run::process::group::parent(Pid::this());
-    while let Some(pid) = ancestor
-        && getpgid(Some(pid)) == Ok(own_group)
-    {
-        ancestor = crate::commands::run::process::group::parent(pid);
-    }
+/// Resumes any peer that was suspended for using the terminal while the command had it. Returns whether SIGCONT was
+/// sent, which this process then receives too.
+pub fn resume_peers() -> bool {
+    has_peers() && killpg(getpgrp(), Signal::SIGCONT).is_ok()
+}
+
+/// Suspends this process, or its whole process group if `whole_job` is set, as Ctrl-Z would. Returns once it is resumed.
+pub fn suspend_self(whole_job: bool) {
     let target = if whole_job { Pid::from_raw(0) } else { Pid::this() };
-    ancestor.is_some_and(|pid| session_of(pid) == session) && kill(target, Signal::SIGSTOP).is_ok()
+    let _ = kill(target, Signal::SIGSTOP);
 }
 
-fn session_of(pid: Pid) -> Option<Pid> {
-    getsid(Some(pid)).ok()
+/// Whether this process group has other members. Without `/proc`, that must be assumed.
+fn has_peers() -> bool {
+    let own_group = getpgrp();
+    !processes().filter(|pid| getpgid(Some(*pid)) == Ok(own_group)).eq([Pid::this()])
+}
+
+/// The shell or supervisor that started the job: the nearest ancestor outside this process group.
+fn controller() -> Option<Pid> {
+    let own_group = getpgrp();
+    let mut ancestors = std::iter::successors(parent(Pid::this()), |pid| parent(*pid));
+    ancestors.find(|pid| getpgid(Some(*pid)) != Ok(own_group))
 }

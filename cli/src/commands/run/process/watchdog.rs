@@ -11,7 +11,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{SigSet, Signal, killpg};
+use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::time::Timespec;
@@ -57,6 +57,10 @@ pub struct Target {
     pub mark: String,
     /// The signal for a graceful stop.
     pub signal: i32,
+    /// Whether only the group leader gets that signal. An older `run` omits this if an upgrade has replaced its
+    /// executable.
+    #[serde(default)]
+    pub signals_leader_only: bool,
     /// The time between that signal and SIGKILL.
     pub grace: Duration,
     /// The lock's key if events are to be written as JSON, `None` for plain text.
@@ -231,7 +235,11 @@ impl Target {
         let grace_end = now() + self.grace;
         let deadline = deadline.map_or(grace_end, |deadline| deadline.min(grace_end));
         if self.signal(None) {
-            self.signal(Signal::try_from(self.signal).unwrap_or(Signal::SIGTERM));
+            let signal = Signal::try_from(self.signal).unwrap_or(Signal::SIGTERM);
+            // The leader's PID cannot have been reused, because its group still exists.
+            if !self.signals_leader_only || kill(self.group(), signal).is_err() {
+                self.signal(signal);
+            }
             self.signal(Signal::SIGCONT);
             self.report(&Event::ToolKilled, "redquorum was killed; its command is asked to stop");
         }
@@ -310,6 +318,7 @@ mod tests {
             leader_start: Some(7),
             mark: "4C4CBB5B".to_owned(),
             signal: 2,
+            signals_leader_only: true,
             grace: Duration::from_nanos(5_000),
             key: Some("two\nlines".to_owned()),
         };

@@ -3,6 +3,8 @@
 //! The stop signal and SIGKILL are scheduled from the last known validity on the local clock, so they do not
 //! depend on reaching any node. That validity is a lower bound: a later extension can only lengthen it.
 
+mod signals;
+
 use crate::output::json::Event;
 use std::pin::pin;
 use std::time::Duration;
@@ -10,13 +12,14 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use redquorum::Lost;
 
+use self::signals::JobControl;
 use super::job::Job;
 use super::lock::Lock;
 use super::process::deadlines::{Moment, now};
 use super::process::group::{Change, Ended, ProcessGroup, demands_exit};
 use super::process::launch::Launch;
 use super::process::signals::Signals;
-use super::process::terminal::{Terminal, suspend_self};
+use super::process::terminal::Terminal;
 use super::process::watchdog::{Target, Watchdog, no_watchdog_message};
 use crate::exit::{self, Failure};
 use crate::output::format::{millis, time};
@@ -25,10 +28,6 @@ use crate::signals::startup::TERMINATION_SIGNALS;
 
 /// Minimum interval between watchdog starts, so that one that keeps dying does not cause a busy loop.
 const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
-
-/// If the command is suspended this soon after `run` received SIGTSTP, the forwarded signal is taken to be
-/// the cause.
-const SUSPEND_WINDOW: Duration = Duration::from_secs(1);
 
 /// How long the command's descendants may take to follow a stop signal before the wait for them is reported.
 const ANNOUNCE_DRAINING_AFTER: Duration = Duration::from_secs(1);
@@ -79,8 +78,7 @@ pub struct Supervisor<'a> {
     /// When to restart the watchdog, if it has died.
     restart_watchdog_at: Option<Moment>,
     watchdog_started_at: Moment,
-    /// When `run` last received SIGTSTP.
-    sigtstp_at: Option<Moment>,
+    job_control: JobControl,
     stopping: Option<Stopping>,
     /// Whether the command has exited after a termination signal, and its descendants are awaited. A shell dies of such a
     /// signal at once, while the program that it started may still be finishing its work.
@@ -139,7 +137,7 @@ impl<'a> Supervisor<'a> {
             max_hold_at: job.args.max_hold.map_or(Duration::MAX, |max_hold| began.saturating_add(max_hold)),
             restart_watchdog_at: None,
             watchdog_started_at: began,
-            sigtstp_at: None,
+            job_control: JobControl::default(),
             stopping: None,
             is_draining: false,
             announce_draining_at: None,
@@ -157,7 +155,7 @@ impl<'a> Supervisor<'a> {
             return self.abort_launch();
         }
         // The watchdog may have been killed while `run` waited for the lock.
-        self.handle_signal(Signal::SIGCHLD);
+        self.handle_children();
         if self.restart_watchdog_at.is_some() {
             self.restart_watchdog();
         }
@@ -255,9 +253,7 @@ impl<'a> Supervisor<'a> {
         self.is_draining = true;
         self.announce_draining_at = Some(now() + ANNOUNCE_DRAINING_AFTER);
         // The next Ctrl-C must reach this process.
-        if let Some(terminal) = self.terminal {
-            terminal.take_back();
-        }
+        self.take_terminal_back();
     }
 
     fn announce_draining(&self) {
@@ -394,7 +390,7 @@ impl<'a> Supervisor<'a> {
         };
         self.job.event(event, &text);
         self.stopping = Some(Stopping { cause, kill_at });
-        self.group.request_stop(signal);
+        self.send_stop_signal();
     }
 
     fn max_hold_text(&self) -> String {
@@ -515,40 +511,21 @@ impl<'a> Supervisor<'a> {
         End::Stopped(failure)
     }
 
-    fn handle_signal(&mut self, signal: Signal) {
-        match signal {
-            Signal::SIGCHLD => {
-                for change in self.group.reap() {
-                    match change {
-                        Change::Stopped(by) => self.handle_suspension(by),
-                        Change::Ended(ended) => self.handle_leader_exit(ended),
-                    }
-                }
-                let watchdog_is_ok = self.watchdog.is_none() || self.group.has_watchdog();
-                // A watchdog that exited after killing the command needs no replacement.
-                if !watchdog_is_ok
-                    && self.restart_watchdog_at.is_none()
-                    && now() < self.job.deadlines.watchdog_deadline(self.valid_until)
-                {
-                    self.restart_watchdog_at = Some(self.watchdog_started_at + WATCHDOG_RESTART_DELAY);
-                }
+    /// Handles SIGCHLD, which may concern the command or the watchdog.
+    fn handle_children(&mut self) {
+        for change in self.group.reap() {
+            match change {
+                Change::Stopped(by) => self.handle_suspension(by),
+                Change::Ended(ended) => self.handle_leader_exit(ended),
             }
-            // Forwarding would not do: daemons have left the group, and a shell's background processes ignore SIGINT.
-            signal if self.is_draining && demands_exit(signal) => {
-                self.group.request_stop(Signal::SIGTERM);
-            }
-            signal => {
-                if signal == Signal::SIGTSTP {
-                    self.sigtstp_at = Some(now());
-                }
-                self.is_exit_demanded |= demands_exit(signal);
-                self.group.signal(signal);
-                // With `--wait-for-all`, a termination signal must also reach the daemons that are being
-                // waited for.
-                if self.job.args.wait_for_all && TERMINATION_SIGNALS.contains(&signal) {
-                    self.group.signal_daemons(signal);
-                }
-            }
+        }
+        let watchdog_is_ok = self.watchdog.is_none() || self.group.has_watchdog();
+        // A watchdog that exited after killing the command needs no replacement.
+        if !watchdog_is_ok
+            && self.restart_watchdog_at.is_none()
+            && now() < self.job.deadlines.watchdog_deadline(self.valid_until)
+        {
+            self.restart_watchdog_at = Some(self.watchdog_started_at + WATCHDOG_RESTART_DELAY);
         }
     }
 
@@ -557,6 +534,7 @@ impl<'a> Supervisor<'a> {
     fn handle_leader_exit(&mut self, ended: Ended) {
         self.is_exit_demanded |= ended.signal().is_some_and(demands_exit);
         self.target.leader_start = None;
+        self.target.signals_leader_only = false;
         if let Some(watchdog) = self.watchdog {
             watchdog.set_target(&self.target);
         }
@@ -566,46 +544,8 @@ impl<'a> Supervisor<'a> {
         }
         // Take the terminal back once the group is empty. Processes outside the group cannot read from it anyway, and
         // Ctrl-C must be able to interrupt the wait for them.
-        if let Some(terminal) = self.terminal.as_mut().filter(|_| self.group.is_empty()) {
-            terminal.take_back();
-        }
-    }
-
-    /// Handles a command that job control has suspended. The lock's deadlines still apply to it.
-    fn handle_suspension(&mut self, by: Signal) {
-        let wants_terminal = matches!(by, Signal::SIGTTIN | Signal::SIGTTOU);
-        let group = self.group.id();
-        // If the command was stopped for using the terminal, make it the foreground group and resume it. It may already
-        // be in the foreground, if the stop is reported late.
-        if wants_terminal && self.terminal.as_mut().is_some_and(|terminal| terminal.ensure_foreground(group))
-        {
-            self.group.signal(Signal::SIGCONT);
-        } else if wants_terminal || by == Signal::SIGTSTP {
-            self.pause(by);
-        }
-        // Otherwise another process suspended only the command and will resume it. Renewal continues
-        // meanwhile.
-    }
-
-    /// Suspends this process along with the command, so that the shell regains the terminal. The lock is not
-    /// renewed meanwhile, and the watchdog kills the command before the lock expires.
-    fn pause(&mut self, by: Signal) {
-        let lent = self.terminal.as_mut().is_some_and(|terminal| {
-            let lent = terminal.is_lent();
-            terminal.take_back();
-            lent
-        });
-        // Ctrl-Z is sent to the foreground process group. If that was the command's group, `run` got no SIGTSTP, and
-        // must suspend the rest of the shell's job itself.
-        let whole_job = self.sigtstp_at.take().is_none_or(|at| now() > at + SUSPEND_WINDOW);
-        let stopped = suspend_self(whole_job);
-        if lent && let Some(terminal) = &mut self.terminal {
-            terminal.lend(self.group.id());
-        }
-        // Resume the command only if the lock is still valid. Without a job-control shell, a command that needs the
-        // terminal is not resumed, because it would be suspended again at once.
-        if self.lock.is_valid() && (stopped || by == Signal::SIGTSTP) {
-            self.group.signal(Signal::SIGCONT);
+        if self.group.is_empty() {
+            self.take_terminal_back();
         }
     }
 }

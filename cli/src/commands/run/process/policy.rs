@@ -1,0 +1,249 @@
+//! What `run` does about each signal, and about a command that is suspended.
+//!
+//! The aim is that the command behaves as it does without `run`. These functions only decide: they make no system calls,
+//! so the tests can try every case. The manual lists the differences that remain, under "Signals and terminals".
+
+use nix::sys::signal::Signal;
+
+use super::group::demands_exit;
+use crate::signals::startup::TERMINATION_SIGNALS;
+
+/// How far the command has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// There is no command: `run` waits for the lock, or releases it.
+    Standby,
+    /// The command's own process runs, and signals are meant for these recipients.
+    Running(Recipients),
+    /// That process has ended, and `run` waits for those that it started.
+    Outlived,
+    /// The same after a termination signal.
+    Draining,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recipients {
+    /// The command's own process.
+    Main,
+    /// The command's process group.
+    Group,
+}
+
+/// Where the shell's job stands. It consists of `run`'s process group and the command's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    NoTerminal,
+    Foreground,
+    Background,
+}
+
+/// The surroundings of `run` at one moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Setting {
+    pub place: Place,
+    /// Whether a shell or a supervisor in the same session could resume `run`.
+    pub can_be_resumed: bool,
+    /// Whether `run`'s process group has other programs, such as the pager of a pipeline.
+    pub has_peers: bool,
+    /// Whether the command has ever had the terminal.
+    pub has_lent_terminal: bool,
+}
+
+/// The response to a signal that `run` has received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Ignore,
+    Exit,
+    Suspend,
+    Forward(Recipients),
+    /// Sends SIGTERM to all remaining processes.
+    StopRemaining,
+    /// Returns the terminal to `run`'s peers, and resumes them.
+    ShareTerminal,
+}
+
+/// The response to a suspension of the command's own process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reaction {
+    /// Leaves the command suspended, and goes on renewing the lock.
+    Wait,
+    Resume,
+    /// Puts the command in the foreground, and resumes it.
+    LendTerminal,
+    /// Suspends `run` too, so that its parent sees the suspension.
+    SuspendSelf,
+    /// Suspends `run` and its peers, which have missed a signal from the terminal.
+    SuspendJob,
+}
+
+/// Whether the terminal sends this signal to a process group that uses it from the background.
+pub fn asks_for_terminal(signal: Signal) -> bool {
+    matches!(signal, Signal::SIGTTIN | Signal::SIGTTOU)
+}
+
+pub fn on_signal(signal: Signal, stage: Stage, setting: Setting) -> Action {
+    match stage {
+        Stage::Standby => on_signal_to_standby(signal, setting),
+        _ if asks_for_terminal(signal) => on_terminal_signal(stage, setting),
+        Stage::Running(recipients) => Action::Forward(recipients),
+        // Forwarding would not do: daemons have left the group, and a shell's background processes ignore SIGINT.
+        Stage::Draining if demands_exit(signal) => Action::StopRemaining,
+        Stage::Outlived | Stage::Draining => Action::Forward(Recipients::Group),
+    }
+}
+
+fn on_signal_to_standby(signal: Signal, setting: Setting) -> Action {
+    if TERMINATION_SIGNALS.contains(&signal) {
+        return Action::Exit;
+    }
+    let is_job_control = match setting.place {
+        // The signal was meant for a server, as SIGTSTP quiets Sidekiq. Nobody would resume the standby.
+        Place::NoTerminal => false,
+        Place::Foreground => signal == Signal::SIGTSTP,
+        Place::Background => signal == Signal::SIGTSTP || asks_for_terminal(signal),
+    };
+    if is_job_control && setting.can_be_resumed { Action::Suspend } else { Action::Ignore }
+}
+
+/// Decides on SIGTTIN or SIGTTOU for a holder. `run` never causes these itself, so they come from the terminal only if
+/// it has peers.
+fn on_terminal_signal(stage: Stage, setting: Setting) -> Action {
+    if setting.has_peers && setting.place == Place::Foreground && setting.has_lent_terminal {
+        return Action::ShareTerminal;
+    }
+    let Stage::Running(recipients) = stage else { return Action::Ignore };
+    if setting.has_peers && setting.place == Place::Background {
+        return Action::Forward(recipients);
+    }
+    // Servers take these signals as commands. Their subprocesses would be suspended, and never resumed.
+    Action::Forward(Recipients::Main)
+}
+
+/// Decides on a command that was suspended `by` a signal, which `run` may have forwarded.
+pub fn on_suspension(by: Signal, was_forwarded: bool, setting: Setting) -> Reaction {
+    if by == Signal::SIGSTOP {
+        // Another process, such as a debugger, has suspended only the command, and will resume it.
+        return Reaction::Wait;
+    }
+    let needs_terminal = asks_for_terminal(by) && !was_forwarded && setting.place != Place::NoTerminal;
+    if needs_terminal && setting.place == Place::Foreground {
+        return Reaction::LendTerminal;
+    }
+    if setting.can_be_resumed {
+        return if was_forwarded { Reaction::SuspendSelf } else { Reaction::SuspendJob };
+    }
+    // Without `run`, the kernel would have discarded the signal. But a command that needs the terminal would be
+    // suspended again at once.
+    if needs_terminal { Reaction::Wait } else { Reaction::Resume }
+}
+
+#[cfg(test)]
+mod tests {
+    use Signal::{SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU};
+
+    use super::super::signals::HANDLED;
+    use super::*;
+
+    const HOLDING: [Stage; 4] = [
+        Stage::Running(Recipients::Main),
+        Stage::Running(Recipients::Group),
+        Stage::Outlived,
+        Stage::Draining,
+    ];
+
+    fn settings() -> Vec<Setting> {
+        let mut settings = Vec::new();
+        for place in [Place::NoTerminal, Place::Foreground, Place::Background] {
+            for can_be_resumed in [false, true] {
+                for has_peers in [false, true] {
+                    for has_lent_terminal in [false, true] {
+                        settings.push(Setting { place, can_be_resumed, has_peers, has_lent_terminal });
+                    }
+                }
+            }
+        }
+        settings
+    }
+
+    fn cases() -> impl Iterator<Item = (Signal, Setting)> {
+        settings().into_iter().flat_map(|setting| HANDLED.map(|signal| (signal, setting)))
+    }
+
+    #[test]
+    fn a_standby_is_suspended_only_by_the_job_control_of_a_terminal() {
+        for case @ (signal, setting) in cases() {
+            let expected = match (signal, setting.place) {
+                _ if TERMINATION_SIGNALS.contains(&signal) => Action::Exit,
+                (SIGTSTP, Place::Foreground) | (SIGTSTP | SIGTTIN | SIGTTOU, Place::Background)
+                    if setting.can_be_resumed =>
+                {
+                    Action::Suspend
+                }
+                _ => Action::Ignore,
+            };
+            assert_eq!(on_signal(signal, Stage::Standby, setting), expected, "{case:?}");
+        }
+    }
+
+    #[test]
+    fn no_signal_itself_suspends_or_ends_a_holder() {
+        for case @ (signal, setting) in cases() {
+            for stage in HOLDING {
+                let action = on_signal(signal, stage, setting);
+                assert!(!matches!(action, Action::Suspend | Action::Exit), "{stage:?} {case:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_running_command_gets_each_signal_unless_a_peer_may_need_the_terminal() {
+        for case @ (signal, setting) in cases() {
+            let Setting { place, has_peers, has_lent_terminal, .. } = setting;
+            for recipients in [Recipients::Main, Recipients::Group] {
+                let expected = match (signal, place) {
+                    (SIGTTIN | SIGTTOU, Place::Foreground) if has_peers && has_lent_terminal => {
+                        Action::ShareTerminal
+                    }
+                    (SIGTTIN | SIGTTOU, Place::Background) if has_peers => Action::Forward(recipients),
+                    (SIGTTIN | SIGTTOU, _) => Action::Forward(Recipients::Main),
+                    _ => Action::Forward(recipients),
+                };
+                assert_eq!(on_signal(signal, Stage::Running(recipients), setting), expected, "{case:?}");
+            }
+        }
+    }
+
+    /// Its PID may have been reused.
+    #[test]
+    fn a_main_process_that_has_ended_gets_no_signal_but_the_rest_can_be_stopped() {
+        for case @ (signal, setting) in cases() {
+            for stage in [Stage::Outlived, Stage::Draining] {
+                let action = on_signal(signal, stage, setting);
+                let reaches_all =
+                    matches!(action, Action::Forward(Recipients::Group) | Action::StopRemaining);
+                assert_ne!(action, Action::Forward(Recipients::Main), "{stage:?} {case:?}");
+                assert_eq!(reaches_all, !asks_for_terminal(signal), "{stage:?} {case:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_suspended_command_is_resumed_or_its_suspension_shows() {
+        for setting in settings() {
+            for by in [SIGTSTP, SIGTTIN, SIGTTOU, SIGSTOP] {
+                for was_forwarded in [false, true] {
+                    let expected = match (by, was_forwarded, setting.place, setting.can_be_resumed) {
+                        (SIGSTOP, ..) => Reaction::Wait,
+                        (SIGTTIN | SIGTTOU, false, Place::Foreground, _) => Reaction::LendTerminal,
+                        (SIGTTIN | SIGTTOU, false, Place::Background, false) => Reaction::Wait,
+                        (.., false) => Reaction::Resume,
+                        (_, true, ..) => Reaction::SuspendSelf,
+                        (_, false, ..) => Reaction::SuspendJob,
+                    };
+                    let reaction = on_suspension(by, was_forwarded, setting);
+                    assert_eq!(reaction, expected, "{by} forwarded: {was_forwarded} {setting:?}");
+                }
+            }
+        }
+    }
+}

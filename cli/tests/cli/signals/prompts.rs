@@ -1,0 +1,192 @@
+//! Prompts, pagers and job control, typed into an interactive shell.
+
+use harness::ServerSet;
+use nix::sys::signal::{Signal, kill};
+
+use super::support::{State, interactive_shell, state};
+use crate::support::*;
+use crate::terminal::Terminal;
+
+/// Asks for a password on the terminal without echo, as ssh and psql do, and prints it. In the background, `stty`
+/// starts from the settings of the shell's line editor, so it resets them.
+const ASK: &str = "echo $PPID > run.pid
+stty sane -echo < /dev/tty; echo Password: > /dev/tty
+read -r password < /dev/tty; stty echo < /dev/tty
+echo \"got [$password]\"";
+
+/// Shows a line of its input, waits for a line from the terminal, and then shows the rest.
+const PAGER: &str = "read -r line; echo \"paged $line\" > /dev/tty
+read -r key < /dev/tty; echo \"key [$key]\" > /dev/tty; : > paged; cat";
+
+/// Goes on until the pager has read from the terminal.
+const LINGER: &str = "until [ -e paged ]; do sleep 0.02; done";
+
+struct Console {
+    terminal: Terminal,
+    scratch: Scratch,
+    cluster: ServerSet,
+}
+
+impl Console {
+    /// `None` if there is no tmux.
+    fn open() -> Option<Self> {
+        let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
+        for (name, script) in [("ask", ASK), ("pager", PAGER), ("linger", LINGER)] {
+            std::fs::write(scratch.path(name), script).expect("write a file");
+        }
+        let terminal = interactive_shell(&cluster)?;
+        terminal.enter(&format!("cd {}; set -b; RUN=\"$RQ run --ttl 2m\"", scratch.dir().display()));
+        Some(Self { terminal, scratch, cluster })
+    }
+
+    #[track_caller]
+    fn answer(&self, prompt: &str, line: &str) {
+        self.terminal.shows(prompt);
+        self.terminal.enter(line);
+    }
+
+    #[track_caller]
+    fn assert_ends_well(&self) {
+        self.terminal.shows("ended 0");
+        assert!(!self.cluster[0].exists("job"));
+    }
+}
+
+#[test]
+fn a_prompt_and_a_pager_share_the_terminal() {
+    // The pager reads while the command runs, or just as it exits.
+    for command in [". ./ask; . ./linger", ". ./ask"] {
+        let Some(console) = Console::open() else { return };
+        console.terminal.enter(&format!("$RUN job -- sh -c '{command}' | sh pager; echo ended $?"));
+
+        console.answer("Password:", "secret");
+        console.answer("paged got [secret]", "q");
+
+        console.terminal.shows("key [q]");
+        console.assert_ends_well();
+    }
+}
+
+#[test]
+fn a_command_can_ask_again_after_the_pager_and_its_password_is_not_echoed() {
+    let Some(console) = Console::open() else { return };
+    let command =
+        "echo > /dev/tty; stty -echo; echo first; . ./linger; read -r word; stty echo; echo ${#word} letters";
+    console.terminal.enter(&format!("$RUN job -- sh -c '{command}' | sh pager; echo ended $?"));
+
+    console.answer("paged first", "q");
+    console.answer("key [q]", "secret");
+
+    console.terminal.shows("6 letters");
+    console.assert_ends_well();
+    assert!(!console.terminal.screen().contains("secret"), "{}", console.terminal.screen());
+}
+
+#[test]
+fn a_prompt_works_inside_a_command_substitution() {
+    let Some(console) = Console::open() else { return };
+    console.terminal.enter("output=$($RUN job -- sh ask); echo \"ended $?, $output\"");
+
+    console.answer("Password:", "secret");
+
+    console.terminal.shows("ended 0, got [secret]");
+}
+
+/// As with `$(… | fzf)`.
+#[test]
+fn a_pager_keeps_the_terminal_inside_a_command_substitution() {
+    let Some(console) = Console::open() else { return };
+    console.terminal.enter("output=$($RUN job -- sh -c 'echo first; . ./linger' | sh pager); echo ended $?");
+
+    console.answer("paged first", "q");
+
+    console.terminal.shows("key [q]");
+    console.assert_ends_well();
+}
+
+/// `run`'s own messages come while the command has the terminal.
+#[test]
+fn all_programs_of_a_pipeline_can_write_under_tostop() {
+    let Some(console) = Console::open() else { return };
+    let command = "echo $((1 + 1)) notes >&2; echo first; . ./linger; echo $((1 + 2)) notes >&2";
+    console
+        .terminal
+        .enter(&format!("stty tostop; $RUN -vv job -- sh -c '{command}' | sh pager; echo ended $?"));
+
+    console.answer("paged first", "q");
+
+    console.terminal.shows("3 notes");
+    console.assert_ends_well();
+}
+
+#[test]
+fn only_the_commands_output_suspends_a_background_job_under_tostop() {
+    let Some(console) = Console::open() else { return };
+    console.terminal.enter("stty tostop; $RUN -v --metrics /dev/tty job -- true & wait $!; echo quiet: $?");
+    console.terminal.shows("quiet: 0");
+    console.terminal.shows("redquorum_run_held_seconds{");
+
+    console.terminal.enter("clear; $RUN job -- sh -c 'echo $((1 + 1)) notes' &");
+    console.answer("Stopped", "fg; echo ended $?");
+
+    console.terminal.shows("2 notes");
+    console.assert_ends_well();
+}
+
+#[test]
+fn a_background_job_that_needs_the_terminal_is_suspended_until_fg() {
+    for (job, prompt, result) in [
+        ("sh ask", "Password:", "got [word]"),
+        ("sh -c 'echo first; exec sh linger' | sh pager", "paged first", "key [word]"),
+    ] {
+        let Some(console) = Console::open() else { return };
+        console.terminal.enter(&format!("$RUN job -- {job} &"));
+
+        console.answer("Stopped", "fg; echo ended $?");
+        console.answer(prompt, "word");
+
+        console.terminal.shows(result);
+        console.assert_ends_well();
+    }
+}
+
+#[test]
+fn ctrl_z_suspends_a_prompt_until_fg() {
+    for pipe in ["", "| cat"] {
+        let Some(console) = Console::open() else { return };
+        console.terminal.enter(&format!("$RUN job -- sh ask {pipe}"));
+        console.terminal.shows("Password:");
+
+        console.terminal.type_in("C-z");
+        console.answer("Stopped", "fg; echo ended $?");
+        eventually("it is resumed", || state(console.scratch.pid("run.pid")) == State::Running);
+        console.terminal.enter("secret");
+
+        console.terminal.shows("got [secret]");
+        console.assert_ends_well();
+    }
+}
+
+/// The script is suspended along with the pager, and its shell may notice that before `run` resumes both.
+#[test]
+fn a_script_with_a_prompt_and_a_pager_goes_on_after_fg() {
+    let Some(console) = Console::open() else { return };
+    let script = "$RUN job -- sh -c '. ./ask; until [ -e go ]; do sleep 0.02; done; echo; . ./linger' | \
+                  (read -r line; : > asked; sh pager); echo ended $?";
+    std::fs::write(console.scratch.path("script"), script).expect("write a file");
+    console.terminal.enter("RUN=$RUN sh script");
+    console.answer("Password:", "secret");
+    eventually("the command has the password", || console.scratch.path("asked").exists());
+
+    // This makes sure that the shell is first.
+    let run = console.scratch.pid("run.pid");
+    kill(run, Signal::SIGSTOP).expect("send a signal");
+    std::fs::write(console.scratch.path("go"), "").expect("write a file");
+    console.terminal.shows("Stopped");
+    console.terminal.enter("fg");
+    eventually("it is resumed", || state(run) == State::Running);
+    console.terminal.enter("q");
+
+    console.terminal.shows("key [q]");
+    console.assert_ends_well();
+}
