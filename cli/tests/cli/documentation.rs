@@ -290,6 +290,29 @@ fn the_documented_cron_line_is_silent_on_a_standby() {
     assert_eq!(out(&home.shell(&call)), "");
 }
 
+#[test]
+fn the_documented_pipe_fails_with_its_first_program_and_keeps_the_last_backup() {
+    let home = Home::with(durable_node());
+    let call = block(JOBS, "sh\n", "pipefail").lines().next().expect("a call");
+    for (status, data) in [(0, "whole"), (3, "partial")] {
+        home.write("dump", &format!("#!/bin/sh\necho {data}; exit {status}\n"));
+
+        assert_eq!(code(&home.shell(&format!("chmod +x dump; {call}"))), status);
+        assert_eq!(out(&home.shell("gzip -dc db.gz")), "whole\n");
+    }
+}
+
+#[test]
+fn the_documented_rsync_job_accepts_only_vanished_files() {
+    let home = Home::with(durable_node());
+    let call = block(JOBS, "sh\n", "rsync").lines().last().expect("a call");
+    for (status, expected) in [(0, 0), (24, 0), (23, 1)] {
+        home.write("rsync", &format!("#!/bin/sh\nexit {status}\n"));
+
+        assert_eq!(code(&home.shell(&format!("chmod +x rsync; PATH=$PWD:$PATH; {call}"))), expected);
+    }
+}
+
 /// Both jobs start at midnight on two hosts.
 #[test]
 fn the_documented_jobs_on_one_resource_each_run_once_and_never_together() {
