@@ -9,19 +9,21 @@ use redquorum_bench::nodes::N;
 use redquorum_bench::results::Contention;
 use redquorum_bench::table::{count, tick, time};
 
-use crate::clients::{DISTRIBUTED_LOCK, REDLOCK, RSLOCK, RSLOCK_DEFAULT};
+use crate::clients::RSLOCK_DEFAULT;
 use crate::run::Run;
 
-/// How long each acquisition waited, and when it was granted. There is a panel for each client, all on one scale.
+/// How long each acquisition waited, and when it was granted. redquorum and `rslock`, each with its defaults,
+/// get a panel on the same scale.
 pub fn waits(run: &Run, file: &Path) -> Drawn {
-    let contended: Vec<&Contention> =
-        run.contention.iter().filter(|contention| contention.processes > 1).collect();
-    let rows = contended.len().div_ceil(2).max(1);
-    let root = SVGBackend::new(file, (WIDTH, 104 + 250 * rows as u32)).into_drawing_area();
+    let is_shown = |contention: &&Contention| {
+        contention.processes > 1 && (contention.who == QUEUED || contention.who == RSLOCK_DEFAULT)
+    };
+    let contended: Vec<&Contention> = run.contention.iter().filter(is_shown).collect();
+    let root = SVGBackend::new(file, (WIDTH, 349)).into_drawing_area();
     root.fill(&WHITE)?;
     let Some(first) = contended.first() else { return Ok(root.present()?) };
     let title =
-        format!("How long {} tasks wait for one lock (lower is better)", first.processes * first.tasks);
+        format!("With a queue, nobody waits long: {} tasks share one lock", first.processes * first.tasks);
     text(&root, &title, (24, 18), 20, INK)?;
     let marks =
         "Each dot is one task getting the lock. A ring is a task that was still waiting when the test ended.";
@@ -37,8 +39,8 @@ pub fn waits(run: &Run, file: &Path) -> Drawn {
     let y = Scale::log(micros, tick);
     let x = Scale::linear(0.0, run.contention_section, |at| format!("{at}"));
     let (_, body) = root.split_vertically(96);
-    for (contention, area) in contended.iter().zip(body.split_evenly((rows, 2))) {
-        let colour = colour(&contention.who);
+    for (contention, area) in contended.iter().zip(body.split_evenly((1, 2))) {
+        let colour = if contention.who == QUEUED { Style::OURS.colour } else { Style::RSLOCK.colour };
         // The caption has the colour of the dots, so that no legend is needed.
         area.draw(&Circle::new((79, 14), 5, colour.filled()))?;
         let client = match contention.who.split_once(", ") {
@@ -64,15 +66,4 @@ pub fn waits(run: &Run, file: &Path) -> Drawn {
         }
     }
     Ok(root.present()?)
-}
-
-fn colour(who: &str) -> RGBColor {
-    match who {
-        QUEUED => Style::OURS.colour,
-        RSLOCK => Style::RSLOCK.colour,
-        RSLOCK_DEFAULT => RGBColor(230, 159, 0),
-        REDLOCK => RGBColor(0, 158, 115),
-        DISTRIBUTED_LOCK => RGBColor(170, 90, 140),
-        _ => INK,
-    }
 }
