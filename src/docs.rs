@@ -19,6 +19,7 @@ macro_rules! document {
         /// [acl.md]: crate::docs::acl
         /// [acl.md#replicated-groups]: crate::docs::acl#replicated-groups
         /// [addresses.md]: crate::docs::addresses
+        /// [addresses.md#host-names]: crate::docs::addresses#host-names
         /// [addresses.md#replicated-groups]: crate::docs::addresses#replicated-groups
         /// [benchmarks.md]: crate::docs::benchmarks
         /// [benchmarks.md#method]: crate::docs::benchmarks#method
@@ -150,6 +151,7 @@ macro_rules! document {
         /// [servers.md#expiring-credentials]: crate::docs::servers#expiring-credentials
         /// [servers.md#hosted-services]: crate::docs::servers#hosted-services
         /// [servers.md#idle-traffic]: crate::docs::servers#idle-traffic
+        /// [servers.md#which-version]: crate::docs::servers#which-version
         /// [service-tests.md]: crate::docs::service_tests
         /// [testing.md]: crate::docs::testing
         /// [testing.md#hosted-services]: crate::docs::testing#hosted-services

@@ -139,6 +139,9 @@ pub use client::error::Error;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
 pub use client::setup::diagnostics::{Denial, NodeFault, SeedReport, ServerMessage};
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use client::setup::prefix::StrayText;
 #[cfg(feature = "serde")]
 pub use client::setup::settings::Settings;
 #[cfg(feature = "runtime")]
@@ -192,6 +195,9 @@ mod manual {
 
     #[doc = include_str!("../docs/primitives.md")]
     struct Primitives;
+
+    #[doc = include_str!("../docs/servers.md")]
+    struct Servers;
 
     #[cfg(feature = "testing")]
     #[doc = include_str!("../docs/service-tests.md")]

@@ -86,6 +86,8 @@ pub struct Redlock {
 impl Redlock {
     /// Reads the holder, remaining TTL and number of waiters of the lock `key` from every node. Changes nothing.
     ///
+    /// While the client is overloaded, this waits without limit, so put a timeout around it.
+    ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// let seen = redlock.inspect("nightly-report").await?;

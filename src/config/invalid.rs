@@ -67,7 +67,8 @@ pub enum InvalidRequest {
     #[error(
         "the TTL {ttl:?} is above the maximum {maximum:?}: the default TTL serves work of any length, because `run` and \
          `keep_alive` renew the lock. For a longer one, raise the builder's `ttl` or `max_ttl`, which also lengthens the \
-         restart delay. In tests only, `without_restart_delay` lifts the default maximum"
+         restart delay; all clients of the lock need that delay first. In tests only, `without_restart_delay` lifts the default \
+         maximum: a lock can then have two holders"
     )]
     TtlTooLong {
         /// The TTL given.

@@ -205,16 +205,18 @@ async fn max_in_flight_comes_from_the_settings_and_must_be_positive() {
 
 #[tokio::test(start_paused = true)]
 async fn a_prefix_with_stray_characters_is_used_with_a_warning() {
-    for (prefix, warnings) in
-        [("app:", 0), ("it's mine:", 0), ("\"app:\"", 1), ("app: ", 1), ("app:\r", 1), ("\u{feff}app:", 1)]
-    {
+    let stray = ["\"app:\"", "app: ", "app:\r", "\u{feff}app:", "app: # comment", "${APP}:"]
+        .map(|prefix| (prefix, 2));
+    for (prefix, warnings) in [("app:", 0), ("it's mine:", 0), ("{locks}:", 0)].into_iter().chain(stray) {
         let (logs, _listening) = harness::LogCapture::start();
         let cluster = MemoryCluster::new(1);
         let settings: Settings = serde_json::from_value(json!({ "prefix": prefix })).unwrap();
 
-        let redlock = settings.builder().nodes(cluster.nodes()).build().await.unwrap();
+        for builder in [settings.builder(), Redlock::builder().prefix(prefix)] {
+            let redlock = builder.nodes(cluster.nodes()).build().await.unwrap();
+            assert!(*redlock.acquire("k").await.unwrap().key() == *format!("{prefix}k"));
+        }
 
-        assert!(*redlock.acquire("k").await.unwrap().key() == *format!("{prefix}k"));
         assert_eq!(logs.text().matches("the prefix has").count(), warnings, "{prefix:?}");
         assert!(!logs.text().contains(['\r', '\u{feff}']));
     }

@@ -77,9 +77,15 @@ async fn every_loss_in_an_outage_is_logged_with_its_cause() {
 
         for run in runs {
             let error = run.await.unwrap().unwrap_err().to_string();
-            assert!(error.ends_with("the lock expired (n2 does not reply)"), "{error}");
+            assert!(
+                error.ends_with("the lock expired (only 1 of 3 nodes replies: no reply from n2, n3)"),
+                "{error}"
+            );
         }
-        let lost = (warnings(&logs, "lock lost"), warnings(&logs, "cause=\"n2 does not reply"));
+        let lost = (
+            warnings(&logs, "lock lost"),
+            warnings(&logs, "cause=\"only 1 of 3 nodes replies: no reply from n2, n3"),
+        );
         assert_eq!(lost, (50, 50), "{}", logs.text());
     }
 }

@@ -3,24 +3,27 @@
 
 use std::time::Duration;
 
-use redquorum::NodeStatus;
+use redquorum::{NodeStatus, NodeVote};
 
 use crate::config::Config;
 use crate::exit::Failure;
-use crate::output::Output;
 use crate::output::format::{millis, time, wrap};
 use crate::output::style::{Tone, width};
+use crate::output::{Output, Verbosity};
 
 #[derive(Clone, Debug, Default)]
 pub struct DataAges {
     ages: Vec<Option<Duration>>,
     restart_delay: Option<Duration>,
+    has_young_node: bool,
 }
 
 impl DataAges {
     pub fn of<'a>(config: &Config, nodes: impl IntoIterator<Item = &'a NodeStatus>) -> Self {
+        let nodes: Vec<_> = nodes.into_iter().collect();
         Self {
-            ages: nodes.into_iter().map(|node| node.data_age).collect(),
+            ages: nodes.iter().map(|node| node.data_age).collect(),
+            has_young_node: nodes.iter().any(|node| matches!(node.vote, NodeVote::TooYoung { .. })),
             restart_delay: config.restart_delay(),
         }
     }
@@ -33,8 +36,11 @@ impl DataAges {
         self.ages.iter().map(|age| age.map(millis)).collect()
     }
 
-    /// Prints nothing if no age is known.
+    /// Prints the known ages while a node is in its restart delay, or with `--verbose`.
     pub fn show(&self, output: &Output) -> Result<(), Failure> {
+        if !self.has_young_node && output.verbosity != Verbosity::Verbose {
+            return Ok(());
+        }
         let known =
             (1..).zip(&self.ages).filter_map(|(number, age)| Some(format!("n{number} {}", time((*age)?))));
         let ages = known.collect::<Vec<_>>().join(", ");

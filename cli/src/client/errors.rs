@@ -9,6 +9,7 @@ use redquorum::{
 use super::lock_view::LockView;
 use crate::config::is_login_refused;
 use crate::exit::{CONFIG, EXHAUSTED, Failure, HELD, LOST, NO_QUORUM, SYSTEM, USAGE};
+use crate::output::advice::RAISE_TTL;
 use crate::output::format::{strip_errno, time, with_flag_names};
 
 const CHECK_NODES: &str = "run `redquorum doctor` to check each node";
@@ -29,7 +30,7 @@ impl From<BuildError> for Failure {
             BuildError::OtherLists { given, in_use } => Self::config(format!(
                 "other clients use the nodes {in_use}, but this one {given}: both could hold the same lock"
             ))
-            .next("use their nodes; if they take other locks, add --allow-other-lists"),
+            .next("use their nodes. Only if they take other locks, add --allow-other-lists: a lock that both take can have two holders"),
             BuildError::Invalid(_) | BuildError::TooManyNodes { .. } => Self::usage(what),
             BuildError::NoRuntime | BuildError::NoThread(_) => Self::system(what),
             _ => Self::config(what).next("`redquorum help nodes` describes the settings"),
@@ -145,13 +146,17 @@ fn classify(error: &AcquireError) -> (u8, &'static str, String) {
             return (NO_QUORUM, "too_young", restart_delay_advice(report, *remaining));
         }
         AcquireError::TooSlow { .. } => {
-            (NO_QUORUM, "too_late", "use a longer --ttl; `redquorum bench` measures these nodes")
+            let next =
+                format!("use a longer --ttl, for which `redquorum bench` measures these nodes; {RAISE_TTL}");
+            return (NO_QUORUM, "too_late", next);
         }
         AcquireError::TokensExhausted { .. } => {
             (NO_QUORUM, "tokens_exhausted", "`redquorum doctor` checks the counter {KEY}:redquorum:fence")
         }
         AcquireError::Invalid(InvalidRequest::MinHoldTooLong { .. }) => {
-            (USAGE, "usage", "raise --ttl, or use --schedule or --once, which need no long TTL")
+            let next =
+                format!("raise --ttl, or use --schedule or --once, which need no long TTL; {RAISE_TTL}");
+            return (USAGE, "usage", next);
         }
         AcquireError::Invalid(_) => (USAGE, "usage", "see `redquorum help run`"),
         _ => (SYSTEM, "system", "try again"),
@@ -170,8 +175,8 @@ fn restart_delay_advice(report: &Report, remaining: Option<Duration>) -> String 
         format!("run `redquorum doctor` for the nodes that failed, then {wait}")
     } else {
         format!(
-            "{wait}; it is as long as the TTL, which `run` renews and can keep short. Use --no-restart-delay only on \
-             new nodes that hold no locks"
+            "{wait}; it is as long as the TTL. A shorter --ttl than the other clients have can give a lock two holders. So \
+             can --no-restart-delay, which is only for tests"
         )
     }
 }

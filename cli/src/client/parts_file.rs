@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::input::{read_text, unusable};
 use crate::exit::{self, Failure};
 use crate::output::Output;
+use crate::output::advice::RAISE_TTL;
 use crate::output::file::AtomicFile;
 use crate::output::format::{millis, sanitize, shell_quote, timestamp};
 use crate::output::json::{self, Event};
@@ -82,7 +83,10 @@ pub fn print_result(
 
 pub fn lost_error(key: &str, why: &str) -> Failure {
     Failure::new(exit::LOST, "lost", format!("lock \"{}\" was lost: {why}", sanitize(key)))
-        .next("the work since the last `extend` may not have been under the lock; use a longer --ttl, or extend more often")
+        .next(format!(
+        "the work since the last `extend` may not have been under the lock; extend more often, or use a longer --ttl; \
+         {RAISE_TTL}"
+    ))
 }
 
 pub fn unconfirmed_error(key: &str) -> Failure {
@@ -136,7 +140,7 @@ pub fn check_overwrite(path: &Path, key: &str) -> Result<(), Failure> {
         Ok(saved) if saved.key == key => Ok(()),
         Ok(saved) => {
             Err(Failure::usage(format!("{} holds lock \"{}\"", path.display(), sanitize(&saved.key)))
-                .next(format!("use another file, or `{release}`")))
+                .next(format!("use another file; or, once the work under that lock has ended, `{release}`")))
         }
         Err(failure) => Err(failure.next("use another file")),
     }

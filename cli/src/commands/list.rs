@@ -23,6 +23,8 @@ const PROGRESS_AFTER: Duration = Duration::from_millis(300);
 ///
 /// It scans every node, which needs the SCAN permission and takes longer on a large database. Locks of other libraries are
 /// not listed; `status` shows them by name.
+///
+/// While too few nodes vote, as after a restart, held locks may be missing. It then warns, and still exits with 0.
 #[derive(clap::Args, Clone, Debug)]
 pub struct Args {
     /// The most locks to show
@@ -69,7 +71,10 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     let truncated = listing.truncated || locks.len() > args.limit as usize;
     locks.truncate(args.limit as usize);
     if output.json {
-        output.value(&json::List { locks: locks.into_iter().map(entry).collect(), truncated })?;
+        let locks = locks.into_iter().map(entry).collect();
+        output.value(&json::List { locks, may_miss_locks: listing.may_miss_locks, truncated })?;
+    } else if locks.is_empty() && listing.may_miss_locks {
+        output.line("not known: no lock was found, but too few nodes vote to rule one out")?;
     } else if locks.is_empty() {
         output.line(escape_controls(&no_match(&args.pattern)))?;
     } else {
@@ -77,6 +82,13 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     }
     if let Some(nodes) = listing.unscanned {
         output.remark(&Event::Warning, None, &strip_errno(&format!("some nodes were not scanned: {nodes}")));
+    }
+    if let Some(nodes) = listing.non_voting {
+        let text = match listing.may_miss_locks {
+            true => format!("held locks may be missing, because these nodes do not vote: {nodes}"),
+            false => format!("some nodes do not vote, so a held lock may show no holder: {nodes}"),
+        };
+        output.remark(&Event::Warning, None, &text);
     }
     if listing.marked_keys_as_used && config.prefix.is_empty() && args.pattern.starts_with(['*', '?']) {
         let text = "this scan marked the nodes' strings as used, so a full cache may evict the wrong keys: give --prefix or \

@@ -15,6 +15,7 @@ use crate::config::args::GlobalArgs;
 use crate::config::endpoint::shown_address;
 use crate::exit::{self, Failure};
 use crate::output::Output;
+use crate::output::advice::CHANGE_NODES;
 use crate::output::file::{AtomicFile, MODE_PUBLIC};
 use crate::output::format::{strip_errno, time, wrap};
 use crate::output::json::{self, Event};
@@ -103,7 +104,8 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
     for (index, node) in nodes.iter().enumerate().filter(|_| !args.check) {
         if let NodeVote::SameServer { earlier } = node.status.vote {
             let text = format!(
-                "n{} is the same server as n{earlier} and has no vote of its own; take one of the two addresses from the list",
+                "n{} is the same server as n{earlier} and has no vote of its own; take one of the two addresses from the list; \
+                 {CHANGE_NODES}",
                 index + 1
             );
             output.remark(

@@ -97,7 +97,7 @@ impl Named {
             output.show_records(&history::table(runs, lock))?;
         }
         if history.is_none() && self.state() == State::Unknown {
-            output.line("\nA job's history cannot be read either.")?;
+            output.line("\nIf this is a scheduled job, its history cannot be read either.")?;
         }
         Ok(())
     }
@@ -193,7 +193,7 @@ fn show_lock(output: &Output, config: &Config, key: &str, found: &LockView) -> R
     output.show(&table)?;
     if !endless.is_empty() {
         output.line(if found.looks_like_lock() {
-            "\nA key without an expiry stays until it is deleted. If its holder is gone, delete it:"
+            "\nA key without an expiry stays until it is deleted. Only if its holder is gone, delete it, or the lock gets two holders:"
         } else {
             "\nThis looks like an application's data, so check --prefix and the name. Only if it is a lock whose holder is \
              gone, delete it:"

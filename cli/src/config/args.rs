@@ -19,7 +19,7 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "URL,…", help_heading = "Nodes")]
     pub next_nodes: Vec<String>,
 
-    /// Takes locks even if all other clients use a different list of nodes
+    /// Takes locks even if all other clients use a different list of nodes. A lock that they take too can then have two holders
     #[arg(long, global = true, help_heading = "Nodes")]
     pub allow_other_lists: bool,
 
@@ -70,7 +70,7 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub password_file: Option<PathBuf>,
 
-    /// How often an idle client probes each node [default: 5s]
+    /// How often an idle client probes each node. It cannot detect the loss of what others wrote since its last probe [default: 5s]
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
     pub probe_interval: Option<Duration>,
 

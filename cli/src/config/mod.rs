@@ -11,10 +11,11 @@ pub mod tls;
 
 use std::time::{Duration, Instant};
 
-use redquorum::{BuildError, NodeAddress, NodeFault, Redlock, RedlockBuilder};
+use redquorum::{BuildError, NodeAddress, NodeFault, Redlock, RedlockBuilder, StrayText};
 
 use crate::exit::{CONFIG, Failure};
-use crate::output::format::needs_escape;
+use crate::output::json::Event;
+use crate::output::log;
 use args::GlobalArgs;
 use duration::Wait;
 use endpoint::Endpoint;
@@ -119,26 +120,39 @@ impl Config {
             allow_other_lists: global.allow_other_lists,
             origins: resolver.origins,
         };
-        config.check_prefix()?;
+        config.check_prefix(global.json)?;
         Ok(config)
     }
 
-    /// Rejects a prefix with stray quotes, spaces or control characters, which env files and CRLF scripts tend to add.
-    /// They are not trimmed, because this client would then use different keys than clients that already run with the
-    /// untrimmed prefix.
-    fn check_prefix(&self) -> Result<(), Failure> {
+    /// Warns of stray text in the prefix, whatever the verbosity. The library's own warning is not shown, because a command may build
+    /// several clients.
+    ///
+    /// Two cases are errors: an invisible character outside the file, and a variable with plain quotes or spaces around it. No
+    /// other may become one, because clients already run with such prefixes.
+    fn check_prefix(&self, json: bool) -> Result<(), Failure> {
         let prefix = &self.prefix;
-        let source = self.origins.of("prefix");
-        let is_padded = prefix.trim().trim_matches(['"', '\'']) != prefix;
-        let stray = match source {
-            Source::Flag | Source::Environment if prefix.contains(needs_escape) => "an invisible character",
-            Source::Environment if is_padded => "quotes or spaces around it",
-            _ => return Ok(()),
-        };
+        let Some(stray) = StrayText::in_prefix(prefix) else { return Ok(()) };
         let origin = self.origins.describe("prefix");
-        let what =
-            format!("{origin}: the prefix {prefix:?} has {stray}, so other clients would not see its locks");
-        Err(Failure::config(what).next("check for Windows line endings and quoting; if it is intended, set `prefix` in the configuration file"))
+        let is_padded = prefix.trim().trim_matches(['"', '\'']) != prefix;
+        let refused = match self.origins.of("prefix") {
+            Source::Flag | Source::Environment if stray == StrayText::Invisible => "an invisible character",
+            Source::Environment if is_padded => "quotes or spaces around it",
+            _ => {
+                log::warn(
+                    json,
+                    &Event::Warning,
+                    &format!("{origin}: the prefix {prefix:?} {}", stray.warning()),
+                );
+                return Ok(());
+            }
+        };
+        let what = format!(
+            "{origin}: the prefix {prefix:?} has {refused}, so other clients would not see its locks"
+        );
+        Err(Failure::config(what).next(
+            "check for Windows line endings and quoting; if the other clients have exactly this prefix, set `prefix` in the \
+             configuration file",
+        ))
     }
 
     /// How long to wait for a lock. The flag overrides the configured value.

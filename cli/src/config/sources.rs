@@ -135,7 +135,10 @@ impl Setting for String {
 
 impl Setting for PathBuf {
     fn parse(value: &Value) -> Result<Self, String> {
-        String::parse(value).map(|path| path.trim_end_matches(['\r', '\n']).into())
+        match String::parse(value)?.trim_end_matches(['\r', '\n']) {
+            "" => Err("expected the path of a file, but it is empty".to_owned()),
+            path => Ok(path.into()),
+        }
     }
 }
 

@@ -26,12 +26,15 @@ pub const DIFFERENCES: &str = "differences";
 /// only by commands that take locks.
 const RESTART_DELAY: &str = "delay";
 
+/// The tracing field that marks the library's warning about stray text in the prefix. The CLI gives that warning itself.
+const PREFIX: &str = "prefix";
+
 /// Installs the tracing subscriber. Events with one of the `shown` fields are printed as warnings regardless
 /// of `verbose` and RUST_LOG.
 pub fn init(json: bool, verbose: u8, shown: &'static [&'static str], takes_locks: bool) {
     let is_warning = move |event: &Metadata<'_>| {
         let has = |name: &&str| event.fields().field(name).is_some();
-        shown.iter().any(has) && (takes_locks || !has(&RESTART_DELAY))
+        shown.iter().any(has) && !has(&PREFIX) && (takes_locks || !has(&RESTART_DELAY))
     };
     let directives = match verbose {
         0 => std::env::var("RUST_LOG").unwrap_or_default(),
@@ -53,7 +56,8 @@ pub fn init(json: bool, verbose: u8, shown: &'static [&'static str], takes_locks
         .try_init();
 }
 
-fn warn(json: bool, event: &Event, text: &str) {
+/// Prints a warning, whatever the verbosity.
+pub fn warn(json: bool, event: &Event, text: &str) {
     match json {
         true => stderr::event(event, None, text),
         false => stderr::enqueue(format!("redquorum: warning: {}\n", escape_controls(text)).as_bytes()),

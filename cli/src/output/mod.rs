@@ -2,6 +2,7 @@
 //!
 //! A closed stdout results in a [`Failure`], never in a panic.
 
+pub mod advice;
 pub mod file;
 pub mod format;
 pub mod json;

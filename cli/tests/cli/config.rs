@@ -182,6 +182,7 @@ fn bad_settings_are_refused_with_their_source_and_cause() {
         ("\nttl = 'Zebra'", None, "line 2: ttl: expected a duration"),
         ("nodes = ['a:1', 'redis://b?db=3']", None, "node 2: the query does not select a database: write /3"),
         ("ttl\u{a0}= 1", None, "no-break space"),
+        ("tls-cert = ''", None, "line 1: tls-cert: expected the path of a file"),
         ("tls-key = 'client.key'", None, "without tls-cert"),
         ("password-file = 'Zebra'", None, "password file"),
         ("nodes = redis://:Zebra@a", None, "line 1"),

@@ -396,13 +396,17 @@ fn missing_persistence_and_recent_data_loss_are_reported() {
 
 #[test]
 fn equal_findings_are_merged_in_the_text_but_not_in_json() {
-    let cluster = ServerSet::just_started(5);
+    // With one old node, the finding about the quorum does not stand for those about the young ones.
+    let server = |index| if index == 4 { Server::builder() } else { Server::builder().just_started() };
+    let cluster = ServerSet::start_with(5, server);
     let text = out(&run_to_end(cli(&cluster, &["doctor", "--ttl", "100s"])));
     let (_, _, value) = diagnose(&cluster.urls(), &["--ttl", "100s"]);
 
-    assert_eq!(text.matches("warning n1, n2, n3, n4, n5").count(), 2, "{text}");
+    for merged in ["n4 does not vote", "n4, n5 keeps no append-only file"] {
+        assert_eq!(text.matches(&format!("warning each of n1, n2, n3, {merged}")).count(), 1, "{text}");
+    }
     assert!(cluster.iter().all(|server| text.contains(&format!("-p {}", server.port()))), "{text}");
-    assert_eq!(value["findings"].as_array().map(Vec::len), Some(11), "{value:#}");
+    assert_eq!(value["findings"].as_array().map(Vec::len), Some(10), "{value:#}");
 }
 
 #[test]
@@ -440,7 +444,10 @@ fn nodes_in_their_restart_delay_form_no_quorum() {
     assert!(what.starts_with("0 of 3 nodes vote now, need 2: a quorum can vote in"), "{what}");
     for fix in [majority, finding(&value, "too-young")].map(|finding| finding["mend"].as_str().expect("text"))
     {
-        assert!(fix.contains("just set up") && fix.contains("--no-restart-delay"), "{fix}");
+        assert!(
+            fix.contains("just set up") && fix.starts_with("wait") && !fix.contains("--no-restart-delay"),
+            "{fix}"
+        );
     }
 }
 

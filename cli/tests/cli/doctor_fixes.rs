@@ -1,5 +1,5 @@
 //! Invariant: every command that `doctor` suggests works when pasted into a shell. It fixes the fault and
-//! causes no other. With a configuration file, the fix survives a restart.
+//! causes no other. With the edit of the configuration file that `doctor` names, the fix survives a restart.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -18,6 +18,8 @@ use harness::{Server, ServerSet};
 pub fn pasted(shell: &str, finding: &Value) -> String {
     let commands = finding["commands"].as_array().expect("commands");
     assert!(!commands.is_empty(), "{finding}");
+    // After it, a server that loads modules by flags does not start again.
+    assert!(!finding["commands"].to_string().contains("REWRITE"), "{finding}");
     let flags: &[&str] = match shell {
         "bash" => &["--norc", "--noprofile", "-i"],
         "zsh" => &["-f", "-i"],
@@ -136,6 +138,21 @@ impl Planted {
     }
 }
 
+/// Makes the edit that the advice names, if any.
+fn edit_configuration(server: &Server, advice: &str) {
+    let path = server.info("server", "config_file").expect("a file");
+    let mut lines: Vec<_> =
+        std::fs::read_to_string(&path).expect("a file").lines().map(str::to_owned).collect();
+    let quoted = advice.split('"').skip(1).step_by(2);
+    if advice.contains("to this user's rule") {
+        let rule = lines.iter_mut().find(|line| line.starts_with(&format!("user {USER} "))).expect("a rule");
+        rule.extend(quoted.flat_map(|permissions| [" ", permissions]));
+    } else {
+        lines.extend(quoted.map(str::to_owned));
+    }
+    std::fs::write(path, lines.join("\n") + "\n").expect("write the file");
+}
+
 /// Injects a fault, and fixes it with the suggested commands.
 #[track_caller]
 fn fix(plant: &Plant, shell: &str, with_file: bool) {
@@ -143,11 +160,13 @@ fn fix(plant: &Plant, shell: &str, with_file: bool) {
     let (found, value) = planted.findings();
     assert_eq!(found, BTreeSet::from([plant.fault.to_owned()]), "{value:#}");
 
-    pasted(shell, &value["findings"][0]);
+    let finding = &value["findings"][0];
+    pasted(shell, finding);
 
     let (found, value) = planted.findings();
     assert!(found.is_empty(), "{} in {shell}: {value:#}", plant.fault);
     if with_file {
+        edit_configuration(&planted.cluster[1], finding["mend"].as_str().expect("text"));
         // A server refuses to shut down while it writes its first append-only file.
         let is_zero = |field| planted.cluster[1].info("persistence", field).as_deref() == Some("0");
         eventually("the file is written", || {

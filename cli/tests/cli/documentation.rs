@@ -40,8 +40,6 @@ fn alike(text: &str) -> String {
     for (pattern, word) in [
         (r"\\\n", " "),
         (r"(?m)^([0-9]+)$", "exit code ($1)"),
-        // The tests turn the delay off, so that they need not wait for it.
-        (r"restart delay: none", "restart delay: 0 s"),
         (r"127\.0\.0\.1:[0-9]+", "NODE"),
         (r"pid [0-9]+ on \S+, since [0-9TZ:-]+", "PROCESS"),
         (r"pid [0-9]+ on \S+", "PROCESS"),

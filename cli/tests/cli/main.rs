@@ -17,6 +17,7 @@ mod drills;
 mod general;
 mod group_doctor;
 mod groups;
+mod hints;
 mod holders;
 mod jobs;
 mod kubernetes;

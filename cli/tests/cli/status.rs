@@ -233,7 +233,7 @@ fn nodes_status_and_doctor_show_the_age_of_the_data_and_the_assumed_restart_dela
     servers[1].command(&["SET", "redquorum:node", &format!("abc:{five_minutes_ago}")]);
 
     for (words, ages) in [("nodes", "nodes"), ("status job", "nodes"), ("doctor", "data_ages_ms")] {
-        let shown = out(&call(&servers, words, 0));
+        let shown = out(&call(&servers, &format!("{words} -v"), 0));
         assert!(shown.contains("n1 24 h, n2 5 min, n3 24 h") && shown.contains("delay: 10.0 s"), "{shown}");
 
         let value = crate::primitives::json(&servers, &format!("{words} --restart-delay 1m"));

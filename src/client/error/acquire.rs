@@ -188,7 +188,7 @@ impl fmt::Display for AcquireError {
             Self::TooSlow { key, remaining, needed, .. } => write!(
                 f,
                 "lock \"{key}\" was granted too late, with {remaining:.1?} of validity left and {needed:.1?} needed: use a \
-                 longer TTL or nearer nodes"
+                 longer TTL on all of its clients, or nearer nodes"
             )?,
             Self::TokensExhausted { key, .. } => write!(f, "no fencing token is left for lock \"{key}\"")?,
             Self::TimedOut { waited, last } => write!(f, "gave up after {waited:.1?}: {last}")?,

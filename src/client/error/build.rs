@@ -191,7 +191,7 @@ fn not_connected(
 fn other_lists(given: &str, in_use: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_str(
         "all other clients use other nodes than this one, so two clients could hold the same lock: give this client the \
-         nodes that they use, or start it with `allow_other_lists`",
+         nodes that they use. Only if it shares no lock with them, start it with `allow_other_lists`",
     )?;
     if f.alternate() { write!(f, " (this client: {given}; the others: {in_use})") } else { Ok(()) }
 }

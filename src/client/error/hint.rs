@@ -61,7 +61,7 @@ fn distance(failed: &Failed, params: &Params, epoch: &Epoch) -> Option<String> {
     Some(if params.timeouts.limit.is_none() && params.timeouts.reply < times(3) {
         format!("a round trip takes {trip:.1?}: set a reply timeout of at least {:?}, or none", times(3))
     } else if params.ttl.duration() < times(10) {
-        format!("a round trip takes {trip:.1?}: use a TTL of at least {:?}", times(10))
+        format!("a round trip takes {trip:.1?}: use a TTL of at least {:?} on all clients", times(10))
     } else {
         format!(
             "the round took {waited:.1?}, where a round trip usually takes {trip:.1?}: the nodes or this process stalled"

@@ -18,7 +18,7 @@ use crate::protocol::lock::message::{
     Auxiliary, Data, Found, GATE_SUFFIX, Key, RESERVED_SUFFIXES, Reply, Scanned, auxiliary_key,
     key_of_auxiliary,
 };
-use crate::protocol::primitives::holder::value_in;
+use crate::protocol::primitives::holder::{attests_absence, value_in};
 use crate::protocol::primitives::nodes_where;
 use crate::protocol::primitives::slots::Semaphore;
 use crate::runtime::epoch::Epoch;
@@ -47,6 +47,8 @@ impl Redlock {
     /// It runs `SCAN` in a script on every node, so it needs that permission, and its cost grows with the database. It
     /// changes nothing, and the result is not an atomic snapshot. Locks of other libraries cannot be told from ordinary
     /// strings and are omitted. Any string of 32 upper-case hex digits counts as a lock.
+    ///
+    /// After nodes have lost data, a held lock can be missing. Check [`Listing::may_miss_locks`] before you rely on its absence.
     ///
     /// It reads the start of every string that matches. See [`Listing::marked_keys_as_used`] for the effect on a cache.
     ///
@@ -86,9 +88,12 @@ pub struct Listing {
     pub locks: Vec<Inspection>,
     /// Whether more locks matched than the limit allows.
     pub truncated: bool,
-    /// The nodes that could not be scanned, and why. They are a minority, so no held lock is missing, but one may show
-    /// no holder.
+    /// The nodes that could not be scanned, and why. They are a minority, but a held lock may show no holder.
     pub unscanned: Option<NodeTroubles>,
+    /// The nodes that were scanned but do not vote, and why. Such a node may lack a held lock, for example after a restart.
+    pub non_voting: Option<NodeTroubles>,
+    /// Whether the nodes that were scanned and vote are no quorum. A lock that is not listed may then be held.
+    pub may_miss_locks: bool,
     /// Whether a node that evicts by use has counted every matching string as used, so that it may now evict hot keys
     /// in place of cold ones. A prefix or a narrow pattern avoids that. It does not happen where the client may send
     /// `CLIENT NO-TOUCH` (Redis 7.2, Valkey).
@@ -132,6 +137,7 @@ impl ListRequest {
         if epoch.is_shut_down() {
             return Err(ListError::Closed);
         }
+        let started = epoch.clock.now();
         let results = Mutex::default();
         let ends = join_all((0..epoch.nodes.len()).map(|node| self.scan(epoch, node, &results))).await;
         let scanned = nodes_where(&ends, |end| matches!(end, Reply::Data(Data::Page { .. })));
@@ -178,7 +184,14 @@ impl ListRequest {
             (scanned != epoch.quorum.all()).then(|| NodeTroubles::except(scanned, &ends, &epoch.nodes));
         let marked_keys_as_used =
             scanned.into_iter().any(|node| epoch.node_table.server_info(node).is_disturbed_by_scans());
-        Ok(Listing { locks, truncated, unscanned, marked_keys_as_used })
+        let objection = |node| epoch.node_table.last_eligibility(node).objection(started);
+        let may_miss_locks = !attests_absence(epoch.quorum, scanned, objection);
+        let objections = scanned.filter_map(|node| {
+            Some(format!("{node} {} ({})", epoch.nodes[node.index()].address(), objection(node)?))
+        });
+        let objections: Vec<_> = objections.collect();
+        let non_voting = (!objections.is_empty()).then(|| NodeTroubles::new(objections.join("; ")));
+        Ok(Listing { locks, truncated, unscanned, non_voting, may_miss_locks, marked_keys_as_used })
     }
 
     /// Scans one node, and returns its last reply.

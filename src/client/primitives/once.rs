@@ -434,6 +434,8 @@ impl OnceRequest {
     /// The run that completed the period. `None` if no node that replies has one, or if a release before 0.1.1 recorded it.
     /// Dropping the future changes nothing.
     ///
+    /// While the client is overloaded, this waits without limit, so put a timeout around it.
+    ///
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock, retention: std::time::Duration) -> std::io::Result<()> {
     /// let job = redlock.lock("billing").once_per("2027-01-31", retention);
@@ -498,7 +500,7 @@ fn warn_of_volatile_records(epoch: &Epoch, key: &Key) {
         tracing::warn!(
             safety = true, %key,
             "some nodes keep no append-only file, so a finished job can run again after they restart: set appendonly \
-             yes, or accept that with `allow_volatile_records`"
+             yes as `redquorum doctor` shows, or accept that with `allow_volatile_records`"
         );
     }
 }

@@ -582,9 +582,9 @@ impl fmt::Display for Report {
         // `#` on, but they do print this source.
         if self.is_too_young {
             if self.hint.is_none() {
-                f.write_str(". Wait; the delay is the longest TTL, so prefer a short TTL with `keep_alive`")?;
+                f.write_str(". Wait; the delay is the longest TTL, so prefer a short TTL with `keep_alive`, on all clients alike")?;
             }
-            f.write_str(". In tests only, `without_restart_delay` turns the delay off")?;
+            f.write_str(". In tests only, `without_restart_delay` turns the delay off: a lock can then have two holders")?;
         }
         Ok(())
     }

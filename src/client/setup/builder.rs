@@ -173,6 +173,9 @@ impl RedlockBuilder {
     /// A prefix for every key that this client uses on the servers. Clients with different prefixes share no locks.
     /// Default: none.
     ///
+    /// The prefix is used exactly as given. Building logs a warning if it has quotes or spaces around it, a comment, an unexpanded
+    /// variable or an invisible character, since programs differ in how they read those in an env file.
+    ///
     /// ```
     /// # use redquorum::Redlock;
     /// // `lock("invoice:4711")` is the key `billing:invoice:4711` on the servers.

@@ -13,7 +13,10 @@ use crate::config::{Credentials, CredentialsProvider};
 
 /// # Credentials, idle traffic and TLS
 impl RedlockBuilder {
-    /// Takes credentials from an async function, for passwords and tokens that expire (IAM, Entra ID, Vault).
+    /// Takes credentials from a function, for passwords and tokens that expire (IAM, Entra ID, Vault).
+    ///
+    /// Write it as a closure that returns an `async` block with a `Result`, as below. The block must not borrow the argument, so
+    /// neither an `async fn` nor an async closure compiles.
     ///
     /// The function gets the node's name as reports show it, such as `10.0.0.1:6379` or `tls://cache.example:6380`. It is called
     /// for each connection attempt, and once a minute for each open connection, which authenticates again if the result has
@@ -49,8 +52,11 @@ impl RedlockBuilder {
     /// The time between two probes of a node while the client sends it no requests. Default: 5 s; at most a day is used.
     ///
     /// Raise it on services that bill each command. The first request after a pause is preceded by a probe in the same round
-    /// trip, so its grant is checked as usual. But an idle client is then slower to notice a rollback, a failover or a clock
-    /// jump on behalf of clients that start later, and firewalls may drop its connections.
+    /// trip, which shows a restart, a flush or a failover as usual.
+    ///
+    /// **A longer interval weakens safety.** A client detects a rollback only by the loss of its own last probe. If a node goes back
+    /// to a later state, as with a restored backup, this client never notices, and a lock can get a second holder. The manual has
+    /// [the other costs](crate::docs::servers#idle-traffic).
     pub fn probe_interval(mut self, interval: Duration) -> Self {
         self.config.connection.probe_interval = interval.min(Duration::from_secs(86_400));
         self

@@ -5,6 +5,7 @@
 pub(crate) mod builder;
 mod connection_options;
 pub(crate) mod diagnostics;
+pub(crate) mod prefix;
 #[cfg(feature = "serde")]
 pub(crate) mod settings;
 pub(crate) mod start;

@@ -9,7 +9,6 @@ use serde::{Deserialize, Deserializer};
 
 use super::builder::RedlockBuilder;
 use crate::client::nodes::address::NodeAddress;
-use crate::node::redis::is_harmful;
 
 /// Client settings to embed in a service's configuration (feature `serde`).
 ///
@@ -102,10 +101,7 @@ pub struct Settings {
 
 impl Settings {
     /// Returns a builder with these settings, on which you can set further options.
-    ///
-    /// Logs a warning if the prefix has quotes or spaces around it, or an invisible character.
     pub fn builder(&self) -> RedlockBuilder {
-        warn_of_stray_characters(&self.prefix);
         type Setter = fn(RedlockBuilder, Duration) -> RedlockBuilder;
         let durations: &[(_, Setter)] = &[
             (self.ttl, RedlockBuilder::ttl),
@@ -180,22 +176,6 @@ impl Settings {
         };
         (duration <= MAX_DURATION).then_some(duration)
     }
-}
-
-/// Env files and CRLF scripts tend to add these. They are not trimmed, because other clients may already use that prefix.
-fn warn_of_stray_characters(prefix: &str) {
-    let stray = if prefix.contains(is_harmful) {
-        "an invisible character"
-    } else if prefix.trim().trim_matches(['"', '\'']) != prefix {
-        "quotes or spaces around it"
-    } else {
-        return;
-    };
-    tracing::warn!(
-        safety = true,
-        ?prefix,
-        "the prefix has {stray}, so other clients may not see its locks: check for Windows line endings and quoting"
-    );
 }
 
 fn has_split_number(text: &str) -> bool {

@@ -1,14 +1,16 @@
 //! The likely cause of a failed round, for error messages and logs. No decision depends on it.
 
-use crate::protocol::lock::NodeId;
 use crate::protocol::lock::message::{NodeFault, NotSent, Reply, ServerMessage, Uncounted, Unknown};
-use crate::protocol::lock::round::Round;
+use crate::protocol::lock::round::{Round, Verdict};
+use crate::protocol::lock::{NodeId, NodeSet};
 
 /// Why one node did not vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Obstacle {
     pub node: NodeId,
     pub kind: Kind,
+    /// The nodes that do not reply, if there are several and the others are no quorum. Otherwise empty.
+    pub outage: NodeSet,
 }
 
 /// The kinds of obstacle, ordered from the most specific explanation to the least.
@@ -41,8 +43,9 @@ pub enum Kind {
 impl Obstacle {
     /// The obstacle that best explains a round's failure. A node that has not replied counts as unreachable.
     pub fn of(round: &Round) -> Option<Self> {
+        let outage = outage(round);
         let obstacle = |(node, reply): (NodeId, Option<&Reply>)| {
-            Some(Self { node, kind: reply.map_or(Some(Kind::Unreachable), Kind::of_reply)? })
+            Some(Self { node, kind: reply.map_or(Some(Kind::Unreachable), Kind::of_reply)?, outage })
         };
         let replies = round.quorum().all().zip(round.votes().map(|vote| vote.reply));
         let is_denied = !round.quorum().is_reached_without(round.denied());
@@ -56,6 +59,17 @@ impl Obstacle {
         let rank = |obstacle: &Self| (obstacle.kind, round.pending().contains(obstacle.node));
         replies.filter_map(obstacle).filter(explains_failure).min_by_key(rank)
     }
+}
+
+fn outage(round: &Round) -> NodeSet {
+    let is_unreachable = |node: &NodeId| match round.vote(*node).and_then(|vote| vote.reply) {
+        Some(reply) => Kind::of_reply(reply) == Some(Kind::Unreachable),
+        // A round that has been decided did not wait for this node.
+        None => round.verdict() == Verdict::Pending,
+    };
+    let unreachable: NodeSet = round.quorum().all().filter(is_unreachable).collect();
+    let is_outage = unreachable.len() > 1 && !round.quorum().is_reached_without(unreachable);
+    if is_outage { unreachable } else { NodeSet::EMPTY }
 }
 
 impl Kind {
@@ -134,7 +148,36 @@ mod tests {
         for node in [1, 2] {
             round.record(NodeId::new(node), Reply::NotSent(NotSent::Suspect), at(0));
         }
-        assert_eq!(Obstacle::of(&round), Some(Obstacle { node: NodeId::new(1), kind: Kind::Unreachable }));
+        let outage = [1, 2].map(NodeId::new).into_iter().collect();
+        let expected = Obstacle { node: NodeId::new(1), kind: Kind::Unreachable, outage };
+        assert_eq!(Obstacle::of(&round), Some(expected));
+    }
+
+    /// One letter for each node: granted, silent, full, or `?` for no reply yet.
+    #[test]
+    fn silent_nodes_are_an_outage_only_if_the_others_are_no_quorum() {
+        for (replies, silent) in [
+            ("s", 0),
+            ("gs", 0),
+            ("sssgg", 3),
+            ("sss??", 3),
+            ("gg???", 3),
+            ("sg???", 4),
+            ("sssfg", 3),
+            ("ssf??", 0),
+        ] {
+            let mut round = Round::new(Quorum::of(replies.len()).unwrap(), at(0));
+            for (node, letter) in replies.chars().enumerate() {
+                let reply = match letter {
+                    'g' => Reply::Granted,
+                    's' => Reply::NotSent(NotSent::Suspect),
+                    'f' => Reply::Refused(ServerMessage::new(NodeFault::Full, "full")),
+                    _ => continue,
+                };
+                round.record(NodeId::new(node), reply, at(1));
+            }
+            assert_eq!(Obstacle::of(&round).unwrap().outage.len(), silent, "{replies}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::nodes_where;
 use super::owner::OwnerKind;
 use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::message::{HolderValue, Owner, Reply, Uncounted};
-use crate::protocol::lock::{NodeId, Quorum};
+use crate::protocol::lock::{NodeId, NodeSet, Quorum};
 
 /// The most bytes of metadata.
 pub const MAX_METADATA: usize = 512;
@@ -61,11 +61,20 @@ pub fn lock_state(
     let empty = nodes_where(replies, |reply| matches!(reply, Reply::Found(found) if found.holder.is_none()));
     if replies.iter().filter_map(value_in).any(|value| quorum.may_hold(having(value).collect())) {
         LockState::Held
-    } else if quorum.is_reached_by(empty.filter(|node| objection(*node).is_none()).collect()) {
+    } else if attests_absence(quorum, empty, &objection) {
         LockState::Free
     } else {
         LockState::Unknown
     }
+}
+
+/// Whether a key that all of `nodes` lack is free. A node that may not vote may have lost the key, or never have got it.
+pub fn attests_absence(
+    quorum: Quorum,
+    nodes: NodeSet,
+    objection: impl Fn(NodeId) -> Option<Uncounted>,
+) -> bool {
+    quorum.is_reached_by(nodes.filter(|node| objection(*node).is_none()).collect())
 }
 
 impl fmt::Display for LockState {

@@ -6,8 +6,26 @@ use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
 use crate::protocol::nodes::restart::Evidence;
 use crate::runtime::epoch::Epoch;
 
+/// Like [`describe`], but begins with the outage if there is one, since one node's failure does not explain it.
+pub(crate) fn describe_with_outage(obstacle: Obstacle, epoch: &Epoch) -> String {
+    let cause = describe(obstacle, epoch);
+    if obstacle.outage.is_empty() {
+        return cause;
+    }
+    let nodes = epoch.quorum.node_count();
+    let replying = match nodes - obstacle.outage.len() {
+        0 => format!("none of the {nodes} nodes replies"),
+        1 => format!("only 1 of {nodes} nodes replies"),
+        count => format!("only {count} of {nodes} nodes reply"),
+    };
+    let silent: Vec<_> = obstacle.outage.map(|node| node.to_string()).collect();
+    let outage = format!("{replying}: no reply from {}", silent.join(", "));
+    let adds_nothing = obstacle.kind == Kind::Unreachable && !epoch.node_table.group(obstacle.node).is_group;
+    if adds_nothing { outage } else { format!("{outage}; {cause}") }
+}
+
 /// A clause that begins with the node's name.
-pub(crate) fn describe(Obstacle { node, kind }: Obstacle, epoch: &Epoch) -> String {
+pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> String {
     let group = epoch.node_table.group(node);
     // An unconfirmed primary may be silent, or refuse the confirmation's own commands.
     let unconfirmed = group.unconfirmed.filter(|_| matches!(kind, Kind::Unconfirmed | Kind::Unreachable));

@@ -122,6 +122,23 @@ async fn listing_needs_a_quorum_and_flags_keys_held_on_a_minority() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_listing_says_when_too_few_nodes_vote_to_rule_out_a_lock() {
+    for (young, crashed, may_miss_locks) in [(0, 1, false), (1, 0, false), (1, 1, true), (2, 0, true)] {
+        let cluster = redquorum::testing::MemoryCluster::new(3);
+        cluster.nodes()[young..].iter().for_each(|node| node.set_age(10 * TTL));
+        let redlock = cluster.builder().restart_delay(2 * TTL).build().await.unwrap();
+        cluster.nodes()[3 - crashed..].iter().for_each(|node| node.crash());
+
+        let listing = redlock.list("*").await.unwrap();
+        assert_eq!((listing.may_miss_locks, listing.non_voting.is_some()), (may_miss_locks, young > 0));
+
+        sleep(3 * TTL).await;
+        let listing = redlock.list("*").await.unwrap();
+        assert!(!listing.may_miss_locks && listing.non_voting.is_none(), "{listing:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_partly_acquired_multi_key_lock_is_described_as_waiting() {
     let (_cluster, [redlock, other]) = start().await;
     let last = other.acquire("b").await.unwrap();

@@ -42,7 +42,7 @@ pub fn is_affected(survey: &Survey, check: &Check, finding: &Finding) -> bool {
         // If a server hides its age, the delay is that of the doctor's own connection. Running clients get locks.
         "too-young" => {
             let server = finding.node.and_then(|index| survey.servers.get(index));
-            server.is_none_or(|server| !server.hides_uptime() && !server.refuses_time)
+            server.is_none_or(|server| !server.hides_age())
         }
         _ => true,
     }

@@ -16,7 +16,7 @@ pub const CHECKS: &[Check] = &[
         Danger,
         Needs::Nothing,
         node_checks::unreachable,
-        "a node that does not answer has no vote; with one more, there may be no quorum"
+        "a node that does not answer has no vote"
     ),
     check!(
         "denied",
@@ -163,14 +163,14 @@ pub const CHECKS: &[Check] = &[
         Danger,
         Needs::Nothing,
         unexplained_refusals,
-        "a node that takes no lock has no vote; with one more, there may be no quorum"
+        "a node that takes no lock has no vote"
     ),
     check!(
         "no-majority",
         Danger,
         Needs::Nothing,
         quorum_checks::no_majority,
-        "fewer nodes than a quorum are fit to vote: no lock can be taken now"
+        "fewer nodes than a quorum are fit to vote: a client that starts now gets no lock"
     ),
     check!(
         "step-skipped",
@@ -240,7 +240,7 @@ pub const CHECKS: &[Check] = &[
         Warning,
         Needs::Info("aof_enabled"),
         node_checks::failed_replay,
-        "the node may have lost locks, fencing counters and job records; clients up to 0.1.9 let it vote as if it had not"
+        "the node may have lost locks, fencing counters and job records, so each restart costs a restart delay"
     ),
     check!(
         "io-threads",
@@ -303,7 +303,7 @@ pub const CHECKS: &[Check] = &[
         Warning,
         Needs::Connection,
         node_checks::queue_command_refused,
-        "without this command there is no queue, no restart delay, or no waking up"
+        "locks work without this command, but lack their queue, wake-ups, fencing tokens or detection of data loss"
     ),
     check!(
         "no-scripts",

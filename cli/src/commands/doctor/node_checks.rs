@@ -9,16 +9,20 @@ use super::probe::{
     Administrator, ProbeError, ServerInfo, is_denial, is_unknown, rejects_connections, stops_writes,
 };
 use crate::config::endpoint::{Endpoint, has_confirm};
+use crate::output::advice::{CHANGE_NODES, RAISE_TTL, RESTART};
 use crate::output::format::{count, shell_quote, time};
 
 /// The commands without which no lock can be acquired or released.
-const LOCK_COMMANDS: [&str; 8] = ["SET", "GET", "DEL", "PEXPIRE", "PTTL", "EVAL", "EVALSHA", "TIME"];
+const LOCK_COMMANDS: [&str; 7] = ["SET", "GET", "DEL", "PEXPIRE", "PTTL", "EVAL", "EVALSHA"];
 
 /// Those of [`LOCK_COMMANDS`] that are needed only by scripts.
 const SCRIPT_COMMANDS: [&str; 6] = ["GET", "DEL", "PEXPIRE", "PTTL", "EVAL", "EVALSHA"];
 
 /// The library's default probe interval, and therefore the longest time that a connection stays idle.
 const PROBE_INTERVAL_SECS: u64 = 5;
+
+/// It offers no way to skip the delay, because a node that has lost a held lock looks exactly like a new one.
+pub const WAIT_FOR_RESTART_DELAY: &str = "wait until any forgotten lock has expired. If a node was neither just set up nor restarted, find out why it lost its data";
 
 /// Runs `check` on each distinct reachable node.
 fn each(survey: &Survey, check: impl Fn(&Endpoint, &ServerInfo) -> Option<(String, Fix)>) -> Vec<Finding> {
@@ -100,7 +104,18 @@ fn admin(endpoint: &Endpoint, server: &ServerInfo) -> String {
     }
 }
 
-/// Suggests how to apply `settings` now and, where the server allows it, persist them across restarts.
+/// Advises an edit of the server's own configuration, to make a command last.
+///
+/// No hint offers `CONFIG REWRITE`. It fails on a mounted file, and a flag overrides its result. It also copies `--loadmodule` flags
+/// into the file, so that Redis 8's official image no longer starts (redis/redis#14178).
+fn persist(edit: &str) -> String {
+    format!(
+        "also {edit} the server's configuration file or flags, or the next restart undoes this. Avoid CONFIG REWRITE, \
+         after which a server with modules may not start"
+    )
+}
+
+/// Suggests how to apply `settings` now, and keep them across restarts.
 fn configure(endpoint: &Endpoint, server: &ServerInfo, settings: &[(&str, &str)]) -> Fix {
     let lines =
         || settings.iter().map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join("\", \"");
@@ -116,36 +131,26 @@ fn configure(endpoint: &Endpoint, server: &ServerInfo, settings: &[(&str, &str)]
                 "into your provider's parameters, or into the server's configuration and restart it: it has no CONFIG",
             ),
         };
-        return Fix::advice(format!("{first} \"{}\" {then}", lines()));
+        return Fix::advice(format!("{first} \"{}\" {then}", lines())).and(RESTART);
     }
     let cli = admin(endpoint, server);
     let commands =
         settings.iter().map(|(name, value)| format!("{cli} CONFIG SET {name} {}", shell_quote(value)));
-    let command = commands.collect::<Vec<_>>().join(" && ");
-    match has_config_file(server) {
-        true => Fix::command(format!("{command} && {cli} CONFIG REWRITE")),
-        false => Fix::command(command).and(&format!(
-            "the server has no configuration file: start it with \"{}\" too, or the next restart undoes this",
-            lines()
-        )),
-    }
+    Fix::command(commands.collect::<Vec<_>>().join(" && "))
+        .and(&persist(&format!("put \"{}\" into", lines())))
 }
 
-/// Suggests how to grant ACL permissions and persist them across restarts.
+/// Suggests how to grant ACL permissions, and keep them across restarts.
 fn allow(endpoint: &Endpoint, server: &ServerInfo, permissions: &[String]) -> Fix {
     let cli = admin(endpoint, server);
-    let permissions: Vec<_> = permissions.iter().map(|permission| shell_quote(permission)).collect();
-    let command = format!("{cli} ACL SETUSER {} {}", shell_quote(endpoint.user()), permissions.join(" "));
+    let quoted: Vec<_> = permissions.iter().map(|permission| shell_quote(permission)).collect();
+    let command = format!("{cli} ACL SETUSER {} {}", shell_quote(endpoint.user()), quoted.join(" "));
+    let edit = format!("add \"{}\" to this user's rule in", permissions.join(" "));
     match setting(server, "aclfile") {
-        Some(file) if !file.is_empty() => Fix::command(format!("{command} && {cli} ACL SAVE")),
-        _ if has_config_file(server) => Fix::command(format!("{command} && {cli} CONFIG REWRITE")),
-        _ => Fix::command(command)
-            .and("the server has no file for its users: the next restart undoes this, unless it is started with them"),
+        Some(file) if !file.is_empty() => Fix::command(format!("{command} && {cli} ACL SAVE"))
+            .and(&format!("if the ACL file is read-only or generated, {edit} its source")),
+        _ => Fix::command(command).and(&persist(&edit)),
     }
-}
-
-fn has_config_file(server: &ServerInfo) -> bool {
-    info(server, "config_file").is_some_and(|file| !file.is_empty())
 }
 
 fn info<'a>(server: &'a ServerInfo, name: &str) -> Option<&'a str> {
@@ -250,16 +255,14 @@ pub fn replica(survey: &Survey) -> Vec<Finding> {
         let primary = is_replica(server).then(|| info(server, "master_host").unwrap_or("?"))?;
         let port = info(server, "master_port").unwrap_or("?");
         let cli = admin(endpoint, server);
-        let keep = if has_config_file(server) { format!(" && {cli} CONFIG REWRITE") } else { String::new() };
+        let caution = "do not run this if any client takes these locks on the primary instead, as after a failover: a lock \
+                       could then have two holders. In that case, name the primary in this node's place";
         // A replica is read-only, so its marker can be deleted only after promotion.
         let marker = endpoint.delete(format!("{}redquorum:node", survey.prefix).as_bytes());
         Some((
             format!("is a replica of {primary}, port {port}"),
-            Fix::command(format!("{cli} REPLICAOF NO ONE && {marker}{keep}"))
-                .and(
-                "do not run this if any client takes these locks on the primary instead, as after a failover: a lock could \
-                 then have two holders. In that case, name the primary in this node's place",
-),
+            Fix::command(format!("{cli} REPLICAOF NO ONE && {marker}"))
+                .and(&format!("{caution}. If you run it, {}", persist("remove any replicaof from"))),
         ))
     })
 }
@@ -275,7 +278,7 @@ pub fn several_servers(survey: &Survey) -> Vec<Finding> {
             (
                 what,
                 Fix::advice(format!(
-                    "name each server by an address of its own in place of {}",
+                    "name each server by an address of its own in place of {}; {CHANGE_NODES}",
                     endpoint.name
                 )),
             )
@@ -310,7 +313,10 @@ pub fn io_threads(survey: &Survey) -> Vec<Finding> {
         let major = version.split('.').next()?.parse::<u32>().ok()?;
         (syncs_every_write(server) && major >= 8).then(|| {
             let fix = "put \"io-threads 1\" into the server's configuration and restart it";
-            (format!("answers on {threads} threads, perhaps before a change is on disk"), Fix::advice(fix))
+            (
+                format!("answers on {threads} threads, perhaps before a change is on disk"),
+                Fix::advice(fix).and(RESTART),
+            )
         })
     })
 }
@@ -332,7 +338,7 @@ pub fn failed_replay(survey: &Survey) -> Vec<Finding> {
             let what = format!("has failed to replay some writes (unexpected_error_replies:{errors})");
             let fix = "if its default user is off, that user must keep its permissions: configure \
                        \"user default off ~* &* +@all\" and restart the server. Otherwise, see the errors in its log";
-            (what, Fix::advice(fix))
+            (what, Fix::advice(fix).and(RESTART))
         })
     })
 }
@@ -367,7 +373,8 @@ pub fn no_tracking(survey: &Survey) -> Vec<Finding> {
         let fix = match is_unknown(why) {
             true => Fix::advice(
                 "take CLIENT out of the renamed commands of the server's configuration, and restart it",
-            ),
+            )
+            .and(RESTART),
             false => allow(endpoint, server, &["+client|tracking", "+client|caching"].map(str::to_owned)),
         };
         Some((format!("does not report a flush: {why}"), fix))
@@ -386,7 +393,7 @@ pub fn old_version(survey: &Survey) -> Vec<Finding> {
         let found = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
         (found < minimum).then(|| {
             let upgrade = format!("upgrade it to {name} {}.{} or newer", minimum.0, minimum.1);
-            (format!("runs {name} {version}"), Fix::advice(upgrade))
+            (format!("runs {name} {version}"), Fix::advice(upgrade).and(RESTART))
         })
     })
 }
@@ -476,7 +483,10 @@ pub fn needs_replicas(survey: &Survey) -> Vec<Finding> {
         let wanted = setting_number(server, "min-replicas-to-write").filter(|wanted| *wanted > 0)?;
         Some((
             format!("wants {wanted} replicas before it writes"),
-            configure(endpoint, server, &[("min-replicas-to-write", "0")]),
+            configure(endpoint, server, &[("min-replicas-to-write", "0")]).and(
+                "if a failover can replace this server, add confirm to its address instead: without either, a primary that \
+                 is cut off can give a lock two holders",
+            ),
         ))
     })
 }
@@ -494,6 +504,7 @@ fn refusals(
         Fix::advice(
             "take the rename-command lines for these out of the server's configuration, and restart it",
         )
+        .and(RESTART)
     } else {
         // If the error is about a key or channel pattern, suggest allowing the pattern. The command itself may already
         // be permitted.
@@ -567,7 +578,7 @@ pub fn reply_timeout(survey: &Survey) -> Vec<Finding> {
             "set the reply timeout to {wanted:?}, and the TTL to {:?} or more; or use a nearer node",
             wanted * 10
         );
-        Some((what, Fix::advice(fix)))
+        Some((what, Fix::advice(fix).and(RAISE_TTL)))
     })
 }
 
@@ -637,22 +648,24 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
         let Some(all) = info_number(server, "connected_slaves") else {
             let what = "may have replicas, which its INFO hides, and its address has no confirm".to_owned();
             let fix = "ask your provider whether it can fail over. If so, use independent servers, or use fencing. \
-                       Then accept the risk with confirm=0 in the query of this address";
+                       Then confirm=0 in the query of this address accepts that a failover can give a lock two holders";
             let is_primary = info(server, "role") == Some("master");
             return (is_primary && !has_confirm(&endpoint.node)).then(|| (what, Fix::advice(fix)));
         };
+        let all = all.saturating_sub(server.backups());
         let count = all.saturating_sub(u64::try_from(listed.count()).unwrap_or(u64::MAX));
         let noun = if count == 1 { "replica" } else { "replicas" };
         let fix = if server.supports_confirm() {
             format!(
                 "add confirm={} to the query of this address in every client, or use a redis+sentinel:// or \
-                 redis+cluster:// address with it. If no replica is ever promoted, confirm=0 accepts the risk. If nothing \
-                 needs the replicas, REPLICAOF NO ONE on each ends the replication",
+                 redis+cluster:// address with it. Use confirm=0 only if no replica is ever promoted: a failover can then \
+                 give a lock two holders. If nothing needs the replicas, shut them down",
                 all.div_ceil(2)
             )
         } else {
             "this server lacks WAIT or the replication fields of INFO, so its primary cannot be confirmed. Use \
-             independent servers, or use fencing and accept the risk with confirm=0 in the query of this address"
+             independent servers, or use fencing. Then confirm=0 in the query of this address accepts that a failover \
+             can give a lock two holders"
                 .to_owned()
         };
         (count > 0).then(|| (format!("has {count} {noun}, but its address has no confirm"), Fix::advice(fix)))
@@ -672,7 +685,8 @@ pub fn sharded_cluster(survey: &Survey) -> Vec<Finding> {
 pub fn cluster(survey: &Survey) -> Vec<Finding> {
     each_plain(survey, |_, server| {
         (info(server, "cluster_enabled") == Some("1") && !server.is_shard).then(|| {
-            let fix = "use a redis+cluster:// address with a prefix such as {locks}:, or a server with cluster-enabled no";
+            let fix = "use a redis+cluster:// address with a prefix such as {locks}:, or a server with cluster-enabled no. \
+                       Stop all clients first: those with different prefixes or servers can hold the same lock";
             ("is in cluster mode".to_owned(), Fix::advice(fix))
         })
     })
@@ -683,7 +697,7 @@ pub fn no_wake_up(survey: &Survey) -> Vec<Finding> {
         (!server.speaks_resp3).then(|| {
             let fix = "take HELLO out of the renamed commands of the server's configuration, or connect without the proxy \
                         that does not know it";
-            ("does not support HELLO, so clients use RESP2".to_owned(), Fix::advice(fix))
+            ("does not support HELLO, so clients use RESP2".to_owned(), Fix::advice(fix).and(RESTART))
         })
     })
 }
@@ -697,7 +711,7 @@ pub fn few_clients_left(survey: &Survey) -> Vec<Finding> {
             let fix = configure(endpoint, server, &[("maxclients", &(max_clients * 2).to_string())]);
             let limit =
                 "if the server refuses, raise the limit of its open files (LimitNOFILE) and restart it";
-            (format!("has {now} clients, {max_clients} at most"), fix.and(limit))
+            (format!("has {now} clients, {max_clients} at most"), fix.and(limit).and(RESTART))
         })
     })
 }
@@ -726,14 +740,6 @@ pub fn too_young_alike(survey: &Survey) -> Vec<Finding> {
 }
 
 fn restart_delays(survey: &Survey, how_long: impl Fn(Duration) -> String) -> Vec<Finding> {
-    let skip = if survey.has_confirmed_group() {
-        ""
-    } else {
-        "; with --no-restart-delay it votes at once, if it surely holds nothing"
-    };
-    let fix = format!(
-        "wait, if it was just set up or restarted{skip}. If it was neither, find out why it lost its memory"
-    );
     let young =
         survey.distinct().filter_map(|(index, _, server)| match survey.probes.get(index)?.status.vote {
             NodeVote::TooYoung { .. } if server.hides_uptime() => Some(Finding {
@@ -762,7 +768,7 @@ fn restart_delays(survey: &Survey, how_long: impl Fn(Duration) -> String) -> Vec
                     });
                 }
                 let what = format!("does not vote {left}: it is new, restarted or lost data");
-                Some(Finding { node: Some(index), what, fix: Fix::advice(&fix) })
+                Some(Finding { node: Some(index), what, fix: Fix::advice(WAIT_FOR_RESTART_DELAY) })
             }
             _ => None,
         });

@@ -120,6 +120,16 @@ impl ServerInfo {
         replicas.collect()
     }
 
+    /// How many of `connected_slaves` are backups in progress, such as `redis-cli --rdb`.
+    pub fn backups(&self) -> u64 {
+        let lines = (0..MAX_REPLICAS).map_while(|number| self.info.get(&format!("slave{number}")));
+        let is_backup = |line: &&String| {
+            let has = |wanted| line.split(',').any(|field| field == wanted);
+            has("port=0") && !has("state=online")
+        };
+        lines.filter(is_backup).count() as u64
+    }
+
     /// Whether the `confirm` option could work on this primary, provided that the ACL permits its commands.
     pub fn supports_confirm(&self) -> bool {
         ["master_replid", "sync_full", "sync_partial_ok"].iter().all(|field| self.info.contains_key(*field))
@@ -128,6 +138,11 @@ impl ServerInfo {
 
     pub fn hides_uptime(&self) -> bool {
         !self.info.contains_key("uptime_in_seconds")
+    }
+
+    /// Whether a new client cannot tell how old the data is, and so may wait out a restart delay of its own.
+    pub fn hides_age(&self) -> bool {
+        self.hides_uptime() || self.refuses_time
     }
 
     /// The product's name and version. Compatible servers also report a Redis version that is not their own.

@@ -5,9 +5,10 @@ use std::time::Duration;
 use redquorum::{Health, NodeFault, NodeVote};
 
 use super::model::{Finding, Fix, Survey};
-use super::node_checks::{advice_on_dns_or_tls, advice_on_refusal, is_replica};
+use super::node_checks::{WAIT_FOR_RESTART_DELAY, advice_on_dns_or_tls, advice_on_refusal, is_replica};
 use super::probe::{Clock, ServerInfo};
 use crate::client::nodes::{NodeProbe, lists};
+use crate::output::advice::{CHANGE_NODES, RAISE_TTL, RESTART};
 use crate::output::format::{sanitize, time};
 
 /// The tolerated clock offset. Clocks synchronised by NTP differ by milliseconds.
@@ -37,7 +38,7 @@ pub fn same_server(survey: &Survey) -> Vec<Finding> {
             node: Some(index),
             what: format!("is the same server as n{}", first + 1),
             fix: Fix::advice(format!(
-                "take {} from the list of nodes, or name another server",
+                "take {} from the list of nodes, or name another server; {CHANGE_NODES}",
                 endpoint.name
             )),
         })
@@ -217,7 +218,7 @@ pub fn slow(survey: &Survey) -> Vec<Finding> {
             survey.ttl
         ),
         format!(
-            "use a TTL of {:?} or more (--ttl, or `ttl` of the builder), or nearer nodes",
+            "use a TTL of {:?} or more (--ttl, or `ttl` of the builder), or nearer nodes; {RAISE_TTL}",
             quorum_latency.max(Duration::from_millis(1)) * 10
         ),
     )
@@ -278,7 +279,7 @@ fn no_majority_of(survey: &Survey, label: &str, probes: &[&NodeProbe]) -> Vec<Fi
         })
         .collect();
     waits.sort();
-    let seen_uptime = survey.reachable().all(|(.., server)| server.info.contains_key("uptime_in_seconds"));
+    let hides_age = survey.reachable().any(|(.., server)| server.hides_age());
     match waits.get(needed - 1) {
         Some(wait) => {
             let when = match *wait {
@@ -286,14 +287,16 @@ fn no_majority_of(survey: &Survey, label: &str, probes: &[&NodeProbe]) -> Vec<Fi
                 wait => format!("in {}", time(wait)),
             };
             quorum_finding(
-                format!("{voting} of {nodes}{label} nodes vote now, need {needed}: a quorum can vote {when}"),
-                if !seen_uptime {
-                    "some nodes report no uptime: see the finding for each".to_owned()
+                format!(
+                    "{voting} of {nodes}{label} nodes vote now, need {needed}: a quorum can vote {when}, after the restart delay"
+                ),
+                if hides_age {
+                    "some nodes report no uptime or time, which delays each new client, although running clients may get \
+                     locks: see the finding for each".to_owned()
                 } else if survey.has_confirmed_group() {
                     format!("wait: locks are granted {when}")
                 } else {
-                    "wait for the restart delay; if the nodes were just set up and hold nothing, use --no-restart-delay"
-                        .to_owned()
+                    WAIT_FOR_RESTART_DELAY.to_owned()
                 },
             )
         }
@@ -315,7 +318,7 @@ pub fn even(survey: &Survey) -> Vec<Finding> {
     }
     quorum_finding(
         format!("{nodes} nodes survive the loss of {}, as {} do", nodes - nodes / 2 - 1, nodes - 1),
-        format!("add one node, or take one away, on all clients at once: {} or {}", nodes - 1, nodes + 1),
+        format!("use {} or {} nodes; {CHANGE_NODES}", nodes - 1, nodes + 1),
     )
 }
 
@@ -325,7 +328,10 @@ pub fn one_node(survey: &Survey) -> Vec<Finding> {
     }
     quorum_finding(
         "there is one node only".to_owned(),
-        "name three or five independent servers on all clients",
+        format!(
+            "if locking may pause while it is down, pass --ignore one-node. Otherwise use three or five independent \
+                 servers; {CHANGE_NODES}"
+        ),
     )
 }
 
@@ -342,6 +348,6 @@ pub fn versions_differ(survey: &Survey) -> Vec<Finding> {
     }
     quorum_finding(
         format!("the nodes run {}", versions.join(" and ")),
-        "upgrade the older ones, one at a time",
+        format!("upgrade the older ones; {RESTART}"),
     )
 }

@@ -1,9 +1,12 @@
 //! Prints the doctor's findings.
 
+use redquorum::NodeVote;
+
 use super::checks::all_checks;
 use super::client_checks::{Clients, enumerate};
 use super::model::{Check, Diagnosis, Finding, Level, Survey};
 use super::{availability, node_checks};
+use crate::client::nodes::lists;
 use crate::config::endpoint::pasteable;
 use crate::exit::Failure;
 use crate::output::format::{count, escape_controls, wrap};
@@ -21,8 +24,18 @@ struct Merged {
 fn merge(survey: &Survey, findings: &[(&'static Check, Finding)]) -> Vec<Merged> {
     // Servers that were started together leave their restart delays moments apart.
     let young = node_checks::too_young_alike(survey);
+    // If all nodes are young, the finding about the quorum says so already, with the same advice.
+    let is_young = |vote| matches!(vote, NodeVote::TooYoung { .. });
+    let covered_advice = findings
+        .iter()
+        .find(|(fault, _)| fault.name == "no-majority")
+        .filter(|_| survey.probes.iter().all(|node| is_young(node.status.vote)))
+        .map(|(_, finding)| &finding.fix);
     let mut merged: Vec<Merged> = Vec::new();
     for (fault, finding) in findings {
+        if fault.name == "too-young" && covered_advice == Some(&finding.fix) {
+            continue;
+        }
         let finding = match young.iter().find(|alike| alike.node == finding.node) {
             Some(alike) if fault.name == "too-young" && young.len() > 1 => alike,
             _ => finding,
@@ -99,6 +112,7 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
         show_clients(output, survey, width)?;
     }
     survey.ages.show(output)?;
+    show_margin(output, survey)?;
     let nodes = count(survey.endpoints.len(), "node");
     let of = |level: Level| findings.iter().filter(|it| it.fault.level == level).count();
     let dangers = of(Level::Danger);
@@ -119,6 +133,22 @@ pub fn show(output: &Output, survey: &Survey, diagnosis: &Diagnosis) -> Result<(
     output.line(verdict + &ignored + &skipped)?;
     if survey.delay_is_off {
         output.line(output.paint(Tone::Faint, "The restart delay was not checked (--no-restart-delay)."))?;
+    }
+    Ok(())
+}
+
+/// Says how many more nodes may fail, if some do not vote but a quorum does.
+fn show_margin(output: &Output, survey: &Survey) -> Result<(), Failure> {
+    for (label, list) in lists(survey.probes.iter(), |node| node.status.list) {
+        let nodes = list.len();
+        let voting = list.iter().filter(|node| node.votes()).count();
+        let margin = match voting.checked_sub(nodes / 2 + 1) {
+            None => continue,
+            Some(_) if voting == nodes => continue,
+            Some(0) => "one more failure ends the quorum".to_owned(),
+            Some(spare) => format!("{spare} more may fail"),
+        };
+        output.line(format!("{voting} of {nodes}{label} nodes vote; {margin}"))?;
     }
     Ok(())
 }
@@ -194,7 +224,7 @@ fn name(survey: &Survey, nodes: &[usize]) -> String {
     match nodes {
         [] => "nodes:".to_owned(),
         [index] => format!("{names} {}", survey.endpoints[*index].name),
-        _ => format!("{names}:"),
+        _ => format!("each of {names}"),
     }
 }
 

@@ -94,6 +94,8 @@ pub struct Permit {
 #[schemars(rename = "list")]
 pub struct List {
     pub locks: Vec<ListedLock>,
+    /// Too few nodes vote, so a lock that is not listed may be held.
+    pub may_miss_locks: bool,
     /// More locks match than --limit allows.
     pub truncated: bool,
 }

@@ -226,7 +226,10 @@ impl Log {
                 tracing::debug!(%node, %address, "this node votes now");
             }
         }
-        self.is_excluded = !votes;
+        // A client that may not write the marker misses it for one round trip after every probe. That is no news.
+        let only_lacks_marker =
+            cause.is_none() && eligibility == Eligibility::CountsFrom(Instant::FAR_FUTURE);
+        self.is_excluded = !votes && (self.is_excluded || !only_lacks_marker);
         self.has_voted |= votes;
         let is_change = self.episode.handle(cause, eligibility, now);
         let (Some(cause), Eligibility::CountsFrom(_)) = (cause, eligibility) else { return };

@@ -142,7 +142,7 @@ impl Driver {
         let waited = self.epoch.clock.now().since(round.started());
         let is_overdue = round.verdict() == Verdict::Pending && waited > self.epoch.timeouts().reply;
         if let Some(obstacle) = self.obstacle.or_else(|| self.unanswered_obstacle().filter(|_| is_overdue)) {
-            let cause = super::cause::describe(obstacle, &self.epoch);
+            let cause = super::cause::describe_with_outage(obstacle, &self.epoch);
             return Some(match self.displaced_on {
                 Some(node) => format!("{cause}, and another client has the key on {node}"),
                 None => cause,
