@@ -7,7 +7,9 @@
 # and tests. For production, put one node on each of five hosts, with the same settings.
 #
 # REDQUORUM_IMAGE   another image: Redis 6.2 or newer, or Valkey
-# REDQUORUM_SERVER  its server program, if it is not redis-server (the images of Valkey have both)
+# REDQUORUM_SERVER  its server program. Set valkey-server for Valkey, whose image otherwise runs the server as root
+#
+# Older versions cannot open the files that Redis 8.8 writes. To keep volumes on 8.2, set REDQUORUM_IMAGE=redis:8.2-alpine first.
 
 x-node: &node
   image: "${REDQUORUM_IMAGE:-redis:8.8-alpine}"

@@ -18,11 +18,6 @@ spec:
           restartPolicy: Never
           automountServiceAccountToken: false
           enableServiceLinks: false
-          # By default, the resolver repeats a lost query only after 5 s. That can be too late for a lock's renewal.
-          dnsConfig:
-            options:
-              - {name: timeout, value: "1"}
-              - {name: attempts, value: "5"}
           securityContext:
             runAsNonRoot: true
             seccompProfile: {type: RuntimeDefault}

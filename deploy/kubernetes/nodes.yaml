@@ -49,6 +49,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: redquorum-node}
       containers:
         - name: redis
+          # Older versions cannot open the files that this one writes. To stay on 8.2, see "Which version" in docs/servers.md.
           image: redis:8.8-alpine
           command: [redis-server]
           args: [
