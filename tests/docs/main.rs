@@ -291,7 +291,9 @@ fn documented_test_names_exist() {
         .map(|path| fs::read_to_string(top().join(path)).expect("a source"))
         .flat_map(|text| word.find_iter(&text).map(|word| word.as_str().to_owned()).collect::<Vec<_>>())
         .collect();
-    let mut named = found(r"(?:^|[^a-zA-Z0-9_.:])([a-z][a-z0-9]*(?:_[a-z0-9]+){2,})\b", Page::prose);
+    let url = regex(r"https://\S+");
+    let without_urls = |page: &Page| url.replace_all(&page.prose(), "").into_owned();
+    let mut named = found(r"(?:^|[^a-zA-Z0-9_.:])([a-z][a-z0-9]*(?:_[a-z0-9]+){2,})\b", without_urls);
     // These pages name identifiers of other clients and of earlier releases.
     named.retain(|(path, _)| !path.ends_with("clients.md") && !path.ends_with("CHANGELOG.md"));
     all(named, |name| known.contains(name));

@@ -37,7 +37,7 @@ async fn primitives(redlock: Redlock, [key, a, b]: [&str; 3], retention: Duratio
 }
 
 async fn other_calls(key: &str, duration: Duration) -> Result<()> {
-    let redlock = redquorum::testing::MemoryCluster::new(3).builder().build_lazy()?;
+    let redlock = redquorum::testing::MemoryCluster::new(3).builder().without_restart_delay().build_lazy()?;
     let _request = redlock.lock(key).wait(duration);
     let guard = redlock.lock(key).fenced().await?;
     let parts = guard.into_parts().await?;

@@ -112,7 +112,7 @@ fn doctor_suggests_the_confirm_option_instead_of_removing_replicas() {
     let diagnosis = diagnose(&[group[0].url()], &[]).2;
     let has_replicas = finding(&diagnosis, "has-replicas");
     let advice = has_replicas["mend"].as_str().expect("advice");
-    assert!(advice.find("confirm=1").expect(advice) < advice.find("REPLICAOF").expect(advice));
+    assert!(advice.find("confirm=1").expect(advice) < advice.find("shut them down").expect(advice));
     assert_eq!(has_replicas["commands"], json!([]), "nothing to paste that ends the replication");
 }
 
