@@ -2,44 +2,25 @@
 
 use crate::client::error::BuildError;
 use crate::node::State;
-use crate::protocol::lock::message::NodeFault;
 use crate::protocol::lock::{NodeId, NodeSet};
 use crate::protocol::nodes::restart::Role;
 use crate::runtime::epoch::Epoch;
 
-/// The error if waiting cannot bring a quorum, as far as the first connection attempts show.
-pub(crate) fn check(epoch: &Epoch) -> Result<(), BuildError> {
-    let replicas = replicas_of_listed_servers(epoch);
-    let misconfigured = misconfigured(epoch);
-    if epoch.quorum.is_reached_without(replicas | misconfigured) {
-        return Ok(());
-    }
+/// The error for a list that has no quorum without these replicas and misconfigured nodes.
+pub(super) fn error(epoch: &Epoch, replicas: NodeSet, misconfigured: NodeSet) -> BuildError {
     let mut reasons: Vec<_> = [sentinels(epoch), one_group(epoch, replicas)].into_iter().flatten().collect();
     for node in misconfigured.filter(|node| epoch.node_table.group(*node).monitored.is_none()) {
-        if let Some(State::Down(why)) =
-            epoch.nodes.get(node.index()).map(|node| node.state().borrow().clone())
-        {
+        let state = epoch.nodes.get(node.index()).map(|node| node.state().borrow().clone());
+        if let Some(State::Down(why)) = state {
             reasons.push(format!("{node} {}: {why}", name(epoch, node)));
         }
     }
-    Err(BuildError::Topology { reason: reasons.join("; ") })
-}
-
-/// Whether some nodes are unfit, and those that are still `connecting` could cause the error of [`check`] or add to its advice.
-pub(super) fn depends_on(epoch: &Epoch, connecting: NodeSet) -> bool {
-    let unfit = replicas_of_listed_servers(epoch) | misconfigured(epoch);
-    !unfit.is_empty() && !connecting.is_empty() && !epoch.quorum.is_reached_without(unfit | connecting)
-}
-
-/// The nodes whose address cannot work as written.
-pub(super) fn misconfigured(epoch: &Epoch) -> NodeSet {
-    let fault = |node: &NodeId| epoch.nodes.get(node.index())?.state().borrow().fault();
-    epoch.quorum.all().filter(|node| fault(node).is_some_and(NodeFault::is_misconfigured)).collect()
+    BuildError::Topology { reason: reasons.join("; ") }
 }
 
 /// The replicas that share their replication ID with another node. A lone replica is not among them: it may be a hosted primary
 /// in the middle of a failover.
-fn replicas_of_listed_servers(epoch: &Epoch) -> NodeSet {
+pub(super) fn replicas_of_listed_servers(epoch: &Epoch) -> NodeSet {
     let is_replica = |node: &NodeId| epoch.node_table.server_info(*node).role == Some(Role::Replica);
     epoch.quorum.all().filter(is_replica).filter(|node| same_history(epoch, *node).len() > 1).collect()
 }
@@ -85,7 +66,7 @@ fn sentinels(epoch: &Epoch) -> Option<String> {
     ))
 }
 
-fn name(epoch: &Epoch, node: NodeId) -> String {
+pub(super) fn name(epoch: &Epoch, node: NodeId) -> String {
     epoch.nodes.get(node.index()).map(|node| node.address().to_string()).unwrap_or_default()
 }
 

@@ -7,4 +7,5 @@ pub mod rank;
 pub mod reconnect;
 pub mod restart;
 pub mod set_batching;
+pub mod startup;
 pub mod unknown_errors;

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 
-use clients::{SOON, ms};
+use clients::SOON;
 use harness::{Group, Port, Proxy, Server, eventually};
 use redquorum::{BuildError, InvalidRequest, Redlock};
 
@@ -44,9 +44,15 @@ async fn the_suggestion_includes_a_member_that_connects_late() {
     for members in [&group[..], group.sentinels()] {
         for late in 0..members.len() {
             let proxies: Vec<_> = members.iter().map(Proxy::start).collect();
-            proxies[late].slow_connect(ms(300));
+            proxies[late].black_hole();
+            let connect_last = async {
+                let has_replied =
+                    |index: usize| index == late || proxies[index].traffic().replies.forwarded > 0;
+                eventually(SOON, "the others have replied", || (0..proxies.len()).all(has_replied)).await;
+                proxies[late].pass();
+            };
 
-            let error = topology_error(proxies.iter().map(Proxy::url)).await;
+            let (error, ()) = tokio::join!(topology_error(proxies.iter().map(Proxy::url)), connect_last);
 
             assert!(error.contains("n1, n2, n3"), "{late}: {error}");
             assert!(suggested(&error).contains(&proxies[0].port().to_string()), "{late}: {error}");
