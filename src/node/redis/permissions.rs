@@ -227,6 +227,16 @@ pub(super) fn script_use(capabilities: Capabilities) -> ScriptUse {
     }
 }
 
+/// Uses of a command that an ACL may forbid by their key, although it allows the command.
+pub(super) const GET_MARKER: &str = "GET of the marker";
+pub(super) const SET_MARKER: &str = "SET of the marker";
+pub(super) const READ_COUNTER: &str = "HGET of the probe counter";
+pub(super) const INCREMENT_COUNTER: &str = "HINCRBY of the probe counter";
+
+/// Each of those uses, with its command.
+pub(super) const USES: [(&str, &str); 4] =
+    [(GET_MARKER, "GET"), (SET_MARKER, "SET"), (READ_COUNTER, "HGET"), (INCREMENT_COUNTER, "HINCRBY")];
+
 /// For each permission, what stops working without it.
 const LOST_FEATURES: [(&str, &str); 37] = [
     ("PING", "nothing but convenience"),
@@ -235,10 +245,10 @@ const LOST_FEATURES: [(&str, &str); 37] = [
     ("INFO", "run id and uptime: each new connection waits out the restart delay; use of newer commands"),
     ("TIME", "the age of the node's data; the wait queue, fenced locks"),
     ("CONFIG", "a durable node is not recognised, and waits out the restart delay after a restart"),
-    ("GET of the marker", "the age of the node's data: a flush is not noticed"),
-    ("SET of the marker", "the age of the node's data: a flush is not noticed"),
-    ("HGET of the probe counter", "an older state of the node is not recognised"),
-    ("HINCRBY of the probe counter", "an older state of the node is not recognised"),
+    (GET_MARKER, "the age of the node's data: a flush is not noticed"),
+    (SET_MARKER, "the age of the node's data: a flush is not noticed"),
+    (READ_COUNTER, "an older state of the node is not recognised"),
+    (INCREMENT_COUNTER, "an older state of the node is not recognised"),
     ("SCRIPT LOAD", "noticing that a node was flushed while no client was connected"),
     ("EVALSHA", "scripts are sent as text each time"),
     ("EVAL", "scripts that the server forgot are there again with the next connection only"),

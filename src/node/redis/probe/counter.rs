@@ -8,6 +8,7 @@ use redis::{RedisResult, Value};
 
 use super::writes::Writes;
 use crate::node::redis::names;
+use crate::node::redis::permissions::INCREMENT_COUNTER;
 use crate::node::redis::query::{Response, command, is_forbidden, query, query_some};
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
@@ -42,7 +43,7 @@ pub(crate) async fn increment(
         _ => Writes::Unknown,
     };
     let mut forbidden = Vec::new();
-    let count = count.and_then(|count| parse(count, "HINCRBY of the probe counter", &mut forbidden));
+    let count = count.and_then(|count| parse(count, INCREMENT_COUNTER, &mut forbidden));
     if let (Some(1), Some(Ok(Value::Array(runs)))) = (count, runs)
         && runs.len() > MAX_RUNS
     {

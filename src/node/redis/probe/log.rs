@@ -6,11 +6,10 @@ use std::time::Duration;
 use super::info::Info;
 use super::reading::{MarkerValue, Probe};
 use crate::metrics;
-use crate::node::redis::permissions::lost_feature;
+use crate::node::redis::permissions::{USES, lost_feature};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::restart::{Eligibility, Episode, Evidence};
-use crate::registry::ServerInfo;
 
 const REFUSES_WRITES: &str = "this node refuses writes: it does not vote on new locks";
 
@@ -22,11 +21,23 @@ const REFUSAL_EPISODE_GAP: Duration = Duration::from_secs(60);
 pub(crate) struct Log {
     node: NodeId,
     address: Arc<str>,
+    last: Last,
+    /// Whether the server is known to lack a command that the `confirm` option needs.
+    pub(crate) lacks_confirm: bool,
+    /// Whether a warning has said that the node is not connected.
+    pub(crate) is_in_outage: bool,
+}
+
+/// The node as it was last seen, so that only changes are logged.
+#[derive(Default)]
+struct Last {
     episode: Episode,
-    /// The missing permissions, and how many of them have been logged.
-    missing: (Vec<&'static str>, usize),
+    /// The missing permissions, in the order in which they were found.
+    missing: Vec<&'static str>,
+    /// How many of them have been logged.
+    logged_missing: usize,
     evicts: Option<Arc<str>>,
-    eligibility: Eligibility,
+    eligibility: Option<Eligibility>,
     polls: bool,
     unmarked: bool,
     /// Whether the node had no vote after the last probe.
@@ -36,74 +47,51 @@ pub(crate) struct Log {
     warned_of_replicas: bool,
     refuses_writes: bool,
     /// When the node was last seen to refuse writes.
-    last_refusal: Option<Instant>,
+    refusal_at: Option<Instant>,
     /// When an acquire last got an unknown error.
-    last_lock_error: Option<Instant>,
-    /// Whether the server is known to lack a command that the `confirm` option needs.
-    pub(crate) lacks_confirm: bool,
-    /// Whether a warning has said that the node is not connected.
-    pub(crate) is_in_outage: bool,
+    lock_error_at: Option<Instant>,
 }
 
 impl Log {
     pub(super) fn new(node: NodeId, address: Arc<str>) -> Self {
-        let (episode, missing, evicts, polls, unmarked, is_excluded, warned_of_replicas) = Default::default();
-        Self {
-            node,
-            address,
-            episode,
-            missing,
-            evicts,
-            eligibility: Eligibility::COUNTS,
-            polls,
-            unmarked,
-            is_excluded,
-            has_voted: false,
-            warned_of_replicas,
-            refuses_writes: false,
-            last_refusal: None,
-            last_lock_error: None,
-            lacks_confirm: false,
-            is_in_outage: false,
-        }
+        Self { node, address, last: Last::default(), lacks_confirm: false, is_in_outage: false }
     }
 
     /// Logs a completed handshake. `polls` is the reason why wake-ups are unavailable, if they are.
     pub(crate) fn connected(&mut self, server: Option<&str>, polls: Option<&ServerMessage>) {
         self.flush_missing();
-        let node = self.node;
-        let address = &self.address;
+        let Self { node, address, last, is_in_outage, .. } = self;
         let server = server.unwrap_or("unknown version");
-        if std::mem::take(&mut self.is_in_outage) {
+        if std::mem::take(is_in_outage) {
             tracing::info!(%node, %address, %server, "connected");
         } else {
             // The application may hold its log's stream, and a line that has to wait for it stops all renewal.
             tracing::debug!(%node, %address, %server, "connected");
         }
-        if let (Some(why), false) = (polls, std::mem::replace(&mut self.polls, polls.is_some())) {
+        if let Some(why) = polls.filter(|_| !last.polls) {
             tracing::warn!(%node, %address, %why, "this node cannot wake waiters: the first in the queue asks every 50 ms");
         }
+        last.polls = polls.is_some();
     }
 
     pub(crate) fn note_missing(&mut self, permissions: &[&'static str]) {
         for &what in permissions {
             // If a whole command is forbidden, do not also list its specific uses, such as "SET of the marker".
-            let whole = what.split_once(" of the ").map_or(what, |(command, _)| command);
-            if !self.missing.0.contains(&what) && !self.missing.0.contains(&whole) {
-                self.missing.0.push(what);
+            let command = USES.iter().find(|(usage, _)| *usage == what).map_or(what, |(_, command)| command);
+            if !self.last.missing.contains(&what) && !self.last.missing.contains(&command) {
+                self.last.missing.push(what);
             }
         }
     }
 
     /// Logs the newly missing permissions in one line.
     pub(crate) fn flush_missing(&mut self) {
-        let (missing, logged) = &mut self.missing;
-        let news = missing.iter().skip(std::mem::replace(logged, missing.len()));
-        let forbidden =
-            news.map(|what| format!("{what} ({})", lost_feature(what))).collect::<Vec<_>>().join(", ");
-        let node = self.node;
-        let address = &self.address;
-        if !forbidden.is_empty() {
+        let Self { node, address, last, .. } = self;
+        let news = last.missing.iter().skip(last.logged_missing);
+        let news: Vec<_> = news.map(|what| format!("{what} ({})", lost_feature(what))).collect();
+        last.logged_missing = last.missing.len();
+        if !news.is_empty() {
+            let forbidden = news.join(", ");
             tracing::warn!(%node, %address, forbidden, "this node forbids commands; the client works without them");
         }
     }
@@ -111,7 +99,7 @@ impl Log {
     /// Warns once about a primary with replicas whose address has no `confirm`.
     pub(super) fn unconfirmed_replicas(&mut self, info: &Info) {
         let replicas = info.replicas.iter().filter(|replica| !replica.is_backup()).count();
-        if replicas == 0 || std::mem::replace(&mut self.warned_of_replicas, true) {
+        if replicas == 0 || std::mem::replace(&mut self.last.warned_of_replicas, true) {
             return;
         }
         let advice = if self.lacks_confirm || info.replication.is_none() {
@@ -133,7 +121,7 @@ impl Log {
         } else {
             "its INFO hides replication; add confirm=0 to the query of its address to accept the risk"
         };
-        if !std::mem::replace(&mut self.warned_of_replicas, true) {
+        if !std::mem::replace(&mut self.last.warned_of_replicas, true) {
             tracing::warn!(
                 safety = true, node = %self.node, address = %self.address,
                 "cannot check this node for replicas, with which a failover can give a lock two holders: {advice}"
@@ -143,10 +131,9 @@ impl Log {
 
     /// Logs that the node has begun or ceased to refuse writes. `refusal` is the server's reason.
     pub(super) fn writes(&mut self, refusal: Option<&ServerMessage>, now: Instant) {
-        let node = self.node;
-        let address = &self.address;
-        let is_recent = self.last_refusal.is_some_and(|last| now.since(last) < REFUSAL_EPISODE_GAP);
-        match (refusal, self.refuses_writes) {
+        let Self { node, address, last, .. } = self;
+        let is_recent = last.refusal_at.is_some_and(|at| now.since(at) < REFUSAL_EPISODE_GAP);
+        match (refusal, last.refuses_writes) {
             (Some(why), false) if is_recent => {
                 tracing::info!(%node, %address, %why, "this node refuses writes again");
             }
@@ -154,23 +141,21 @@ impl Log {
             (Some(why), false) if matches!(why.fault(), NodeFault::Full | NodeFault::DiskFailure) => {
                 tracing::warn!(safety = true, %node, %address, %why, "{REFUSES_WRITES}");
             }
-            (Some(why), false) => {
-                tracing::warn!(%node, %address, %why, "{REFUSES_WRITES}");
-            }
+            (Some(why), false) => tracing::warn!(%node, %address, %why, "{REFUSES_WRITES}"),
             (None, true) => tracing::info!(%node, %address, "this node accepts writes again"),
             (Some(_), true) | (None, false) => {}
         }
-        self.refuses_writes = refusal.is_some();
-        if self.refuses_writes {
-            self.last_refusal = Some(now);
+        last.refuses_writes = refusal.is_some();
+        if last.refuses_writes {
+            last.refusal_at = Some(now);
         }
     }
 
     /// Quotes an acquire's unknown error, once for each episode. A caller that gives up its wait never sees it.
     pub(super) fn lock_error(&mut self, why: &ServerMessage, now: Instant) {
-        let is_recent = self.last_lock_error.is_some_and(|last| now.since(last) < REFUSAL_EPISODE_GAP);
-        self.last_lock_error = Some(now);
-        if !is_recent && !self.refuses_writes {
+        let is_recent = self.last.lock_error_at.is_some_and(|at| now.since(at) < REFUSAL_EPISODE_GAP);
+        self.last.lock_error_at = Some(now);
+        if !is_recent && !self.last.refuses_writes {
             tracing::warn!(node = %self.node, address = %self.address, %why, "this node replied to an acquire with an error");
         }
     }
@@ -185,29 +170,25 @@ impl Log {
                 "a flush goes unnoticed and can give a lock two holders; it must allow TIME, and GET and SET of redquorum:node",
             ),
         };
-        if let (Some(effect), false) = (effect, std::mem::replace(&mut self.unmarked, effect.is_some())) {
+        if let Some(effect) = effect.filter(|_| !self.last.unmarked) {
             tracing::warn!(safety = true, node = %self.node, address = %self.address, "this node has no marker: {effect}");
         }
+        self.last.unmarked = effect.is_some();
     }
 
-    /// Logs changes in the eviction policy and the vote eligibility. `cause` is the evidence, if
-    /// any, that has just postponed the node's vote.
-    pub(super) fn state(
-        &mut self,
-        server_info: &ServerInfo,
-        eligibility: Eligibility,
-        cause: Option<Evidence>,
-        now: Instant,
-    ) {
-        let node = self.node;
-        let address = &self.address;
-        let evicts = server_info.active_eviction();
-        if let (true, Some(policy)) = (evicts != self.evicts, &evicts) {
-            tracing::warn!(safety = true, %node, %address, %policy, "this node may evict held locks and job records: set maxmemory-policy noeviction");
+    /// Warns of each new policy by which the server may evict keys.
+    pub(super) fn eviction(&mut self, evicts: Option<Arc<str>>) {
+        if let Some(policy) = evicts.as_ref().filter(|_| evicts != self.last.evicts) {
+            tracing::warn!(safety = true, node = %self.node, address = %self.address, %policy, "this node may evict held locks and job records: set maxmemory-policy noeviction");
         }
-        self.evicts = evicts;
+        self.last.evicts = evicts;
+    }
+
+    /// Logs changes in the vote eligibility. `cause` is the evidence, if any, that has just postponed the node's vote.
+    pub(super) fn vote(&mut self, eligibility: Eligibility, cause: Option<Evidence>, now: Instant) {
+        let Self { node, address, last, .. } = self;
         match eligibility {
-            _ if eligibility == self.eligibility => {}
+            _ if Some(eligibility) == last.eligibility => {}
             Eligibility::Replica => {
                 tracing::warn!(%node, %address, "this node is a replica: it does not vote")
             }
@@ -216,10 +197,10 @@ impl Log {
             }
             _ => {}
         }
-        self.eligibility = eligibility;
+        last.eligibility = Some(eligibility);
         let votes = eligibility.objection(now).is_none();
-        if self.is_excluded && votes {
-            if self.has_voted {
+        if last.is_excluded && votes {
+            if last.has_voted {
                 tracing::info!(%node, %address, "this node votes again");
             } else {
                 // On new servers the first lock is granted just before this, and its work may hold the log's stream.
@@ -229,13 +210,12 @@ impl Log {
         // A client that may not write the marker misses it for one round trip after every probe. That is no news.
         let only_lacks_marker =
             cause.is_none() && eligibility == Eligibility::CountsFrom(Instant::FAR_FUTURE);
-        self.is_excluded = !votes && (self.is_excluded || !only_lacks_marker);
-        self.has_voted |= votes;
-        let is_change = self.episode.handle(cause, eligibility, now);
+        last.is_excluded = !votes && (last.is_excluded || !only_lacks_marker);
+        last.has_voted |= votes;
+        let is_change = last.episode.handle(cause, eligibility, now);
         let (Some(cause), Eligibility::CountsFrom(_)) = (cause, eligibility) else { return };
-        let remaining = eligibility
-            .remaining(now)
-            .map_or_else(|| "not known yet".to_owned(), |left| format!("{left:.1?}"));
+        let left = eligibility.remaining(now);
+        let remaining = left.map_or_else(|| "not known yet".to_owned(), |left| format!("{left:.1?}"));
         if is_change {
             metrics::too_young(address);
             tracing::warn!(

@@ -13,6 +13,7 @@ use crate::config::ConnectionOptions;
 use crate::node::redis::command::{Form, NativeDelete, delete_if};
 use crate::node::redis::connect::bounds::TRUNCATED_LEN;
 use crate::node::redis::names;
+pub(in crate::node::redis) use crate::node::redis::permissions::SET_MARKER;
 use crate::node::redis::query::{Response, command, is_forbidden, query, query_some};
 use crate::node::redis::settings::Settings;
 use crate::protocol::nodes::restart::marker_date;
@@ -24,9 +25,6 @@ const REPLACE: &str =
 /// Gives the key the value that it has. As a script it is atomic, so it cannot bring back a lost or replaced marker.
 const REWRITE: &str =
     "local value = redis.call('GET', KEYS[1]) if value then redis.call('SET', KEYS[1], value) end";
-
-/// The name under which the log reports a missing permission to write the marker.
-pub(crate) const SET_MARKER: &str = "SET of the marker";
 
 /// Writes a marker whose timestamp lies `age` in the past, if the node has no usable one, and then loads the canary
 /// script. The marker is read back for the result, since another client may have written one first.

@@ -11,6 +11,7 @@ use super::writes::{self, Writes};
 use super::{counter, lists};
 use crate::clock::Clock;
 use crate::node::redis::names;
+use crate::node::redis::permissions::{GET_MARKER, READ_COUNTER};
 use crate::node::redis::query::{Response, command, is_forbidden, is_withheld, query_some};
 use crate::protocol::lock::Instant;
 use crate::protocol::nodes::lists_in_use::Record;
@@ -129,12 +130,11 @@ pub(crate) async fn read(
     let mut probe = Probe::received(plan, sent, clock);
     probe.writes = Writes::of_trial(trial.as_ref());
     probe.has_canary = canary.as_ref().and_then(canary::is_loaded);
-    probe.probe_count = probe_count.and_then(|probe_count| {
-        counter::parse(probe_count, "HGET of the probe counter", &mut probe.forbidden)
-    });
+    probe.probe_count =
+        probe_count.and_then(|probe_count| counter::parse(probe_count, READ_COUNTER, &mut probe.forbidden));
     probe.take_marker(tracked, marker)?;
     if prefix.is_some() && probe.marker == MarkerValue::Unread {
-        probe.forbidden.push("GET of the marker");
+        probe.forbidden.push(GET_MARKER);
     }
     for section in [replication, server, persistence, memory, stats] {
         let section = probe.unless_withheld("INFO", section)?;

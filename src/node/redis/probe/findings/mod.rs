@@ -1,36 +1,26 @@
 //! Feeds probe results to the protocol's [`Memory`], and publishes the resulting vote eligibility
 //! in the [`NodeTable`].
 
+mod refusals;
+mod server;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis::RedisError;
-
 use super::canary::Canary;
 use super::counter::Count;
-use super::info::Info;
 use super::log::Log;
-use super::marker::{self, SET_MARKER};
-use super::reading::{MarkerValue, Plan, Probe};
-use super::writes::{LockReplies, Writes};
+use super::reading::{Plan, Probe};
 use crate::clock::Clock;
-use crate::node::redis::address::Address;
-use crate::node::redis::command::Capabilities;
-use crate::node::redis::permissions::script_use;
-use crate::node::redis::server_error;
+use crate::node::redis::permissions::SET_MARKER;
 use crate::node::redis::settings::Settings;
 use crate::node::topology::Topology;
-use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::lock::{Instant, NodeId};
 use crate::protocol::nodes::group::Confirmation;
 use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::nodes::reconnect::Demotion;
-use crate::protocol::nodes::restart::{
-    Eligibility, Evidence, Id, Marker, MarkerPolicy, MarkerSeen, Memory, Reading, RestartDelay, Role, Run,
-    UPTIME_ROUNDING,
-};
-use crate::protocol::nodes::unknown_errors::UnknownErrors;
-use crate::registry::{ListsInUse, NodeTable, Remembered, ScriptUse, ServerInfo};
+use crate::protocol::nodes::restart::{Eligibility, Evidence, MarkerPolicy, Memory, RestartDelay, Role};
+use crate::registry::{ListsInUse, NodeTable, Remembered, ServerInfo};
 
 /// What the probes have found out about one node. It persists across reconnections.
 pub(crate) struct Findings {
@@ -48,16 +38,10 @@ pub(crate) struct Findings {
     /// may turn out to be a pause of the client's clock.
     unlogged_jump: bool,
     pub(crate) demotion: Demotion,
-    /// Whether the last probe incremented the probe counter. The next increment then makes a trial write unnecessary.
-    is_counting: bool,
-    unknown_errors: UnknownErrors,
-    /// The server's error, while it refuses writes.
-    write_refusal: Option<ServerMessage>,
-    /// Why the client sets no locks here, if it could not release them.
-    script_refusal: Option<ServerMessage>,
     /// Whether the node has been a replica for long enough to reconnect, in case its host name now
     /// points to the new primary.
-    pub(crate) is_demoted: bool,
+    is_demoted: bool,
+    refusals: refusals::Refusals,
     pub(crate) log: Log,
 }
 
@@ -82,11 +66,8 @@ impl Findings {
             pauses: 0,
             unlogged_jump: false,
             demotion: Demotion::default(),
-            is_counting: false,
-            unknown_errors: UnknownErrors::default(),
-            write_refusal: None,
-            script_refusal: None,
             is_demoted: false,
+            refusals: Default::default(),
             log: Log::new(node, address),
         }
     }
@@ -109,7 +90,7 @@ impl Findings {
 
     /// Chooses the commands for the next probe.
     pub(crate) fn plan(&self, settings: &Settings, whole: bool, tracked: bool) -> Plan {
-        let needs_trial = !self.is_replica() && (!self.is_counting || self.write_refusal.is_some());
+        let needs_trial = !self.is_replica() && self.refusals.needs_trial_write();
         Plan {
             prefix: settings.marker_prefix().cloned(),
             whole,
@@ -164,111 +145,19 @@ impl Findings {
         if self.has_delay && !self.is_replica() {
             self.log.marker(probe);
         }
-        self.log.state(
-            &self.server_info,
-            self.memory.eligibility(),
-            cause.filter(|_| !has_jumped).or(earlier),
-            probe.received,
-        );
+        self.log.eviction(self.server_info.active_eviction());
+        self.log.vote(self.memory.eligibility(), cause.filter(|_| !has_jumped).or(earlier), probe.received);
     }
 
     pub(crate) fn handle_count(&mut self, count: &Count) {
         let cause = count.count.and_then(|number| self.memory.handle_count(number, count.received));
-        self.is_counting = count.count.is_some();
-        if self.is_counting {
-            self.unknown_errors.handle_accepted_write();
-        } else {
+        self.refusals.handle_count(count.count.is_some());
+        if count.count.is_none() {
             self.memory.handle_refused_count();
         }
         self.publish(cause);
         self.log.note_missing(&count.forbidden);
-        self.log.state(&self.server_info, self.memory.eligibility(), cause, count.received);
-    }
-
-    /// Publishes whether the server refuses writes. Call it after the probe that shows the server's role.
-    pub(crate) fn handle_writes(&mut self, writes: &Writes, address: &Address) {
-        let refusal = match writes {
-            Writes::Unknown => self.write_refusal.take(),
-            Writes::Accepted => {
-                self.unknown_errors.handle_accepted_write();
-                None
-            }
-            Writes::Refused(error) => Some(server_error::describe(error, address)),
-            // The counter is a real write, so it outweighs the trial.
-            Writes::Inconclusive(_) if self.is_counting => None,
-            Writes::Inconclusive(error) => {
-                let why = server_error::describe(error, address);
-                self.unknown_errors.handle_probe_error(&why);
-                // If scripts are refused too, the client sends no lock that could fail.
-                let is_refusal =
-                    self.script_refusal.is_some() || self.unknown_errors.is_refusal(self.clock.now());
-                is_refusal.then_some(why)
-            }
-        };
-        // A replica's role says it all.
-        self.write_refusal = refusal.filter(|_| !self.is_replica());
-        self.log.writes(self.write_refusal.as_ref(), self.clock.now());
-        self.publish_refusal();
-    }
-
-    /// Publishes what the error that has ended a probe shows of the server.
-    pub(crate) fn handle_failed_probe(&mut self, error: &RedisError, address: &Address) {
-        let is_reply = error.code().is_some();
-        if !is_reply {
-            return;
-        }
-        self.is_counting = false;
-        // Whatever the error means, no grant counts once the last good probe is out of date.
-        let writes = if NodeFault::of_error(error).stops_all_writes() || self.is_out_of_date() {
-            Writes::Refused(error.clone())
-        } else {
-            Writes::Inconclusive(error.clone())
-        };
-        self.handle_writes(&writes, address);
-    }
-
-    /// The next probe publishes any change that these replies cause.
-    pub(crate) fn handle_lock_replies(&mut self, replies: &LockReplies) {
-        if replies.has_grant {
-            self.unknown_errors.handle_grant();
-        }
-        if let Some(error) = &replies.error {
-            let now = self.clock.now();
-            self.unknown_errors.handle_lock_error(now);
-            self.log.lock_error(error, now);
-        }
-    }
-
-    /// Publishes a lack of scripts, and whether it rules out all locks. An open connection can lose that permission.
-    pub(crate) fn handle_script_refusal(&mut self, capabilities: Capabilities) {
-        let refusal = capabilities.refuses_all_locks();
-        if self.script_refusal != refusal {
-            self.script_refusal = refusal;
-            self.publish_refusal();
-        }
-        let scripts = script_use(capabilities);
-        if self.server_info.scripts.is_some_and(|known| known != scripts) {
-            self.server_info.scripts = Some(scripts);
-            self.publish(None);
-        }
-    }
-
-    fn publish_refusal(&self) {
-        let refusal = self.write_refusal.as_ref().or(self.script_refusal.as_ref());
-        self.node_table.set_refusal(self.node, refusal.cloned());
-    }
-
-    pub(crate) fn handle_capabilities(&mut self, capabilities: Capabilities) {
-        self.handle_script_refusal(capabilities);
-        self.server_info.has_no_touch = capabilities.no_touch;
-        let scripts = script_use(capabilities);
-        self.server_info.scripts = Some(scripts);
-        self.publish(None);
-        self.log.note_missing(match scripts {
-            ScriptUse::Allowed => &[],
-            ScriptUse::Replaced => &["scripts"],
-            ScriptUse::Missing => &["scripts, and SET IFEQ in their place"],
-        });
+        self.log.vote(self.memory.eligibility(), cause, count.received);
     }
 
     fn publish(&mut self, cause: Option<Evidence>) {
@@ -325,6 +214,11 @@ impl Findings {
         self.server_info.role == Some(Role::Replica)
     }
 
+    /// Whether to reconnect in search of a primary. A group's address never stays connected to a replica.
+    pub(super) fn must_leave_replica(&self, topology: &Topology) -> bool {
+        self.is_demoted || (self.is_replica() && topology.is_group())
+    }
+
     /// Whether the node has a marker, usable or not.
     pub(crate) fn has_marker(&self) -> bool {
         self.server_info.marker.is_some()
@@ -346,111 +240,8 @@ impl Findings {
     /// The name by which all clients rank this node: derived from its marker, or else from its run
     /// ID.
     pub(crate) fn name(&self) -> Option<NodeName> {
-        self.server_info
-            .marker
-            .as_deref()
-            .or(self.server_info.run_id.as_deref().map(str::as_bytes))
-            .map(NodeName::of)
-    }
-
-    fn update_replicas(&mut self, probe: &Probe) {
-        let info = &probe.info;
-        if info.may_hide_replicas() {
-            let is_forbidden = probe.forbidden.contains(&"INFO");
-            if (probe.whole || is_forbidden) && self.node_table.group(self.node).confirm.is_none() {
-                self.log.unknown_replicas(is_forbidden);
-            }
-        }
-        if info.role.is_none() {
-            return;
-        }
-        let confirm = self.node_table.update_group(self.node, |group| {
-            group.replicas.clone_from(&info.replicas);
-            group.confirm
-        });
-        if confirm.flatten().is_none() && info.role == Some(Role::Primary) {
-            self.log.unconfirmed_replicas(info);
-        }
-    }
-
-    fn update_server_info(&mut self, probe: &Probe) {
-        let info = &probe.info;
-        if !probe.whole && self.is_another_run(info) {
-            self.server_info.run_id = info.run_id.clone();
-        }
-        if !probe.whole {
-            self.server_info.uptime =
-                info.uptime.map(|uptime| (uptime, probe.received)).or(self.server_info.uptime);
-        } else {
-            self.server_info = ServerInfo {
-                version: info.version(),
-                run_id: info.run_id.clone(),
-                uptime: info.uptime.map(|uptime| (uptime, probe.received)),
-                append_only: info.append_only,
-                fsync: info.fsync.clone(),
-                eviction: info.eviction.clone(),
-                max_memory: info.max_memory,
-                scripts: self.server_info.scripts,
-                has_no_touch: self.server_info.has_no_touch,
-                delayed_by: self.server_info.delayed_by,
-                took_over: self.server_info.took_over,
-                ..ServerInfo::default()
-            };
-        }
-        self.server_info.role = info.role.or(self.server_info.role);
-        self.server_info.replication = info.replication.clone().or(self.server_info.replication.take());
-        self.server_info.former = info.former.clone();
-        self.server_info.marker = match &probe.marker {
-            MarkerValue::Found(marker) => Some(marker.clone()),
-            MarkerValue::Unread | MarkerValue::Absent => None,
-        };
-        self.server_info.marker_date = match &probe.marker {
-            MarkerValue::Found(marker) => Some(marker::since(marker)),
-            // The next marker will be no older than the present.
-            MarkerValue::Absent => Some(u64::MAX),
-            MarkerValue::Unread => None,
-        };
-    }
-
-    /// Whether the server continues the previous one's replication history, and ran beside it. A primary that has
-    /// restarted from a snapshot does only the former.
-    fn is_successor(&self, probe: &Probe) -> bool {
-        let uptimes = probe.info.uptime.zip(self.server_info.uptime);
-        probe.info.former.is_some()
-            && probe.info.former == self.server_info.replication
-            && uptimes
-                .is_some_and(|(uptime, (_, read))| uptime > probe.received.since(read) + UPTIME_ROUNDING)
-    }
-
-    /// Whether the run ID has changed, which can happen without a reconnection behind a proxy.
-    fn is_another_run(&self, info: &Info) -> bool {
-        self.server_info.run_id.is_some() && info.run_id.is_some() && self.server_info.run_id != info.run_id
-    }
-
-    fn reading(&self, probe: &Probe) -> Reading {
-        let id = |text: &Arc<str>| Id::of(text.as_bytes());
-        let info = &probe.info;
-        // A periodic probe does not read the persistence settings. So if it finds a new server process, that process is
-        // not known to be durable. Without a run ID, only the uptime can reveal a restart.
-        let run = Run { id: info.run_id.as_ref().map(id), uptime: info.uptime, durable: info.is_durable() };
-        Reading {
-            time: probe.time,
-            replication: info.replication.as_ref().map(id),
-            role: info.role,
-            marker: match &probe.marker {
-                MarkerValue::Unread => MarkerSeen::Unread,
-                MarkerValue::Absent => MarkerSeen::Absent,
-                MarkerValue::Found(marker) => {
-                    MarkerSeen::Found(Marker { id: Id::of(marker), since: marker::since(marker) })
-                }
-            },
-            run: (probe.whole || self.is_another_run(info) || (run.id.is_none() && run.uptime.is_some()))
-                .then_some(run),
-            former: info.former.as_ref().map(id),
-            probe_count: probe.probe_count,
-            has_served: probe.has_served,
-            ..Reading::nothing(probe.sent, probe.received)
-        }
+        let run_id = self.server_info.run_id.as_deref().map(str::as_bytes);
+        self.server_info.marker.as_deref().or(run_id).map(NodeName::of)
     }
 }
 

@@ -2,8 +2,13 @@
 
 use super::*;
 use crate::node::redis::address::Address;
+use crate::node::redis::command::Capabilities;
+use crate::node::redis::probe::info::Info;
+use crate::node::redis::probe::reading::MarkerValue;
 use crate::protocol::fixtures::{at, ms};
 use crate::protocol::lock::Quorum;
+use crate::protocol::nodes::restart::Id;
+use crate::registry::ScriptUse;
 use crate::registry::warnings::Warnings;
 
 fn probe(run: &str, role: &str, marker: &str) -> Probe {

@@ -256,9 +256,7 @@ impl<'a> Prober<'a> {
                 self.findings.handle_probe(&probe);
                 self.findings.handle_writes(&probe.writes, address);
                 self.findings.share_lists(&mut probe, &self.settings.lists_in_use);
-                if self.findings.is_demoted
-                    || (self.findings.is_replica() && self.settings.address.topology().is_group())
-                {
+                if self.findings.must_leave_replica(self.settings.address.topology()) {
                     return Some(ProbeEvent::Reconnect("the node is a replica"));
                 }
                 self.follow_up(&probe, now);
