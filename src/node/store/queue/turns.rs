@@ -33,10 +33,8 @@ pub(super) struct Offer {
 
 impl Offer {
     fn as_holder(self, now: u64) -> Holder {
-        Holder {
-            value: HolderValue::Owner(self.owner),
-            remaining: Some(Duration::from_millis(self.ends - now)),
-        }
+        let remaining = Duration::from_millis(self.ends - now);
+        Holder { value: HolderValue::Owner(self.owner), remaining: Some(remaining) }
     }
 }
 
@@ -66,6 +64,19 @@ fn is_permit_waiter(owner: &Owner) -> bool {
     matches!(OwnerKind::of(*owner), OwnerKind::QueuedForPermit { .. })
 }
 
+/// The slot at which a request begins its search. The owner's last byte is random, which spreads requests over the slots.
+fn first_slot(owner: Owner) -> usize {
+    let [.., last] = owner.to_bytes();
+    last.into()
+}
+
+/// Whether a waiter can use `slot`. Clients may disagree on the number of permits, so a waiter's owner has its highest
+/// slot after the two bytes of its [`OwnerKind`]. Like `offer.lua`, this reads that byte from any owner.
+fn accepts_slot(owner: Owner, slot: u8) -> bool {
+    let [_, _, last_slot, ..] = owner.to_bytes();
+    slot <= last_slot
+}
+
 impl Store {
     /// Polls a semaphore's queue, as `slot_queue.lua` does.
     pub(in crate::node::store) fn semaphore_queue(
@@ -75,12 +86,8 @@ impl Store {
         now: Instant,
     ) -> Reply {
         for slot in semaphore.slots() {
-            if !self
-                .in_queue(&semaphore.slot(slot), now)
-                .iter()
-                .take(MAX_ENTRIES_EXAMINED)
-                .all(is_permit_waiter)
-            {
+            let waiters = self.in_queue(&semaphore.slot(slot), now);
+            if !waiters.iter().take(MAX_ENTRIES_EXAMINED).all(is_permit_waiter) {
                 return Reply::SlotQueuesInUse;
             }
         }
@@ -114,23 +121,21 @@ impl Store {
             if request.score.is_none() && free.len() > queue.order.len() {
                 break;
             }
-            let slot = ((usize::from(request.owner.to_bytes()[15]) + step) % permits) as u8;
-            if self
-                .holder(&semaphore.slot(slot), now)
-                .is_some_and(|holder| holder.value != HolderValue::NotALock)
-            {
+            let slot = ((first_slot(request.owner) + step) % permits) as u8;
+            let holder = self.holder(&semaphore.slot(slot), now);
+            if holder.as_ref().is_some_and(|holder| holder.value != HolderValue::NotALock) {
                 continue;
             }
             match queue.offered(slot, at) {
                 Some(offer) if (offer.owner, offer.client) == (request.owner, Some(request.client)) => {
-                    queue
-                        .last_polls
-                        .entry(request.client)
-                        .and_modify(|poll| (poll.at, poll.polls) = (Some(at), request.polls));
+                    if let Some(poll) = queue.last_polls.get_mut(&request.client) {
+                        poll.at = Some(at);
+                        poll.polls = request.polls;
+                    }
                     return Reply::Offered { slot, score: None };
                 }
                 Some(offer) => holders.push(offer.as_holder(at)),
-                None => free.extend(self.holder(&semaphore.slot(slot), now).is_none().then_some(slot)),
+                None => free.extend(holder.is_none().then_some(slot)),
             }
         }
 
@@ -138,14 +143,8 @@ impl Store {
         let score = queue.scores.get(&member).copied();
         let mut budget = self.max_skipped;
         for slot in free {
-            match self.offer(
-                queue,
-                (&semaphore.slot(slot), slot),
-                request.hand_over,
-                &mut budget,
-                Some(member),
-                now,
-            ) {
+            let key = semaphore.slot(slot);
+            match self.offer(queue, (&key, slot), request.hand_over, &mut budget, Some(member), now) {
                 Some(waiter) if waiter == member => return Reply::Offered { slot, score },
                 Some(_) if holders.is_empty() => {
                     holders.extend(queue.offered(slot, at).map(|offer| offer.as_holder(at)))
@@ -153,11 +152,8 @@ impl Store {
                 _ => {}
             }
         }
-        let mut position = Position {
-            ahead: None,
-            unfinished: budget == 0,
-            ..queue.position(member, entered, was_in_use, now)
-        };
+        let place = queue.position(member, entered, was_in_use, now);
+        let mut position = Position { ahead: None, unfinished: budget == 0, ..place };
         if !position.unfinished {
             let taken = semaphore.slots().filter_map(|slot| self.holder(&semaphore.slot(slot), now));
             holders.extend(taken.take(if position.before == 0 { MAX_TTLS_READ } else { 1 }));
@@ -177,28 +173,28 @@ impl Store {
         asking: Option<Member>,
         now: Instant,
     ) -> Option<Member> {
+        let at = millis(now);
         while *budget > 0 {
-            let has_slot = |(_, (owner, _)): &&(u64, Member)| owner.to_bytes()[2] >= slot;
-            let (_, member @ (owner, client)) =
-                *queue.order.iter().take(MAX_ENTRIES_EXAMINED).find(has_slot)?;
-            let needs_wake_up =
-                queue.live(client, millis(now)).map(|poll| !poll.polls && Some(member) != asking);
-            if needs_wake_up == Some(true) && !self.may_publish {
+            let mut waiters = queue.order.iter().take(MAX_ENTRIES_EXAMINED).map(|(_, member)| *member);
+            let member @ (owner, client) = waiters.find(|(owner, _)| accepts_slot(*owner, slot))?;
+            let last_poll = queue.live(client, at);
+            let needs_wake_up = last_poll.is_some_and(|poll| !poll.polls) && Some(member) != asking;
+            if needs_wake_up && !self.may_publish {
                 return None;
             }
             queue.remove(member);
-            if needs_wake_up.is_some_and(|needed| !needed || self.subscribers.contains_key(&client)) {
-                if needs_wake_up == Some(true) {
-                    self.wake_ups.push(WakeUp { client, owner, key: key.clone() });
-                }
-                let began = millis(now);
-                let ends = millis(now) + length.as_millis();
-                queue.offers.insert(slot, Offer { owner, client: Some(client), began, ends });
-                queue.leave(client, 1);
-                return Some(member);
+            if last_poll.is_none() || (needs_wake_up && !self.subscribers.contains_key(&client)) {
+                queue.suspend(client, 1);
+                *budget -= 1;
+                continue;
             }
-            queue.suspend(client, 1);
-            *budget -= 1;
+            if needs_wake_up {
+                self.wake_ups.push(WakeUp { client, owner, key: key.clone() });
+            }
+            let offer = Offer { owner, client: Some(client), began: at, ends: at + length.as_millis() };
+            queue.offers.insert(slot, offer);
+            queue.leave(client, 1);
+            return Some(member);
         }
         None
     }
@@ -221,39 +217,34 @@ impl Store {
             queue.offers.iter().filter(|(_, offer)| offer.owner == member.0).map(|(slot, _)| *slot).collect();
         if own.contains(&slot) {
             queue.offers.remove(&slot);
-        } else if let (false, Some(semaphore)) = (was_queued, Semaphore::of_waiter(&name, member.0)) {
+        } else if !was_queued && let Some(semaphore) = Semaphore::of_waiter(&name, member.0) {
             for other in own {
                 queue.offers.remove(&other);
-                self.offer(
-                    &mut queue,
-                    (&semaphore.slot(other), other),
-                    length,
-                    &mut { self.max_skipped },
-                    None,
-                    now,
-                );
+                let mut budget = self.max_skipped;
+                self.offer(&mut queue, (&semaphore.slot(other), other), length, &mut budget, None, now);
             }
         }
-        let held = self.holder(key, now).map(|holder| holder.value == HolderValue::Owner(member.0));
+        let holder = self.holder(key, now);
+        let is_own = holder.as_ref().is_some_and(|holder| holder.value == HolderValue::Owner(member.0));
+        let is_taken = holder.is_some() && !is_own;
         let mut is_offered = false;
-        if held != Some(false) && self.waiting(key, now) == 0 {
-            if held == Some(true) {
+        if !is_taken && self.waiting(key, now) == 0 {
+            if is_own {
                 queue.renew_offer(slot, length, millis(now));
             }
             is_offered = queue.offered(slot, millis(now)).is_some_and(|offer| offer.client.is_some());
             if !is_offered {
                 queue.offers.remove(&slot);
-                is_offered = self
-                    .offer(&mut queue, (key, slot), length, &mut { self.max_skipped }, None, now)
-                    .is_some();
+                let mut budget = self.max_skipped;
+                is_offered = self.offer(&mut queue, (key, slot), length, &mut budget, None, now).is_some();
             }
         }
         let others_wait = !queue.order.is_empty() && !is_permit_waiter(&member.0);
         self.store_queue(&name, queue);
-        if held == Some(false) && others_wait && self.waiting(key, now) == 0 {
-            return Some(Reply::HeldWithWaiters(Holder { remaining: None, ..self.holder(key, now)? }));
+        if is_taken && others_wait && self.waiting(key, now) == 0 {
+            return Some(Reply::HeldWithWaiters(Holder { remaining: None, ..holder? }));
         }
-        (is_offered && held.is_some() && self.remove(key)).then_some(Reply::HandedOver)
+        (is_offered && is_own && self.remove(key)).then_some(Reply::HandedOver)
     }
 
     /// Wakes the readers at the head of the gate's queue, as `wake_readers.lua` does. The first is
