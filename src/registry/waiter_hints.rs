@@ -2,7 +2,7 @@
 //!
 //! Each table has its own mutex. A flag skips the mutex while the table is empty, as it is for a free lock on healthy nodes.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use crate::protocol::lock::message::{CallId, Key, Operation, Reply};
 use crate::protocol::lock::{Instant, NodeId, NodeSet};
@@ -10,7 +10,7 @@ use crate::protocol::nodes::rank::NodeName;
 use crate::protocol::waiting::avoided_nodes::AvoidedNodes;
 use crate::protocol::waiting::contended_keys::{ContendedKeys, as_hint};
 use crate::protocol::waiting::possible_waiters::PossibleWaiters;
-use crate::sync::{Mutex, MutexGuard};
+use crate::sync::{AtomicBool, Mutex, MutexGuard};
 
 /// Which keys have waiters, which may have some, and on which nodes they do not queue.
 #[derive(Debug, Default)]

@@ -172,26 +172,38 @@ fn the_enqueue_pacer_is_notified_of_a_new_waiter() {
     });
 }
 
-/// A key is contended from a wait or a hand-over until a release finds no waiter. Every thread sees that.
+/// A key is contended from a wait or a hand-over until a release finds no waiter. That holds while another thread
+/// changes another key, although both keys share the flag that skips the mutex.
 #[test]
 fn contention_state_is_visible_to_all_threads() {
-    crate::every_order(|| {
-        let (keys, key, node) = (Arc::new(WaiterHints::default()), Key::new(*b"k"), NodeId::new(0));
-        let contains = || {
-            let (keys, key) = (keys.clone(), key.clone());
-            thread::spawn(move || keys.is_contended(&key)).join().expect("no panic")
-        };
+    fn released(keys: &WaiterHints, key: &Key, reply: &Reply) {
         let release = Operation::Release { key: key.clone(), owner: Owner::from_bytes([1; 16]), asks: true };
-        let released =
-            |reply: &Reply| keys.handle_reply(node, CallId(1), &release, reply, Instant::default());
-        released(&Reply::Granted);
+        keys.handle_reply(NodeId::new(0), CallId(1), &release, reply, Instant::default());
+    }
+    // The threads take too many steps for an unbounded search.
+    crate::every_order_of_three(|| {
+        let (keys, key, node) = (Arc::new(WaiterHints::default()), Key::new(*b"k"), NodeId::new(0));
+        let other = thread::spawn({
+            let (keys, key) = (keys.clone(), Key::new(*b"other"));
+            move || {
+                keys.note_contended(&key, node);
+                assert!(keys.is_contended(&key));
+                released(&keys, &key, &Reply::Granted);
+            }
+        });
+        let contains = || keys.is_contended(&key);
+
+        released(&keys, &key, &Reply::Granted);
         assert!(!contains());
         keys.note_contended(&key, node);
         assert!(contains());
-        released(&Reply::Granted);
+        released(&keys, &key, &Reply::Granted);
         assert!(!contains());
-        released(&Reply::HandedOver);
+        released(&keys, &key, &Reply::HandedOver);
         assert!(contains());
+
+        other.join().expect("no panic");
+        assert!(contains() && !keys.is_contended(&Key::new(*b"other")));
     });
 }
 
