@@ -97,6 +97,8 @@
 //! | `metrics`, `metrics-0-25` | [Reporting](docs::metrics) through version 0.24 or 0.25 of the `metrics` crate, whichever your exporter uses |
 //! | `testing` | The `testing` module: in-memory nodes with fault injection |
 //!
+//! For a smaller program, set `codegen-units = 1` in your release profile: it saves up to 0.7 MB.
+//!
 //! The manual is in [`docs`]; start with [concepts](docs::concepts) and the [guide](docs::guide).
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -8,6 +8,7 @@
 //! | [`nodes`] | Addresses, connections, and changes of the nodes |
 //! | [`error`] | The error types |
 //! | [`report`], [`parts`] | Plain values that callers get |
+//! | [`boxed`] | The type of the futures that this crate compiles for its callers |
 
 // Rustdoc lists methods in the order of their modules. The blank lines keep rustfmt from sorting these.
 pub(crate) mod setup;
@@ -18,6 +19,7 @@ pub(crate) mod resume;
 mod shortcuts;
 mod with_lock;
 
+mod boxed;
 pub(crate) mod error;
 mod inspect;
 mod nodes;

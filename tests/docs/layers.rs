@@ -127,8 +127,15 @@ fn the_runtimes_folders_import_only_from_lower_ones() {
 
 #[test]
 fn the_clients_folders_import_only_from_lower_ones() {
-    let rows =
-        ["report parts", "error", "nodes", "lock inspect", "primitives resume shortcuts with_lock", "setup"];
+    let rows = [
+        "boxed",
+        "report parts",
+        "error",
+        "nodes",
+        "lock inspect",
+        "primitives resume shortcuts with_lock",
+        "setup",
+    ];
     assert_imports_go_down("src/client", "crate::client::", &rows, 80);
 }
 

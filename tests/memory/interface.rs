@@ -69,6 +69,66 @@ fn all_futures_may_be_spawned() {
     }
 }
 
+/// An `async fn` has these traits only as long as its body does, and no signature shows a change.
+#[test]
+fn futures_keep_their_released_auto_traits() {
+    fn send(_: impl Future + Send) {}
+    fn sync(_: impl Future + Send + Sync) {}
+    fn any<T>() -> T {
+        unreachable!("nothing here is run")
+    }
+
+    #[allow(deprecated, reason = "the promise covers deprecated calls too")]
+    let _compiles = |redlock: Redlock, parts: LockParts| {
+        sync(Redlock::connect(""));
+        sync(Redlock::builder().build());
+        sync(redlock.inspect("k"));
+        sync(redlock.inspect_permits("k"));
+        sync(redlock.history("k"));
+        sync(redlock.revoke("k", "v"));
+        sync(redlock.release_revoked(&parts));
+        sync(redlock.change_nodes([""], [""]));
+        sync(redlock.close(Duration::ZERO));
+        sync(redlock.election("k").leader());
+        sync(any::<LockGuard>().release());
+        sync(any::<LockGuard>().extend(Duration::ZERO));
+        sync(any::<LockGuard>().into_parts());
+        sync(any::<MultiLockGuard>().release());
+        sync(any::<MultiLockGuard>().extend(Duration::ZERO));
+        sync(any::<SemaphorePermit>().release());
+        sync(any::<SemaphorePermit>().extend(Duration::ZERO));
+        sync(any::<ReadGuard>().release());
+        sync(any::<ReadGuard>().extend(Duration::ZERO));
+        sync(any::<Leadership>().release());
+        sync(any::<Leadership>().resign());
+        sync(any::<OnceGuard>().mark_done());
+        sync(any::<OnceGuard>().mark_failed(""));
+        sync(any::<OnceRequest>().success());
+        sync(any::<OnceGuard>().release());
+        sync(any::<OnceGuard>().extend(Duration::ZERO));
+        sync(any::<Leadership>().extend(Duration::ZERO));
+        sync(Guard::release(any::<LockGuard>()));
+        sync(Guard::extend(&mut any::<LockGuard>(), Duration::ZERO));
+
+        send(redlock.acquire("k"));
+        send(redlock.try_acquire("k"));
+        send(redlock.run("k", async |_| Ok::<_, redquorum::Error>(())));
+        send(redlock.try_run("k", async |_| Ok::<_, redquorum::Error>(())));
+        send(redlock.with_lock("k", async |_| ()));
+        send(redlock.lock("k").run(async |_| Ok::<_, redquorum::Error>(())));
+        send(redlock.lock("k").try_run(async |_| Ok::<_, redquorum::Error>(())));
+        send(redlock.lock("k").run_to_completion(async |_| Ok::<_, redquorum::Error>(())));
+        send(redlock.lock("k").try_run_to_completion(async |_| Ok::<_, redquorum::Error>(())));
+        send(any::<OnceRequest>().begin());
+        send(any::<LeaderStream>().next());
+        send(redlock.lock("k").with(async |_| ()));
+        send(redlock.lock("k").begin_once("", Duration::ZERO));
+        send(redlock.lock("k").once("", Duration::ZERO, async |_| Ok::<_, ()>(())));
+        send(any::<OnceRequest>().run(async |_| Ok::<_, redquorum::Error>(())));
+        send(any::<OnceRequest>().run_reporting(async |_| Ok::<_, redquorum::Error>(())));
+    };
+}
+
 /// Every error can go through channels, boxes and threads, can be stored, and is small enough to be returned by value.
 #[test]
 fn errors_are_thread_safe_and_small() {

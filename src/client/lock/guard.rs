@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tracing::Instrument;
 
+use crate::client::boxed::SyncBoxFuture;
 use crate::client::error::{ExtendError, ReleaseError};
 use crate::client::nodes::epochs::RunningEpoch;
 use crate::client::report::replies::Report;
@@ -228,7 +229,17 @@ impl LockGuard {
     /// # Cancellation safety
     ///
     /// If you drop the future, the release goes on in the background.
-    pub async fn release(mut self) -> Result<(), ReleaseError> {
+    pub async fn release(self) -> Result<(), ReleaseError> {
+        self.boxed_release().await
+    }
+
+    /// [Boxed](crate::client::boxed), to shorten the application's build.
+    #[inline(never)]
+    fn boxed_release(self) -> SyncBoxFuture<'static, Result<(), ReleaseError>> {
+        Box::pin(self.release_and_confirm())
+    }
+
+    async fn release_and_confirm(mut self) -> Result<(), ReleaseError> {
         let key = self.key.clone();
         let gate = self.gate.take();
         let was_valid = self.is_valid();

@@ -5,6 +5,9 @@ use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::Duration;
 
+use futures::TryFutureExt;
+use futures::future::BoxFuture;
+
 use super::guard::LockGuard;
 use super::guard_trait::Guard;
 use super::options::Options;
@@ -400,8 +403,14 @@ impl<G: Guard> IntoFuture for LockRequest<G> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.target.acquire(&self.redlock.epochs).await.map(self.into_guard) })
+        Box::pin(boxed_acquire(self.redlock, self.target).map_ok(self.into_guard))
     }
+}
+
+/// [Boxed](crate::client::boxed) apart from the guard's type, to shorten the application's build.
+#[inline(never)]
+fn boxed_acquire(redlock: Redlock, target: Target) -> BoxFuture<'static, Result<Acquired, AcquireError>> {
+    Box::pin(async move { target.acquire(&redlock.epochs).await })
 }
 
 impl<G> Clone for LockRequest<G> {

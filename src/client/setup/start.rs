@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use uuid::Uuid;
 
+use crate::client::boxed::SyncBoxFuture;
 use crate::client::error::BuildError;
 use crate::client::nodes::address::collect_list;
 use crate::client::nodes::connect::{connected_at_startup, refuse_if_behind};
@@ -96,13 +97,18 @@ impl Validated {
 
 impl Redlock {
     /// Waits for a quorum and checks the node lists, unless the client is lazy.
-    pub(crate) async fn finish_building(&self) -> Result<(), BuildError> {
-        let epoch = self.epoch();
-        if !epoch.config.is_lazy {
-            connected_at_startup(&epoch).await?;
-            refuse_if_behind(&epoch).await?;
-        }
-        Ok(())
+    ///
+    /// [Boxed](crate::client::boxed), to shorten the application's build.
+    #[inline(never)]
+    pub(crate) fn finish_building(&self) -> SyncBoxFuture<'_, Result<(), BuildError>> {
+        Box::pin(async {
+            let epoch = self.epoch();
+            if !epoch.config.is_lazy {
+                connected_at_startup(&epoch).await?;
+                refuse_if_behind(&epoch).await?;
+            }
+            Ok(())
+        })
     }
 }
 

@@ -36,8 +36,7 @@ pub(crate) fn acquire(
         loop {
             running.host.check()?;
             if must_share_place(&running, places, epoch, comes_from_places) {
-                // Boxed, because most requests never queue.
-                running = Box::pin(places.wait(running, epoch, metadata)).await;
+                running = places.wait(running, epoch, metadata).await;
                 comes_from_places = true;
                 continue;
             }

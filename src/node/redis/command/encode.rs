@@ -22,6 +22,10 @@ const SHORT_KEY: usize = 64;
 /// An empty command with enough capacity for this form. A `SET` gets no more than it needs, because
 /// small allocations are faster.
 pub(crate) fn with_room_for(operation: &Operation, form: Form) -> Cmd {
+    if let Operation::HandOver { key, .. } = operation {
+        // It names up to five keys, each of which contains the lock's key.
+        return Cmd::with_capacity(14, 5 * (key.len() + SHORT_KEY));
+    }
     Cmd::with_capacity(7, if form.only_creates() { operation.key().len() + SHORT_KEY } else { 3 * SHORT_KEY })
 }
 
