@@ -63,7 +63,8 @@ async fn tls_mismatches_are_reported_with_their_cause() {
     // Loading the platform's roots may take a second in a debug build.
     let budget = ms(5_000);
 
-    let built = builder(nodes.clone()).connect_timeout(budget).build().await;
+    // A node's timeout begins when its task first runs. On a busy machine, an equal startup timeout would end before it.
+    let built = builder(nodes.clone()).connect_timeout(budget).startup_timeout(budget + SOON).build().await;
     let error = built.expect_err("no node can be used");
     let BuildError::NotConnected { connected: 0, trouble, .. } = &error else { panic!("{error:?}") };
     let troubles: Vec<_> = trouble.as_str().split("; n").collect();
