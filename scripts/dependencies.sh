@@ -15,9 +15,7 @@ save)
     [ -d target ] || { echo "nothing to save: this checkout has no target/" >&2 && exit 1; }
     mkdir -p "$cache"
     trap 'rm -f "$archive.$$"' EXIT
-    find target/ \( -name '*redquorum*' -o -name incremental -o -name packaging -o -name release \) -prune -o -type f \
-        \( -path '*/.fingerprint/*' -o -path '*/build/*' -o -path '*/deps/lib*' \) -print |
-        tar --format=posix -cf "$archive.$$" -T -
+    compiled_dependencies target/ | tar --format=posix -cf "$archive.$$" -T -
     mv "$archive.$$" "$archive"
     ;;
 restore)

@@ -1,11 +1,15 @@
 #!/usr/bin/env bash
-# Static checks. `scripts/lint.sh clippy msrv` runs only the named ones.
+# The static checks of each merge; scripts/test-release.sh has the slower ones. `scripts/lint.sh clippy lua` runs only the named ones.
 
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 . scripts/tools.sh
 
-published=(--package redquorum --package redquorum-cli)
+# A directory of its own, so that it can run beside the tests.
+export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/lint
+
+# All features but one, whose C code takes minutes to compile.
+features=$(library_features | grep -vx tls-aws-lc-rs | sed 's|^|redquorum/|' | paste -sd,)
 
 check_format() {
     cargo fmt --all --check
@@ -13,17 +17,11 @@ check_format() {
 }
 
 check_clippy() {
-    cargo clippy --locked --workspace --all-targets --all-features --keep-going -- -D warnings
-}
-
-# A workspace of its own, which nothing else in CI compiles.
-check_peers() {
-    need protoc libprotobuf
-    cargo clippy --locked --manifest-path benches/peers/Cargo.toml --target-dir "${CARGO_TARGET_DIR:-target}" --all-targets -- -D warnings
+    cargo clippy --locked --workspace --all-targets --features "$features,redquorum-harness/slow" --keep-going -- -D warnings
 }
 
 check_rustdoc() {
-    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --all-features --package redquorum
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --features "$features" --package redquorum
 }
 
 # redis_features FEATURES: prints what these features of the library enable in the `redis` crate.
@@ -31,12 +29,9 @@ redis_features() {
     cargo tree --locked --package redquorum --features "$1" --edges normal --invert redis --depth 0 --format '{f}'
 }
 
-# Each feature alone, and none: then the protocol must build with nothing but std.
 check_features() {
-    local feature
-    for feature in "" $(sed -nE '/^\[features/,/^\[dep/ s/^([a-z0-9-]+) = .*/\1/p' Cargo.toml | grep -vxE 'default|cli'); do
-        cargo clippy --locked --package redquorum --no-default-features --features "$feature" -- -D warnings
-    done
+    # Without a feature, the protocol must build with nothing but std.
+    lint_features "" runtime
     # With a second provider compiled in, an application's own use of rustls panics.
     local crates
     crates=$(cargo tree --locked --package redquorum --features tls-aws-lc-rs --edges normal --prefix none)
@@ -54,33 +49,14 @@ check_dependencies() {
     cargo deny --log-level error --workspace check bans licenses sources
 }
 
-# with_rust VERSION PACKAGES COMMAND...: runs a command with another toolchain.
-with_rust() {
-    local prefix packages
-    read -ra packages <<<"$2"
-    prefix=$(conda_prefix "rust=$1" "${packages[@]}")
-    PATH=$prefix/bin:$PATH CARGO_TARGET_DIR=target/rust-$1 "${@:3}"
-}
-
-check_msrv() {
-    with_rust "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)" "" cargo check --locked --all-features "${published[@]}"
-}
-
-# Without TLS, because ring needs a C compiler for the target.
-check_platforms() {
-    local targets=(x86_64-pc-windows-msvc aarch64-apple-darwin)
-    with_rust 1.96 "${targets[*]/#/rust-std-}" cargo check --locked --keep-going "${published[@]}" "${targets[@]/#/--target=}" \
-        --no-default-features --features redquorum/blocking,redquorum/metrics
-}
-
 check_scripts() {
     need shellcheck
     need ruff
     need mypy
     need actionlint
-    shellcheck --external-sources .ci/run deploy/sentinel/stop-hook.sh scripts/{bench-docs,bench-peers,compat,compose-test,dependencies,image-test,lint,package,portable,postgres,servers,service,soak,test,test-platforms,tools}.sh
+    shellcheck --external-sources .ci/run deploy/sentinel/stop-hook.sh scripts/{bench-docs,bench-peers,compat,compose-test,dependencies,image-test,lint,package,portable,postgres,servers,service,soak,test,test-platforms,test-release,tools}.sh
     ruff check --no-cache --extend-select ANN --line-length 120 tests/compat scripts/{bench_page,mutants}.py
-    mypy --strict --cache-dir /dev/null scripts/{bench_page,mutants}.py
+    mypy --strict --cache-dir /dev/null tests/compat/api.py scripts/{bench_page,mutants}.py
     actionlint
 }
 
@@ -107,5 +83,5 @@ check_deploy() {
     "$venv/bin/kubernetes-validate" --strict deploy/kubernetes/*.yaml
 }
 
-[ $# != 0 ] || set -- format clippy peers rustdoc features dependencies msrv platforms scripts lua deploy
+[ $# != 0 ] || set -- format clippy rustdoc features dependencies scripts lua deploy
 run_steps check "$@"

@@ -26,6 +26,7 @@ lua54=lua54::
 native_tls_target=$PWD/target/native-tls
 time_limit=${REDQUORUM_TIME_LIMIT:-15m}
 failed=()
+durations=
 
 # set_up_server default|shipped
 set_up_server() {
@@ -45,8 +46,10 @@ set_up_all() {
 
 # step NAME COMMAND...: records a failure and goes on.
 step() {
-    printf '\n== %s (at %d s)\n' "$1" "$SECONDS"
+    local began=$SECONDS
+    printf '\n== %s (at %d s)\n' "$1" "$began"
     "${@:2}" || failed+=("$1")
+    durations+="$1: $((SECONDS - began)) s"$'\n'
 }
 
 nextest() {
@@ -148,7 +151,7 @@ slow_steps() {
     building=$!
     step "scripts in Lua 5.4" cargo_test --test lua $lua54
     step "build of the slow suites" nextest "${slow_suites[@]}" --test applications --no-run
-    wait $building
+    step "build of the simulation and the applications" wait $building
     simulation >target/simulation.log 2>&1 &
     simulating=$!
     step "slow suites" nextest "${slow_suites[@]}"
@@ -193,7 +196,7 @@ matrix)
 *) step "selected tests" nextest "$@" ;;
 esac
 
-printf '\n== summary\n'
+printf '\n== summary\n%s' "$durations"
 sort -u "$REDQUORUM_SKIP_LOG" | grep . || echo "No test lacked a prerequisite."
 if [ ${#failed[@]} != 0 ]; then
     printf 'FAILED %s\n' "${failed[@]}"

@@ -124,6 +124,25 @@ need_test_programs() {
     scripts/languages.sh
 }
 
+# compiled_dependencies FOLDER: lists the files of other projects' crates in a target directory.
+compiled_dependencies() {
+    find "$1" \( -name '*redquorum*' -o -name incremental -o -name packaging -o -name release \) -prune -o -type f \
+        \( -path '*/.fingerprint/*' -o -path '*/build/*' -o -path '*/deps/lib*' \) -print
+}
+
+# The library's features that switch something on, one on each line.
+library_features() {
+    sed -nE '/^\[features/,/^\[dep/ s/^([a-z0-9-]+) = .*/\1/p' Cargo.toml | grep -vxE 'default|cli'
+}
+
+# lint_features FEATURE...: runs clippy on the library with each of these features alone.
+lint_features() {
+    local feature
+    for feature in "$@"; do
+        cargo clippy --locked --package redquorum --no-default-features --features "$feature" -- -D warnings
+    done
+}
+
 # run_steps PREFIX NAME...: calls PREFIX_NAME for each name, goes on after failures, and ends with a summary.
 run_steps() {
     local summary='' status=0 result

@@ -21,11 +21,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [lint, test-all, compat, package, image-test]
+        target: [lint, test-all, compat, test-release, package, image-test]
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # make compat builds earlier releases
+          fetch-depth: 0 # make compat and make test-release build earlier releases
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3
       - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95

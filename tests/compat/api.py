@@ -1,4 +1,7 @@
-"""Fails if a public declaration in one rustdoc folder is missing from another: api.py OLD NEW.
+"""Compares the public declarations in a rustdoc folder with released/api.txt.
+
+    api.py FOLDER            fails if a released declaration is missing
+    api.py FOLDER RELEASE    adds that release's new declarations to the list
 
 The comparison is textual, so it also reports changes that are compatible. After a review, these go into api-changes.txt.
 """
@@ -8,6 +11,8 @@ import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+
+RELEASED = Path(__file__).with_name("released") / "api.txt"
 
 
 def text(markup: str) -> str:
@@ -54,10 +59,24 @@ def listing(folder: Path) -> set[str]:
     }
 
 
-def main() -> None:
-    old, new = (listing(Path(folder)) for folder in sys.argv[1:])
+def released() -> set[str]:
+    """The declarations of all releases."""
+    return {line for line in RELEASED.read_text(encoding="utf-8").splitlines() if not line.startswith("# ")}
+
+
+def record(release: str, new: set[str]) -> None:
+    """Appends a heading for the release, and the declarations that no earlier one has."""
+    if f"# {release}" not in RELEASED.read_text(encoding="utf-8").splitlines():
+        lines = [f"# {release}", *sorted(new - released())]
+        with RELEASED.open("a", encoding="utf-8") as file:
+            file.writelines(f"{line}\n" for line in lines)
+
+
+def check(new: set[str]) -> None:
+    """Exits with the released declarations that are missing, if there are any."""
+    old = released()
     if len(old) < 500:
-        sys.exit(f"only {len(old)} declarations found: has rustdoc's markup changed?")
+        sys.exit(f"{RELEASED} has only {len(old)} declarations")
     changes = Path(__file__).with_name("api-changes.txt").read_text().splitlines()
     rules = [line.split(" => ") for line in changes if line and not line.startswith("#")]
     for pattern, replacement in rules:
@@ -65,6 +84,16 @@ def main() -> None:
     if missing := sorted(old - new):
         sys.exit("removed or changed:\n" + "\n".join(missing))
     print(f"API: all {len(old)} declarations are present")
+
+
+def main() -> None:
+    found = listing(Path(sys.argv[1]))
+    if len(found) < 500:
+        sys.exit(f"only {len(found)} declarations found: has rustdoc's markup changed?")
+    if len(sys.argv) > 2:
+        record(sys.argv[2], found)
+    else:
+        check(found)
 
 
 if __name__ == "__main__":

@@ -1,47 +1,76 @@
-//! Flags, configuration keys, exit codes and JSON fields, compared with the released programs.
+//! Flags, configuration keys, exit codes and JSON fields, compared with those recorded from the released programs.
 
 use std::collections::BTreeSet;
-use std::process::Output;
+use std::process::{Command, Output};
 
 use harness::{Group, Port, ServerSet};
 use regex::Regex;
 use serde_json::Value;
 
-use crate::releases::{CURRENT, FIRST, SECOND, THIRD, since};
+use crate::recorded::{self, CONFIG_KEYS, FLAGS, GROUP_OUTPUT, OUTPUT};
+use crate::releases::{CURRENT, FIRST, SECOND, THIRD, is_since, live};
 use crate::{redquorum, stdout};
+
+/// The flags in a release's help, as `COMMAND FLAG` or `COMMAND FLAG VALUE`.
+pub fn flags(release: &str) -> BTreeSet<String> {
+    let command_line = Regex::new(r"(?m)^  ([a-z]+)  ").expect("a pattern");
+    let flag_line = Regex::new(r"(?m)^  (?:(-\w), |    )(--[a-z-]+)( <)?").expect("a pattern");
+    let (help, mut found) = (stdout(redquorum(release).arg("--help")), BTreeSet::new());
+    for command in command_line.captures_iter(&help).filter(|command| &command[1] != "help") {
+        let command = &command[1];
+        for line in flag_line.captures_iter(&stdout(redquorum(release).args([command, "--help"]))) {
+            let value = if line.get(3).is_some() { " VALUE" } else { "" };
+            for flag in [line.get(1), line.get(2)].into_iter().flatten() {
+                found.insert(format!("{command} {}{value}", flag.as_str()));
+            }
+        }
+    }
+    assert!(found.len() > 50, "only {} flags found in the help of {release}", found.len());
+    found
+}
 
 /// A flag may be hidden from the help, so each is given to the parser.
 #[test]
 #[ignore = "make compat"]
 fn released_flags_are_accepted() {
-    let command_line = Regex::new(r"(?m)^  ([a-z]+)  ").expect("a pattern");
-    let flag_line = Regex::new(r"(?m)^  (?:(-\w), |    )(--[a-z-]+)( <)?").expect("a pattern");
-    for release in since(FIRST) {
-        let (help, mut tried) = (stdout(redquorum(release).arg("--help")), 0);
-        for command in command_line.captures_iter(&help).filter(|command| &command[1] != "help") {
-            let command = &command[1];
-            for line in flag_line.captures_iter(&stdout(redquorum(release).args([command, "--help"]))) {
-                for flag in [line.get(1), line.get(2)].into_iter().flatten().map(|flag| flag.as_str()) {
-                    // A known flag fails with "value is required", or, if it takes no value, lets `--help`
-                    // succeed.
-                    let output = redquorum(CURRENT)
-                        .args([command, flag])
-                        .args(line.get(3).is_none().then_some("--help"))
-                        .output();
-                    let output = output.expect("the CLI starts");
-                    let error = String::from_utf8_lossy(&output.stderr);
-                    let is_known = if line.get(3).is_some() {
-                        error.contains("value is required")
-                    } else {
-                        output.status.success()
-                    };
-                    assert!(is_known, "{release}: {command} {flag}: {error}");
-                    tried += 1;
-                }
-            }
+    let is_known = |line: &String| match line.strip_suffix(" VALUE") {
+        Some(call) => stderr(redquorum(CURRENT).args(call.split(' '))).contains("value is required"),
+        None => {
+            let output = redquorum(CURRENT).args(line.split(' ')).arg("--help").output();
+            output.expect("the CLI starts").status.success()
         }
-        assert!(tried > 50, "only {tried} flags found in the help of {release}");
-    }
+    };
+    recorded::assert_kept(FLAGS, 300, &recorded::lines(FLAGS).into_iter().filter(is_known).collect());
+}
+
+fn stderr(command: &mut Command) -> String {
+    String::from_utf8(command.output().expect("the CLI starts").stderr).expect("text")
+}
+
+/// The error for a configuration file in which this key has a value of the wrong type.
+fn error_for_key(version: &str, key: &str) -> String {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, format!("{key} = {{}}")).expect("written");
+    stderr(redquorum(version).arg("--config").arg(file.path()).arg("nodes"))
+}
+
+/// The keys that a release lists when it refuses an unknown one.
+pub fn config_keys(release: &str) -> BTreeSet<String> {
+    let error = error_for_key(release, "nonsense");
+    let list = Regex::new(r"(?:one of|keys are) ([a-z`, -]+)").expect("a pattern").captures(&error);
+    let list = list.unwrap_or_else(|| panic!("{release} lists no keys: {error}"));
+    list[1].split(", ").map(|key| key.trim_matches(['`', ' ']).to_owned()).collect()
+}
+
+/// A key may be missing from the error's list, so each is given to the parser.
+#[test]
+#[ignore = "make compat"]
+fn released_configuration_keys_are_known() {
+    let is_known = |key: &String| !error_for_key(CURRENT, key).contains("unknown key");
+    assert!(!is_known(&"nonsense".to_owned()), "the error for an unknown key has changed");
+
+    let known = recorded::lines(CONFIG_KEYS).into_iter().filter(is_known).collect();
+    recorded::assert_kept(CONFIG_KEYS, 15, &known);
 }
 
 #[test]
@@ -49,7 +78,7 @@ fn released_flags_are_accepted() {
 fn released_configuration_files_are_accepted() {
     let (cluster, file) = (ServerSet::start(3), tempfile::NamedTempFile::new().expect("a file"));
     let next_nodes = format!("next-nodes = {:?}", &cluster.urls()[..2]);
-    let earliest = [
+    let files = [
         (FIRST, &["no-restart-guard = true"][..]),
         (FIRST, &["restart-guard = '3s'"]),
         (SECOND, &["restart-delay = '3s'", "wait = '20s'", "retry-delay = ['5ms', '9ms']"]),
@@ -59,13 +88,12 @@ fn released_configuration_files_are_accepted() {
         ),
         (THIRD, &["probe-interval = '1m'", "wait = 20", "restart-delay = 3"]),
         ("0.1.1", &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = 3"]),
+        ("0.1.2", &["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes]),
     ];
-    let latest_keys = ["probe-interval = '1m'", "wait = 'forever'", "restart-delay = '3s'", &next_nodes];
-    let later = since("0.1.2").into_iter().map(|release| (release, &latest_keys[..]));
-    for (release, keys) in earliest.into_iter().chain(later) {
+    for (release, keys) in files {
         let text = format!("nodes = {:?}\nprefix = 'app:'\nttl = '3s'\n{}", cluster.urls(), keys.join("\n"));
         std::fs::write(&file, &text).expect("written");
-        for version in [release, CURRENT] {
+        for version in live().into_iter().filter(|live| *live == release).chain([CURRENT]) {
             let arguments = ["run", "job", "--", "printenv", "REDQUORUM_TTL_MS"];
             assert_eq!(
                 stdout(redquorum(version).arg("--config").arg(file.path()).args(arguments)),
@@ -77,7 +105,7 @@ fn released_configuration_files_are_accepted() {
 }
 
 /// Collects the path and type of each field, and the value of those that scripts match on.
-fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
+pub fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
     let kind = match value {
         Value::Object(members) => {
             return members.iter().for_each(|(name, value)| fields(&format!("{path}.{name}"), value, found));
@@ -94,9 +122,9 @@ fn fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
     found.extend([path.to_owned(), format!("{path}: {kind}")]);
 }
 
-#[test]
-#[ignore = "make compat"]
-fn released_exit_codes_and_json_fields_are_unchanged() {
+/// The calls that a version has beyond those of the second release, each with its exit code. They run in this order on one
+/// server, so add new ones at the end.
+fn later_calls(version: &str) -> Vec<(&'static str, i32)> {
     let primitives = [
         ("run -v --also g --reason why f -- true", 0),
         ("run -v --permits 2 h -- true", 0),
@@ -140,43 +168,36 @@ fn released_exit_codes_and_json_fields_are_unchanged() {
         ("--config three doctor --only step-open,step-skipped,other-lists", 0),
         ("--config three bench --rate 20 --duration 500ms", 0),
     ];
-    let mut calls = Vec::new();
-    for release in since(SECOND) {
-        match release {
-            THIRD => calls.extend(primitives),
-            "0.1.1" => calls.extend(jobs),
-            "0.1.2" => calls.extend(schedules),
-            "0.1.3" => calls.extend(safeguards),
-            _ => {}
-        }
-        compare_with(release, &calls);
+    let additions: [(_, &[_]); 4] =
+        [(THIRD, &primitives), ("0.1.1", &jobs), ("0.1.2", &schedules), ("0.1.3", &safeguards)];
+    let known = additions.into_iter().filter(|(first, _)| is_since(version, first));
+    known.flat_map(|(_, calls)| calls).copied().collect()
+}
+
+#[test]
+#[ignore = "make compat"]
+fn released_exit_codes_and_json_fields_are_unchanged() {
+    recorded::assert_kept(OUTPUT, 500, &output(CURRENT));
+}
+
+/// The JSON fields that a version prints for a Sentinel group.
+pub fn group_output(version: &str) -> BTreeSet<String> {
+    let (group, mut found) = (Group::start(3, 1), BTreeSet::new());
+    for arguments in ["run --ttl 1s job -- true", "config", "nodes", "doctor", "status job"] {
+        let mut command = redquorum(version);
+        command.env("REDQUORUM_NODES", group.url()).env("REDQUORUM_TTL", "1s").arg("--json");
+        let output = command.args(arguments.split(' ')).output().expect("the CLI starts");
+        assert!(output.status.success(), "{version} {arguments}: {output:?}");
+        found.extend(printed_fields(arguments, &output).filter(|field| field.contains("stdout")));
     }
+    assert!(found.iter().any(|field| field.contains(".group.")), "{version}: {found:#?}");
+    found
 }
 
 #[test]
 #[ignore = "make compat"]
 fn released_json_fields_of_a_group_are_unchanged() {
-    let group = Group::start(3, 1);
-    let fields_of = |version| {
-        let mut found = BTreeSet::new();
-        for arguments in ["run --ttl 1s job -- true", "config", "nodes", "doctor", "status job"] {
-            let mut command = redquorum(version);
-            command.env("REDQUORUM_NODES", group.url()).env("REDQUORUM_TTL", "1s").arg("--json");
-            let output = command.args(arguments.split(' ')).output().expect("the CLI starts");
-            assert!(output.status.success(), "{version} {arguments}: {output:?}");
-            found.extend(printed_fields(arguments, &output).filter(|field| field.contains("stdout")));
-        }
-        found
-    };
-    let released: Vec<_> = since("0.1.1").into_iter().map(fields_of).collect();
-    let new = fields_of(CURRENT);
-    for old in released {
-        let missing: Vec<_> = old.difference(&new).collect();
-        assert!(
-            old.iter().any(|field| field.contains(".group.")) && missing.is_empty(),
-            "gone: {missing:#?}"
-        );
-    }
+    recorded::assert_kept(GROUP_OUTPUT, 100, &group_output(CURRENT));
 }
 
 /// The fields of all JSON values that a call printed.
@@ -194,10 +215,8 @@ fn printed_fields(arguments: &str, output: &Output) -> impl Iterator<Item = Stri
     })
 }
 
-/// Runs the calls that all releases have and `more`, with a release and with the current version.
-fn compare_with(release: &str, more: &[(&str, i32)]) {
-    let closed = Port::reserve().expect("a port");
-    let unreachable = format!("--nodes redis://127.0.0.1:{} run --wait 0 job -- true", closed.number());
+/// The exit code and the JSON fields of each call that a version has.
+pub fn output(version: &str) -> BTreeSet<String> {
     let cases = [
         ("config", 0),
         ("nodes", 0),
@@ -219,32 +238,31 @@ fn compare_with(release: &str, more: &[(&str, i32)]) {
         ("release --parts parts", 0),
         ("run", 64),
         ("--config /nonexistent nodes", 78),
-        (&unreachable, 69),
+        ("--nodes CLOSED run --wait 0 job -- true", 69),
     ];
-    let [old, new] = [release, CURRENT].map(|version| {
-        let (cluster, folder) = (ServerSet::start(1), tempfile::tempdir().expect("a folder"));
-        cluster[0].command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
-        cluster[0].command(&["CONFIG", "SET", "maxmemory", "1gb"]);
-        cluster[0].command(&["SET", "taken", "another", "EX", "50"]);
-        let config = format!("nodes = {:?}\nno-restart-delay = true\nttl = '60s'", cluster.urls());
-        std::fs::write(folder.path().join("config"), config).expect("written");
-        // Some fields of `bench` are null with a single node.
-        let three = ServerSet::start(3);
-        std::fs::write(folder.path().join("three"), format!("nodes = {:?}", three.urls())).expect("written");
-        let mut found = BTreeSet::new();
-        for &(arguments, code) in cases.iter().chain(more) {
-            let mut command = redquorum(version);
-            command
-                .current_dir(&folder)
-                .env("REDQUORUM_CONFIG", "config")
-                .arg("--json")
-                .args(arguments.split(' '));
-            let output = command.output().expect("the CLI starts");
-            assert_eq!(output.status.code(), Some(code), "{version} {arguments}: {output:?}");
-            found.extend(printed_fields(arguments, &output));
-        }
-        found
-    });
-    let missing: Vec<_> = old.difference(&new).collect();
-    assert!(old.len() > 200 && missing.is_empty(), "of {} fields, these are gone: {missing:#?}", old.len());
+    let closed = Port::reserve().expect("a port");
+    let closed_url = format!("redis://127.0.0.1:{}", closed.number());
+    let (cluster, folder) = (ServerSet::start(1), tempfile::tempdir().expect("a folder"));
+    cluster[0].command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    cluster[0].command(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    cluster[0].command(&["SET", "taken", "another", "EX", "50"]);
+    let config = format!("nodes = {:?}\nno-restart-delay = true\nttl = '60s'", cluster.urls());
+    std::fs::write(folder.path().join("config"), config).expect("written");
+    // Some fields of `bench` are null with a single node.
+    let three = ServerSet::start(3);
+    std::fs::write(folder.path().join("three"), format!("nodes = {:?}", three.urls())).expect("written");
+    let mut found = BTreeSet::new();
+    for (arguments, code) in cases.into_iter().chain(later_calls(version)) {
+        let mut command = redquorum(version);
+        command
+            .current_dir(&folder)
+            .env("REDQUORUM_CONFIG", "config")
+            .arg("--json")
+            .args(arguments.replace("CLOSED", &closed_url).split(' '));
+        let output = command.output().expect("the CLI starts");
+        assert_eq!(output.status.code(), Some(code), "{version} {arguments}: {output:?}");
+        found.insert(format!("{arguments}: exit {code}"));
+        found.extend(printed_fields(arguments, &output));
+    }
+    found
 }

@@ -20,8 +20,9 @@ fn client(version: &str, cluster: &ServerSet, command: &str, kind: &str, file: &
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "make compat"]
 async fn clients_of_different_versions_exclude_each_other_and_queue_fairly() {
-    let later = since(SECOND).into_iter().flat_map(|release| [(release, "plain"), (release, "fenced")]);
-    for (release, kind) in later.chain([(FIRST, "plain")]) {
+    let pairs = since(FIRST).into_iter().flat_map(|release| [(release, "plain"), (release, "fenced")]);
+    // The first release cannot read the counters of later ones.
+    for (release, kind) in pairs.filter(|pair| *pair != (FIRST, "fenced")) {
         let (cluster, log) = (ServerSet::start(5), NamedTempFile::new().expect("a file"));
         let redlock = clients::client(cluster.urls()).await;
         let gate = clients::held_on_all(&redlock, "job").await;

@@ -1,14 +1,19 @@
-//! The working tree against earlier releases. `make compat` builds those and runs these tests.
+//! The working tree against earlier releases: against the recorded data of all, and against the programs of those that
+//! `scripts/compat.sh` has built.
 
 mod cli;
 mod fleet;
+mod formats;
 mod groups;
 mod jobs;
+mod keys;
 mod peers;
 mod primitives;
 mod queues;
 mod readme;
 mod recipes;
+mod record;
+mod recorded;
 mod releases;
 mod source;
 

@@ -1,4 +1,5 @@
-//! The rows of `releases.txt`. A test names the release that introduced its subject, and so covers all later ones.
+//! The rows of `releases.txt`, and which of those releases run live. A test names the release that introduced its subject,
+//! and so covers all later ones that are live.
 
 pub const FIRST: &str = "f7bf8af";
 pub const SECOND: &str = "b25cb16";
@@ -10,26 +11,44 @@ pub struct Release {
     /// Its version number; before 0.1.1, its revision.
     pub name: &'static str,
     pub revision: &'static str,
-    /// How many of its examples must run with the current library.
-    pub examples: usize,
+    /// The number of its format of stored data.
+    pub format: usize,
     pub cli_folder: &'static str,
 }
 
 /// Oldest first.
 pub fn all() -> impl Iterator<Item = Release> {
     include_str!("releases.txt").lines().filter(|line| !line.starts_with('#')).map(|row| {
-        let [name, revision, examples, cli_folder, ..] = row.split_whitespace().collect::<Vec<_>>()[..]
-        else {
+        let [name, revision, format, cli_folder, ..] = row.split_whitespace().collect::<Vec<_>>()[..] else {
             panic!("too few columns in releases.txt: {row:?}")
         };
-        Release { name, revision, examples: examples.parse().expect("a number"), cli_folder }
+        Release { name, revision, format: format.parse().expect("a number"), cli_folder }
     })
 }
 
-/// The names of this release and of all later ones.
+/// The release that introduced each format.
+pub fn first_of_each_format() -> Vec<&'static str> {
+    let mut releases: Vec<_> = all().collect();
+    releases.dedup_by_key(|release| release.format);
+    releases.iter().map(|release| release.name).collect()
+}
+
+/// Whether a version is the release `first` or a later one.
+pub fn is_since(version: &str, first: &str) -> bool {
+    let position = |name| all().position(|release| release.name == name).expect("a row in releases.txt");
+    version == CURRENT || position(version) >= position(first)
+}
+
+/// The releases that `scripts/compat.sh` has built for this run.
+pub fn live() -> Vec<&'static str> {
+    let names = std::env::var("REDQUORUM_LIVE").expect("run `make compat`");
+    all().map(|release| release.name).filter(|name| names.split(' ').any(|live| live == *name)).collect()
+}
+
+/// The live ones among this release and all later ones.
 pub fn since(first: &str) -> Vec<&'static str> {
-    let names: Vec<_> = all().map(|release| release.name).skip_while(|name| *name != first).collect();
-    assert!(!names.is_empty(), "{first} is not in releases.txt");
+    let names: Vec<_> = live().into_iter().filter(|name| is_since(name, first)).collect();
+    assert!(!names.is_empty(), "no release since {first} is live");
     names
 }
 

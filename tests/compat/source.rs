@@ -1,13 +1,19 @@
 //! Code that was written for a release builds and runs with the current library.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 
 use serde_json::Value;
 
-use crate::releases::{self, CURRENT, FIRST};
+use crate::recorded::{self, FEATURES};
+use crate::releases::{self, CURRENT};
 use crate::{folder, stdout};
+
+/// The module that a release's examples share.
+pub const COMMON: &str = "common/mod.rs";
 
 const CRATES: [&str; 14] = [
     "axum",
@@ -41,51 +47,76 @@ pub fn libraries() -> Vec<String> {
     messages.lines().filter_map(library).chain([format!("-L{}/deps", folder(CURRENT).display())]).collect()
 }
 
-/// Returns how many examples ran.
-fn run_examples(release: &str, except: &[&str]) -> usize {
-    let (libraries, scratch) = (libraries(), tempfile::tempdir().expect("a folder"));
-    let program = scratch.path().join("example");
-    let entries = fs::read_dir(folder(release).join("examples")).expect("the examples");
-    let mut sources: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
-    sources.retain(|path| {
-        path.extension() == Some("rs".as_ref()) && !except.iter().any(|name| path.ends_with(name))
+fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path())
+}
+
+/// The examples that consist of one file.
+pub fn examples_in(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    entries(folder).filter(|path| path.extension() == Some("rs".as_ref()))
+}
+
+/// Each distinct example of all releases.
+pub fn recorded_examples() -> Vec<PathBuf> {
+    entries(&recorded::path("examples")).flat_map(|release| examples_in(&release)).collect()
+}
+
+/// Compiles each recorded example to rustc's output kind `emit`, on all processors, and passes the output to `then`.
+fn compile_examples(emit: &str, then: impl Fn(&Path, &Path) + Sync) {
+    let (libraries, sources) = (libraries(), recorded_examples());
+    assert!(sources.len() > 70, "only {} examples found", sources.len());
+    let remaining = Mutex::new(sources);
+    let next = || remaining.lock().expect("no panic").pop();
+    let compile_remaining = || {
+        let scratch = tempfile::tempdir().expect("a folder");
+        let output = scratch.path().join("example");
+        while let Some(source) = next() {
+            let mut rustc = Command::new("rustc");
+            rustc.args(["--edition=2024", "--emit", emit]).args(&libraries);
+            stdout(rustc.arg(&source).arg("-o").arg(&output));
+            then(&source, &output);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(compile_remaining);
+        }
     });
-    for source in &sources {
-        stdout(
-            Command::new("rustc").arg("--edition=2024").args(&libraries).arg(source).arg("-o").arg(&program),
-        );
-        assert_ne!(stdout(Command::new(&program).env("ONCE", "1").env("EXAMPLE", source)), "");
-    }
-    sources.len()
 }
 
 #[test]
 #[ignore = "make compat"]
+fn released_examples_compile_unchanged() {
+    compile_examples("metadata", |source, metadata| assert!(metadata.exists(), "{}", source.display()));
+}
+
+#[test]
+#[ignore = "make test-release"]
 fn released_examples_run_unchanged() {
-    for release in releases::all() {
-        // The exception matches on renamed struct variants, which cannot have an alias.
-        let except: &[&str] = if release.name == FIRST { &["axum.rs"] } else { &[] };
-        assert_eq!(run_examples(release.name, except), release.examples, "{}", release.name);
+    compile_examples("link", |source, program| {
+        assert_ne!(stdout(Command::new(program).env("ONCE", "1").env("EXAMPLE", source)), "");
+    });
+}
+
+/// A version's cargo features, each after the folder of its package.
+pub fn features(version: &str) -> BTreeSet<String> {
+    let (tree, cli_folder) = match releases::all().find(|release| release.name == version) {
+        Some(release) => (folder(version), release.cli_folder),
+        None => (harness::top().to_owned(), "cli"),
+    };
+    let mut found = BTreeSet::new();
+    for package in [".", cli_folder] {
+        let text = fs::read_to_string(tree.join(package).join("Cargo.toml")).expect("a manifest");
+        let table = text.split("\n[").find(|table| table.starts_with("features]")).expect("features");
+        found.extend(
+            table.lines().filter_map(|line| Some(format!("{package} {}", line.split_once(" = [")?.0))),
+        );
     }
+    found
 }
 
 #[test]
 #[ignore = "make compat"]
 fn released_cargo_features_still_exist() {
-    let features = |manifest: &Path| -> Vec<String> {
-        let text = fs::read_to_string(manifest).expect("a manifest");
-        let table = text.split("\n[").find(|table| table.starts_with("features]")).expect("features");
-        table.lines().filter_map(|line| Some(line.split_once(" = [")?.0.to_owned())).collect()
-    };
-    for release in releases::all() {
-        for package in [".", release.cli_folder] {
-            let manifest = &Path::new(package).join("Cargo.toml");
-            let (old, new) =
-                (features(&folder(release.name).join(manifest)), features(&harness::top().join(manifest)));
-            assert!(
-                !old.is_empty() && old.iter().all(|feature| new.contains(feature)),
-                "{old:?} became {new:?}"
-            );
-        }
-    }
+    recorded::assert_kept(FEATURES, 10, &features(CURRENT));
 }

@@ -1,0 +1,70 @@
+#!/usr/bin/env bash
+# What must pass before a release, in addition to .ci/run. `scripts/test-release.sh msrv formats` runs only the named parts.
+
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
+. scripts/tools.sh
+
+export REDQUORUM_NO_SKIPS=1
+# Most of these builds are used once.
+export CARGO_INCREMENTAL=0
+
+target=${CARGO_TARGET_DIR:-target}
+published=(--package redquorum --package redquorum-cli)
+
+check_formats() {
+    scripts/compat.sh formats
+}
+
+check_examples() {
+    scripts/compat.sh examples
+}
+
+# Each feature alone, and all together. `make lint` has `runtime`.
+check_features() {
+    local features
+    export CARGO_TARGET_DIR=$target/lint
+    mapfile -t features < <(library_features | grep -vx runtime)
+    lint_features "${features[@]}" "$(library_features | paste -sd,)"
+}
+
+# A workspace of its own, which nothing else in CI compiles.
+check_peers() {
+    need protoc libprotobuf
+    cargo clippy --locked --manifest-path benches/peers/Cargo.toml --target-dir "$target/lint" --all-targets -- -D warnings
+}
+
+# with_rust VERSION PACKAGES COMMAND...: runs a command with another toolchain.
+with_rust() {
+    local prefix packages
+    read -ra packages <<<"$2"
+    prefix=$(conda_prefix "rust=$1" "${packages[@]}")
+    PATH=$prefix/bin:$PATH CARGO_TARGET_DIR=target/rust-$1 "${@:3}"
+}
+
+check_msrv() {
+    with_rust "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)" "" cargo check --locked --all-features "${published[@]}"
+}
+
+# Without TLS, because ring needs a C compiler for the target.
+check_platforms() {
+    local targets=(x86_64-pc-windows-msvc aarch64-apple-darwin)
+    with_rust 1.96 "${targets[*]/#/rust-std-}" cargo check --locked --keep-going "${published[@]}" "${targets[@]/#/--target=}" \
+        --no-default-features --features redquorum/blocking,redquorum/metrics
+}
+
+if [ $# != 0 ]; then
+    run_steps check "$@"
+    exit
+fi
+
+# The static checks often use one core, and the tests mostly wait. So the two run side by side.
+mkdir -p "$target"
+nice scripts/test-release.sh features peers msrv platforms >"$target/static-checks.log" 2>&1 &
+result=passed
+(run_steps check formats examples) || result=FAILED
+echo "Waiting for the static checks, which write to $target/static-checks.log."
+wait $! || result=FAILED
+cat "$target/static-checks.log"
+echo "The checks for a release $result in $SECONDS s."
+[ $result = passed ]
