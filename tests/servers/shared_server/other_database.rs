@@ -1,7 +1,8 @@
 //! A server tells its tracking clients of every flush, also of a database that has none of their keys.
 
-use clients::{SOON, all_vote, builder, connected, ms};
-use harness::{Mode, Proxy, ServerSet, eventually};
+use clients::{SOON, builder, connected, ms};
+use futures::FutureExt;
+use harness::{Mode, Proxy, ServerSet};
 use redquorum::AcquireError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -9,19 +10,17 @@ async fn only_a_flush_of_the_locks_own_database_fails_a_try_in_flight() {
     for nodes in [1, 3] {
         let servers = ServerSet::start(nodes);
         let proxies = servers.proxies();
-        let redlock = connected(builder(proxies.iter().map(Proxy::url)).reply_timeout(SOON)).await;
-        let holds_request = |proxy: &Proxy| {
-            let requests = proxy.traffic().requests;
-            requests.received > requests.forwarded
+        let new_client = async || {
+            proxies.iter().for_each(Proxy::pass);
+            connected(builder(proxies.iter().map(Proxy::url)).reply_timeout(SOON)).await
         };
         let try_beside_flush = async |key: String| {
-            // A try outlasts one flush, but not a series. So the client must have finished with the last one.
-            all_vote(&redlock).await;
-            proxies.iter().for_each(|proxy| proxy.requests(Mode::Hold));
-            let tried = tokio::spawn(redlock.lock(key).without_waiting().into_future());
-            eventually(SOON, "a request is on its way to every node", || proxies.iter().all(holds_request))
-                .await;
+            // A flush causes up to two probes. If the second were still under way at the next flush, that one's probe would
+            // have to wait, and the try could use up its attempts first.
+            let redlock = new_client().await;
             proxies.iter().for_each(Proxy::black_hole);
+            let mut tried = redlock.lock(key).without_waiting().into_future();
+            assert!((&mut tried).now_or_never().is_none(), "the try is in flight");
             for server in servers.iter() {
                 let mut application = redis::Client::open(server.url()).unwrap();
                 redis::pipe().cmd("SELECT").arg(1).cmd("FLUSHDB").exec(&mut application).unwrap();
@@ -31,7 +30,7 @@ async fn only_a_flush_of_the_locks_own_database_fails_a_try_in_flight() {
                 proxy.requests(Mode::Delay(ms(100)));
                 proxy.replies(Mode::Pass);
             }
-            tried.await.unwrap()
+            tried.await
         };
 
         for round in 0..5 {
@@ -39,6 +38,8 @@ async fn only_a_flush_of_the_locks_own_database_fails_a_try_in_flight() {
             assert!(tried.is_ok(), "round {round} on {nodes} nodes: {tried:?}");
         }
 
+        let redlock = new_client().await;
+        proxies.iter().for_each(|proxy| proxy.requests(Mode::Delay(ms(100))));
         servers.command(&["FLUSHDB"]);
         let tried = redlock.try_acquire("last").await;
         assert!(matches!(tried, Err(AcquireError::NodesTooYoung { .. })), "{tried:?}");
