@@ -7,7 +7,10 @@ use redis::{Cmd, ErrorKind, RedisError, Value};
 
 use crate::protocol::lock::message::{Denial, NodeFault};
 
-/// The `PING` of one write. Its number is random, so that it equals neither another write's nor a stored value.
+const MAX_DIGITS: usize = u64::MAX.ilog10() as usize + 1;
+
+/// The `PING` of one write. Its number is random, or counts up from a random one, so that it equals neither another write's
+/// nor a stored value.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NumberedPing(u64);
 
@@ -16,7 +19,7 @@ pub(super) struct NumberedPing(u64);
 pub(super) enum Unproven {
     /// They have shifted, and so have all later ones.
     OutOfSync,
-    /// This error stands in the place of the `PING`'s reply. A server that has just become busy, or whose disk is full,
+    /// An error stands in the place of the `PING`'s reply. A server that has just become busy, or whose disk is full,
     /// refuses `PING`. The error may also be another command's, so the next write decides about the connection.
     Refused(RedisError),
 }
@@ -26,9 +29,13 @@ impl NumberedPing {
         Self(rand::random())
     }
 
+    pub(super) fn next(self) -> Self {
+        Self(self.0.wrapping_add(1))
+    }
+
     pub(super) fn command(self) -> Cmd {
-        let mut command = redis::cmd("PING");
-        command.arg(self.0);
+        let mut command = Cmd::with_capacity(2, "PING".len() + MAX_DIGITS);
+        command.arg("PING").arg(self.0);
         command
     }
 
@@ -51,13 +58,27 @@ impl NumberedPing {
         let is_withheld = NodeFault::of_error(&error) == NodeFault::Denied(Denial::Other);
         // Errors grant nothing, in whatever order.
         let has_only_errors = replies.iter().all(|reply| matches!(reply, Value::ServerError(_)));
-        if is_withheld || has_only_errors { Ok(replies) } else { Err(Unproven::Refused(error)) }
+        if is_withheld || has_only_errors {
+            return Ok(replies);
+        }
+        Err(Unproven::Refused(replies.into_iter().find_map(demotion).unwrap_or(error)))
     }
 
     fn is_echo(self, reply: &Value) -> bool {
-        let Value::BulkString(bytes) = reply else { return false };
-        std::str::from_utf8(bytes).is_ok_and(|text| text.parse() == Ok(self.0))
+        let is_number = |text: &str| text.parse() == Ok(self.0);
+        match reply {
+            Value::BulkString(bytes) => std::str::from_utf8(bytes).is_ok_and(is_number),
+            // The Codis proxy takes the number for a server's address, and quotes it.
+            Value::ServerError(error) => error.details().unwrap_or_default().split('\'').any(is_number),
+            _ => false,
+        }
     }
+}
+
+/// The error with which a server shows that it is not the primary. That holds whichever command it answers, and says more than
+/// the `MASTERDOWN` or `LOADING` with which a new replica refuses `PING`.
+fn demotion(reply: Value) -> Option<RedisError> {
+    reply.extract_error().err().filter(|error| matches!(error.code(), Some("READONLY" | "MOVED")))
 }
 
 /// Whether only a `PING` gets this reply: from a server that ignores its argument, or that refuses the command by name.
@@ -112,6 +133,8 @@ mod tests {
             ("-ERR unknown command `PING`, with args beginning with: `7`", "proven"),
             ("-ERR wrong number of arguments for 'ping' command", "proven"),
             ("-NOPERM not on this plan", "proven"),
+            ("-ERR backend server '7' not found", "proven"),
+            ("-ERR backend server '8' not found", "refused"),
             ("$1\r\n8", "out of sync"),
             ("+OK", "out of sync"),
             (":7", "out of sync"),

@@ -25,6 +25,8 @@ pub enum Quirk {
     Reports(&'static str, &'static str),
     /// `TIME` reports these seconds since 1970.
     Time(u64),
+    /// `PING` takes its argument for the address of a server, as the Codis proxy does.
+    PingNamesServer,
     /// `HELLO` without a version switches to RESP2.
     BareHelloDowngrades,
     /// Published messages arrive as arrays in RESP3 too.
@@ -154,6 +156,9 @@ fn rewrite(command: &mut Vec<String>, profile: &[Quirk]) {
                 edits += &format!(r":gsub('\n{field}:[^\r]*', '\n{field}:{value}')");
             }
             (Quirk::Time(seconds), "TIME") => *command = eval(format!("return {{'{seconds}', '0'}}")),
+            (Quirk::PingNamesServer, "PING") if command.len() == 2 => {
+                *command = reject(&format!("ERR backend server '{}' not found", command[1]));
+            }
             (Quirk::BareHelloDowngrades, "HELLO") if command.len() == 1 => command.push("2".into()),
             (Quirk::NoTimeInScripts, "EVAL" | "SCRIPT") => {
                 command.iter_mut().for_each(|word| *word = word.replace("'TIME'", "'TIME_'"));

@@ -7,6 +7,7 @@ use std::time::Instant;
 use std::{panic, thread};
 
 use clients::{SOON, builder, client, lock_keys, ms};
+use futures::future::try_join_all;
 use harness::{LogCapture, Mode, Proxy, Server, ServerSet, alone};
 use redquorum::{Credentials, LockGuard};
 use tokio::runtime::{Builder, Runtime};
@@ -193,17 +194,24 @@ fn no_kind_of_runtime_panics_at_its_end() {
     link.requests(Mode::Delay(ms(20)));
     let without_timers = || Builder::new_current_thread().build().unwrap();
     for name in ["main", "other"] {
-        for (start, is_thread_local) in [(without_timers as fn() -> Runtime, false), (current_thread, true)] {
-            let building = builder([link.url()]);
-
+        // On the caller's runtime, the connection may end before a task that holds a guard.
+        for (start, is_thread_local, building, end_guard) in [
+            (
+                without_timers as fn() -> Runtime,
+                false,
+                builder([link.url()]),
+                hold_in_a_task as fn(LockGuard),
+            ),
+            (current_thread, true, builder([link.url()]), hold_in_a_task),
+            (current_thread, true, builder([link.url()]).on_current_runtime(), drop),
+        ] {
             let _redlock = on_thread(name, move || {
                 RUNTIME.set(None);
                 let runtime = start();
                 let redlock = runtime.block_on(async {
                     let redlock = building.build().await.unwrap();
-                    for key in 0..10 {
-                        hold_in_a_task(redlock.acquire(format!("k{key}")).await.unwrap());
-                    }
+                    let guards = try_join_all((0..10).map(|key| redlock.acquire(format!("k{key}")))).await;
+                    guards.unwrap().into_iter().for_each(end_guard);
                     redlock
                 });
                 RUNTIME.set(is_thread_local.then_some(runtime));

@@ -207,3 +207,13 @@ async fn a_redirect_is_explained_as_a_sharded_cluster() {
         .expect_err("another shard's key");
     assert!(format!("{error:#}").contains("sharded cluster"), "{error:#}");
 }
+
+#[tokio::test]
+async fn locks_work_behind_a_proxy_that_takes_the_argument_of_ping_for_a_server() {
+    let proxy = StandIn::start(&[Quirk::PingNamesServer]);
+    let redlock = clients::undelayed::client([proxy.url()]).await;
+
+    let mut guard = redlock.try_acquire("k").await.expect("free");
+    guard.extend(clients::TTL).await.expect("held");
+    guard.release().await.expect("released");
+}

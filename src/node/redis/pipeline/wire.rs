@@ -38,28 +38,30 @@ pub(super) struct Wire {
     /// The commands collected for the next write.
     pub(super) next: Pipeline,
     writes: VecDeque<Write>,
+    /// That of the latest write. Only the first is drawn, since a session can outlive its thread's random generator.
+    ping: NumberedPing,
 }
 
 impl Wire {
     pub(super) fn new(connection: MultiplexedConnection) -> Self {
-        Self { connection, next: Pipeline::new(), writes: VecDeque::new() }
+        Self { connection, next: Pipeline::new(), writes: VecDeque::new(), ping: NumberedPing::new() }
     }
 
     /// Queues the collected commands on the connection, followed by a numbered `PING`.
     pub(super) fn flush(&mut self) {
-        let ping = NumberedPing::new();
-        self.next.add_command(ping.command());
-        self.write(ping);
+        self.ping = self.ping.next();
+        self.next.add_command(self.ping.command());
+        self.write();
     }
 
     /// Queues the collected commands as the connection's last ones. Their replies are never read, so they need no `PING`.
     pub(super) fn flush_last(&mut self) {
         if !self.next.is_empty() {
-            self.write(NumberedPing::new());
+            self.write();
         }
     }
 
-    fn write(&mut self, ping: NumberedPing) {
+    fn write(&mut self) {
         let next = Pipeline::with_capacity(self.next.len());
         let commands = std::mem::replace(&mut self.next, next);
         let mut connection = self.connection.clone();
@@ -70,7 +72,7 @@ impl Wire {
         if let Poll::Ready(result) = replies.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             replies = Box::pin(std::future::ready(result));
         }
-        self.writes.push_back(Write { replies, ping, sent: TokioInstant::now() });
+        self.writes.push_back(Write { replies, ping: self.ping, sent: TokioInstant::now() });
     }
 
     /// When the oldest write in flight was sent.

@@ -144,6 +144,46 @@ async fn an_error_decides_whether_a_confirmation_is_repeated_and_how_it_fails() 
     }
 }
 
+/// A confirmation on a server that gives this reply to `PING`, and to the write. The others are those of a primary.
+async fn confirm_with(ping: &'static str, write: &'static str) -> redis::RedisResult<Option<Kind>> {
+    let settings = settings("redis://192.0.2.1?confirm=1");
+    let (mut link, server) = link().await;
+    tokio::spawn(serve_all(server, move |command| {
+        let reply = match command.split(' ').next().unwrap() {
+            "PING" => ping.into(),
+            "HINCRBY" => write.into(),
+            "WAIT" => ":1".into(),
+            "INFO" => bulk("role:master\nmaster_replid:a\nsync_full:1\nsync_partial_ok:0"),
+            "TIME" => "*2\r\n:1000\r\n:0".into(),
+            _ => "$-1".to_owned(),
+        };
+        reply + "\r\n"
+    }));
+    let mut confirming = Confirming::new(&link.connected.connection, &settings, 1);
+    let verdict = link.connected.io.run(confirming.step(&settings, &settings.address)).await?;
+    Ok(verdict.and_then(Result::err).map(|refusal| refusal.kind))
+}
+
+/// Rule 11. After a shift, the `HINCRBY`'s count would pass for the acknowledgements of `WAIT`.
+#[tokio::test(start_paused = true)]
+async fn a_confirmation_needs_the_reply_to_its_ping() {
+    assert_eq!(confirm_with("+PONG", ":1").await.unwrap(), None);
+    assert!(confirm_with(":1", ":1").await.unwrap_err().to_string().contains("out of sync"));
+}
+
+/// A primary that loads its data refuses `PING` too, but is still the primary.
+#[tokio::test(start_paused = true)]
+async fn a_refused_ping_does_not_hide_a_demotion() {
+    for (ping, write, expected) in [
+        ("-MASTERDOWN the link", "-READONLY a replica", Kind::NotPrimary),
+        ("-LOADING the dataset", "-READONLY a replica", Kind::NotPrimary),
+        ("-LOADING the dataset", "-MOVED 7 b:1", Kind::NotPrimary),
+        ("-LOADING the dataset", "-LOADING the dataset", Kind::Temporary),
+    ] {
+        assert_eq!(confirm_with(ping, write).await.unwrap(), Some(expected), "{ping}, {write}");
+    }
+}
+
 /// A link to a [`primary`] that was confirmed just now.
 async fn confirmed(settings: &Settings, errors: &[(&'static str, &'static str)]) -> Link {
     settings.node_table.set_eligibility(settings.node, Eligibility::COUNTS);
