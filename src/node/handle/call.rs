@@ -106,11 +106,13 @@ impl Call {
     pub(crate) fn answer(&mut self, reply: Reply, at: Instant) {
         let Some(request) = self.request.take() else { return };
         self.shared.load.end_poll(&request.operation);
-        self.shared
-            .add_cleanup(request.cleanup.and_then(|cleanup| cleanup.after(self.connection, &reply, at)));
         let node = self.shared.id;
-        self.shared.waiter_hints.handle_reply(node, request.call, &request.operation, &reply, at);
         let eligibility = self.shared.node_table.eligibility(node, at);
+        self.shared.add_cleanup(request.cleanup.and_then(|cleanup| {
+            let weighed = cleanup.weighed(&reply, eligibility);
+            cleanup.after(self.connection, &weighed, at)
+        }));
+        self.shared.waiter_hints.handle_reply(node, request.call, &request.operation, &reply, at);
         metrics::answered(&self.shared.address, request.operation.name(), &reply);
         request.mailbox.deliver(Answer {
             node,

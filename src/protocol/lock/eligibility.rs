@@ -105,7 +105,7 @@ impl Eligibility {
         }
     }
 
-    /// The refusal that replaces an unconfirmed server's denial of an extension, since the true primary may have the key
+    /// The refusal that replaces an unconfirmed server's denial of a valid lock, since the true primary may have the key
     /// (rule G2). `None` for any other reply, and for the tombstone of `owner`, which proves a revocation on any server.
     pub fn discount_denial(self, reply: &Reply, owner: Owner) -> Option<Reply> {
         if self != Self::Unconfirmed || !reply.denies_ownership() || reply.revokes(owner) {

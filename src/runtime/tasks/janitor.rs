@@ -42,7 +42,9 @@ pub(crate) async fn run(
             taken += 1;
         }
         for answer in mailbox.take() {
-            queue.handle_reply(CleanupId(answer.call.0), answer.connection, &answer.reply, clock.now());
+            let id = CleanupId(answer.call.0);
+            let reply = queue.weighed(id, answer.reply, answer.eligibility);
+            queue.handle_reply(id, answer.connection, &reply, clock.now());
         }
         settle(&mut queue, &nodes, &mailbox, clock.now());
         publish(&balance, &queue);

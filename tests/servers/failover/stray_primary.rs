@@ -2,7 +2,7 @@
 
 use clients::SOON;
 use harness::{Group, Proxy, Server, eventually};
-use redquorum::{ExtendError, Health, Lost, Redlock};
+use redquorum::{ExtendError, Health, Lost, Redlock, ReleaseError};
 
 use super::{TIMEOUT, builder, confirmed};
 
@@ -61,4 +61,39 @@ async fn a_primary_that_restarts_empty_ends_the_lock_at_its_first_confirmation()
     group.rejoin(1, 0);
 
     assert_eq!(tokio::time::timeout(2 * SOON, guard.lost()).await, Ok(Lost::Forgotten));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_release_that_meets_a_stray_primary_is_no_loss_and_reaches_the_true_one() {
+    let (group, stray) = (Group::start(2, 0), Server::start());
+    let proxy = Proxy::start(&group[0]);
+    let redlock = client(proxy.url()).await;
+    let guard = redlock.acquire("k").await.expect("free");
+
+    redirect(&proxy, &stray, &redlock).await;
+    let error = guard.release().await.expect_err("the stray primary lacks the key");
+    assert!(matches!(error, ReleaseError::Unconfirmed { .. }), "{error:#}");
+    let releases = clients::scripts(&stray);
+    eventually(SOON, "the release is repeated", || clients::scripts(&stray) > releases + 1).await;
+    redirect(&proxy, &group[0], &redlock).await;
+
+    eventually(SOON, "the key is deleted", || !group[0].exists("k")).await;
+}
+
+/// The key stands for a standby's attempt, whose grant cannot count yet.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn anothers_key_on_a_restarted_primary_is_not_reported_as_a_takeover() {
+    let group = Group::start(2, 0);
+    let redlock = builder(confirmed(group[0].url())).ttl(3 * SOON).build().await.expect("connected");
+    let guard = redlock.acquire("k").await.expect("free");
+
+    group[1].kill9();
+    group[0].restart();
+    group[0].command(&["SET", "k", &"5".repeat(32)]);
+    eventually(TIMEOUT, "the client finds no replica", || super::group_of(&redlock).unconfirmed.is_some())
+        .await;
+    group.rejoin(1, 0);
+
+    assert_eq!(tokio::time::timeout(2 * SOON, guard.lost()).await, Ok(Lost::Forgotten));
+    assert!(matches!(guard.release().await, Err(ReleaseError::Expired { .. })));
 }

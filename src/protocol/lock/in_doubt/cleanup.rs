@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::message::{ClientId, ConnectionId, Key, Operation, Owner, ReaderAction, Reply};
 use crate::protocol::lock::{Drift, Instant, NodeId, Ttl};
 
@@ -24,6 +25,8 @@ pub struct Cleanup {
     pub owner: Owner,
     /// Whether the owner is one of the key's readers, which a compare-and-delete would not find.
     pub is_reader: bool,
+    /// Whether the owner's lock was valid at its release, as opposed to a failed attempt or an expired lock.
+    pub ends_valid_lock: bool,
     /// Present if the node may host the key's wait queue, so that the release must hand the key over. The values are
     /// this client's ID and the TTL of the next waiter's reservation.
     queue: Option<(ClientId, Ttl)>,
@@ -59,6 +62,7 @@ impl Cleanup {
             key,
             owner,
             is_reader: false,
+            ends_valid_lock: false,
             queue: None,
             doubt,
             ends,
@@ -122,7 +126,15 @@ impl Cleanup {
         self.ends.max(self.late_until).max(self.doubt.queued_until.after(TRANSIT_MARGIN))
     }
 
-    /// Applies a reply to the compare-and-delete. Returns the cleanup that remains, or `None` if the reply settles it.
+    /// Returns the reply as it counts for this cleanup. A valid lock's key may be on its group's true primary, so the denial
+    /// of an unconfirmed server settles nothing (rule G2).
+    pub fn weighed(&self, reply: &Reply, eligibility: Eligibility) -> Reply {
+        let refusal = eligibility.discount_denial(reply, self.owner).filter(|_| self.ends_valid_lock);
+        refusal.unwrap_or_else(|| reply.clone())
+    }
+
+    /// Applies a [weighed](Self::weighed) reply to the compare-and-delete. Returns the cleanup that remains, or `None` if the
+    /// reply settles it.
     ///
     /// If the reply shows that the release was executed, the owner has also left the wait queue. The first such reply
     /// proves that the node is running, so a key that an unanswered set creates will expire within one

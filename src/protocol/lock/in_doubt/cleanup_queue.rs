@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::protocol::lock::eligibility::Eligibility;
 use crate::protocol::lock::message::{ConnectionId, NotSent, Operation, Reply};
 use crate::protocol::lock::{Instant, NodeId};
 
@@ -137,7 +138,12 @@ impl CleanupQueue {
         }
     }
 
-    /// Processes the reply to a [`Settlement`].
+    /// Returns the reply to a [`Settlement`] as it [counts](Cleanup::weighed).
+    pub fn weighed(&self, id: CleanupId, reply: Reply, eligibility: Eligibility) -> Reply {
+        self.cleanups.get(&id).map(|entry| entry.cleanup.weighed(&reply, eligibility)).unwrap_or(reply)
+    }
+
+    /// Processes the [weighed](Self::weighed) reply to a [`Settlement`].
     pub fn handle_reply(&mut self, id: CleanupId, connection: ConnectionId, reply: &Reply, now: Instant) {
         let Some(entry) = self.cleanups.get_mut(&id) else { return };
         let Some(node) = self.nodes.get_mut(&entry.cleanup.node) else { return };

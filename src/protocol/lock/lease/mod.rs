@@ -471,10 +471,16 @@ impl Lease {
         // A reply that raises the fencing counter needs an eligible node, just as a new grant does.
         let is_new = answer.creates || matches!(self.request, Purpose::Raise(_));
         if !is_new
-            && matches!(self.request, Purpose::Extend { .. } | Purpose::Resume { .. })
+            && self.asks_about_valid_lock()
             && let Some(refusal) = eligibility.discount_denial(&reply, self.owner)
         {
             return refusal;
+        }
+        // An only node in its restart delay has no new holder. The key is a waiter's, and the cause is the data loss.
+        let has_other_key = !is_new && matches!(reply, Reply::Held(_)) && !reply.revokes(self.owner);
+        let is_only_node = self.params.quorum.all().len() == 1;
+        if has_other_key && is_only_node && eligibility.remaining(self.round.started()).is_some() {
+            return Reply::NotOurs;
         }
         match self.request {
             Purpose::Release | Purpose::Undo if !is_new => reply,
@@ -490,6 +496,15 @@ impl Lease {
                 eligibility.weigh_extension(reply, self.round.started())
             }
             _ => eligibility.weigh(reply, self.round.started()),
+        }
+    }
+
+    /// Whether a denial in the current round would show the loss of a lock that its holder relies on.
+    fn asks_about_valid_lock(&self) -> bool {
+        match self.request {
+            Purpose::Extend { .. } | Purpose::Resume { .. } => true,
+            Purpose::Release => self.was_valid_at_release,
+            Purpose::Acquire(_) | Purpose::Raise(_) | Purpose::Undo => false,
         }
     }
 

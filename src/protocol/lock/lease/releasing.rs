@@ -114,6 +114,7 @@ impl Lease {
         let mut cleanup =
             Cleanup::new(node, self.key.clone(), self.owner, doubt, self.longest_ttl, self.params.drift);
         cleanup.is_reader = self.reader.is_some();
+        cleanup.ends_valid_lock = self.asks_about_valid_lock();
         Some(match self.queues_on(node) {
             Some(queues) => cleanup.in_queue(queues.client, self.hand_over()),
             None => cleanup,

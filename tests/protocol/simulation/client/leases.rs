@@ -474,11 +474,16 @@ impl World {
             .set_batching
             .handle_reply(&self.calls[call].operation, &reply);
         if let Some(cleanup) = self.calls[call].cleanup.take() {
-            self.release_answered(client, call, cleanup, &reply);
+            let weighed = cleanup.weighed(&reply, self.eligibility(client, node));
+            self.release_answered(client, call, cleanup, &weighed);
         }
         self.note_queue(client, node, call, &reply);
         match self.calls[call].purpose {
-            Purpose::Settlement { cleanup } => self.settlement_answered(client, cleanup, connection, reply),
+            Purpose::Settlement { cleanup } => {
+                let eligibility = self.eligibility(client, node);
+                let weighed = self.clients[client].cleanup_queue.weighed(cleanup, reply, eligibility);
+                self.settlement_answered(client, cleanup, connection, weighed)
+            }
             Purpose::Lease { driver, .. } => self.feed(driver, node, call, reply),
             Purpose::Line { waiter, .. } => self.feed_waiter(waiter, call, reply),
             Purpose::Broadcast { number, index } => self.broadcast_answered(number, index, call, reply),

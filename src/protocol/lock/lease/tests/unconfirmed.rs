@@ -60,3 +60,62 @@ fn a_revocation_counts_on_any_server() {
 
     assert_eq!(lease.end(), Some(End::TakenOver));
 }
+
+#[test]
+fn a_denial_fails_a_resume_for_good_only_once_the_primary_is_confirmed() {
+    for (eligibility, expected) in
+        [(Eligibility::Unconfirmed, Failure::Unavailable), (CONFIRMED, Failure::Contended)]
+    {
+        let resumed = Resumed {
+            longest_ttl: ttl(10_000),
+            before: at(5_000),
+            has_write_in_flight: false,
+            may_be_rewritten: false,
+            has_uncounted_key: false,
+        };
+        let mut lease = Lease::resume(params(1), key(), OWNER, resumed, Options::default(), at(0));
+
+        let sends = drain(&mut lease, at(0));
+        weighed_answer(&mut lease, &sends[0], Reply::Absent, eligibility, at(1));
+
+        assert_eq!(lease.poll_event(), Some(Event::Failed(expected)));
+    }
+}
+
+#[test]
+fn a_denial_ends_the_release_of_a_valid_lock_only_once_the_primary_is_confirmed() {
+    for (released_at, eligibility, expected) in [
+        (at(100), Eligibility::Unconfirmed, Released::Unconfirmed),
+        (at(100), CONFIRMED, Released::Gone),
+        (at(10_000), Eligibility::Unconfirmed, Released::Gone),
+    ] {
+        let mut lease = held_by_one_group();
+
+        lease.release(released_at);
+        let send = drain(&mut lease, released_at).remove(0);
+        weighed_answer(&mut lease, &send, Reply::Absent, eligibility, released_at);
+
+        assert_eq!(lease.poll_event(), Some(Event::Released(expected)));
+        let cleanup = send.cleanup.unwrap();
+        let weighed = cleanup.weighed(&Reply::Absent, eligibility);
+        assert_eq!(cleanup.after(C1, &weighed, released_at).is_some(), expected == Released::Unconfirmed);
+    }
+}
+
+#[test]
+fn anothers_key_shows_a_takeover_only_on_a_node_that_can_grant() {
+    let delayed = Eligibility::Confirmed { from: at(9_000), extends_from: at(0) };
+    for (eligibility, expected) in [
+        (delayed, End::Lost),
+        (Eligibility::CountsFrom(at(9_000)), End::Lost),
+        (Eligibility::Confirmed { from: at(0), extends_from: at(0) }, End::TakenOver),
+        // The client has been paused, and knows nothing against the node.
+        (Eligibility::UNSEEN, End::TakenOver),
+    ] {
+        let mut lease = held_by_one_group();
+
+        extend(&mut lease, &held(), eligibility);
+
+        assert_eq!(lease.end(), Some(expected), "{eligibility:?}");
+    }
+}
