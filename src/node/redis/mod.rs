@@ -103,7 +103,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                 logged = None;
                 last = None;
                 let ended = Session::new(&mut inbox, link, &mut history, &settings).run(&shutdown).await;
-                if ended.has_left_server() {
+                if std::mem::take(&mut history.is_name_deleted) || ended.has_left_server() {
                     connector.handle_left();
                 }
                 connector.last_login = history.login.take();

@@ -39,6 +39,7 @@ struct State {
     mode: Lookups,
     held: Vec<(Vec<u8>, SocketAddr)>,
     failures: u64,
+    denials: u64,
 }
 
 impl NameServer {
@@ -57,6 +58,7 @@ impl NameServer {
             mode: Lookups::Answered,
             held: Vec::new(),
             failures: 0,
+            denials: 0,
         }));
         let server = Self(state.clone());
         std::thread::spawn(move || {
@@ -73,6 +75,11 @@ impl NameServer {
         self.state().names.insert(name.to_owned(), address);
     }
 
+    /// Deletes `name`, so that the answer is "no such name".
+    pub fn delete(&self, name: &str) {
+        self.state().names.remove(name);
+    }
+
     /// Treats all further queries, and the held ones, in this way.
     pub fn set(&self, mode: Lookups) {
         let mut state = self.state();
@@ -85,6 +92,11 @@ impl NameServer {
     /// How many queries for an IPv4 address it has failed.
     pub fn failures(&self) -> u64 {
         self.state().failures
+    }
+
+    /// How many queries for an IPv4 address it has answered with "no such name".
+    pub fn denials(&self) -> u64 {
+        self.state().denials
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -107,7 +119,10 @@ impl State {
                 reply[3] |= SERVER_FAILURE;
                 self.failures += u64::from(wants_ipv4);
             }
-            None => reply[3] |= NO_SUCH_NAME,
+            None => {
+                reply[3] |= NO_SUCH_NAME;
+                self.denials += u64::from(wants_ipv4);
+            }
             Some(address) if wants_ipv4 => {
                 // One record: a pointer to the question's name, type A, class IN, a TTL of 0, and four bytes of data.
                 reply[7] = 1;

@@ -213,7 +213,15 @@ impl Proxy {
     /// Routes new connections to another server, like a virtual address that has moved. Open ones stay with
     /// the old server; see [`reset`](Self::reset).
     pub fn leads_to(&self, server: &Server) {
-        self.shared.upstream.store(server.port(), Relaxed);
+        self.leads_to_after(0, server);
+    }
+
+    /// Like [`leads_to`](Self::leads_to), but this many more connections still reach the present server.
+    pub fn leads_to_after(&self, connections: u64, server: &Server) {
+        let Shared { upstream, former_upstream, former_connections, .. } = &*self.shared;
+        former_upstream.store(upstream.load(Relaxed), Relaxed);
+        former_connections.store(connections, Relaxed);
+        upstream.store(server.port(), Relaxed);
     }
 
     fn order(&self, order: Order) {
@@ -281,6 +289,9 @@ type Replacer = Box<dyn FnMut(u64) -> Option<Vec<u8>> + Send>;
 struct Shared {
     /// The port of the server.
     upstream: AtomicU16,
+    /// The port of the server before it, and how many more connections go there.
+    former_upstream: AtomicU16,
+    former_connections: AtomicU64,
     accepted: AtomicU64,
     open: AtomicU64,
     requests: Counter,
@@ -390,7 +401,10 @@ impl Connection {
         let held = |modes: &Modes| modes.requests == Mode::Hold;
         self.modes.wait_for(|modes| !held(modes)).await.map_err(io::Error::other)?;
 
-        let upstream = SocketAddr::from((Ipv4Addr::LOCALHOST, self.shared.upstream.load(Relaxed)));
+        let Shared { upstream, former_upstream, former_connections, .. } = &*self.shared;
+        let is_former = former_connections.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
+        let port = if is_former { former_upstream } else { upstream };
+        let upstream = SocketAddr::from((Ipv4Addr::LOCALHOST, port.load(Relaxed)));
         let server = self.server.insert(TcpStream::connect(upstream).await?);
         server.set_nodelay(true)?;
         self.client.set_nodelay(true)?;

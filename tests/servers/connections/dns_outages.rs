@@ -13,23 +13,23 @@ use clients::{
 use harness::{Group, Lookups, Mode, NameServer, Network, Proxy, Server, ServerSet, Sharded, eventually};
 use redquorum::{Credentials, Health, Outcome, Redlock};
 
-const NAME: &str = "node.redquorum.test";
+pub(super) const NAME: &str = "node.redquorum.test";
 
 /// Where a name moves to.
-const NEW_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+pub(super) const NEW_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 /// A name server that leads [`NAME`] to the local servers. `None` in the test's outer run, as for [`Network::enter`].
-fn name_server() -> Option<NameServer> {
+pub(super) fn name_server() -> Option<NameServer> {
     let dns = NameServer::start(&Network::enter()?);
     dns.publish(NAME, Ipv4Addr::LOCALHOST);
     Some(dns)
 }
 
-fn by_name(url: String) -> String {
+pub(super) fn by_name(url: String) -> String {
     url.replace("127.0.0.1", NAME)
 }
 
-fn break_connections(server: &Server) {
+pub(super) fn break_connections(server: &Server) {
     for kind in ["normal", "pubsub"] {
         server.command(&["CLIENT", "KILL", "TYPE", kind]);
     }
@@ -48,7 +48,7 @@ async fn assert_lock_survives(dns: &NameServer, redlock: &Redlock, servers: &[Se
 }
 
 /// Waits until the node is down, and the client has had several more chances to connect.
-async fn assert_stays_down(dns: &NameServer, redlock: &Redlock) {
+pub(super) async fn assert_stays_down(dns: &NameServer, redlock: &Redlock) {
     let is_down = || matches!(redlock.nodes()[0].health, Health::Down(_));
     eventually(SOON, "the node is down", is_down).await;
     let before = dns.failures();
@@ -57,7 +57,7 @@ async fn assert_stays_down(dns: &NameServer, redlock: &Redlock) {
 }
 
 /// A server at [`NEW_ADDRESS`].
-fn successor(port: u16) -> Server {
+pub(super) fn successor(port: u16) -> Server {
     let args = ["--bind", &NEW_ADDRESS.to_string(), "--port", &port.to_string()];
     Server::builder().just_started().args(args).start()
 }

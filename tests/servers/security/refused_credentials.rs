@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use clients::{SOON, TTL, builder, connected, ms};
-use harness::{Group, LogCapture, Server, Sharded, eventually};
+use clients::{NEVER, SOON, TTL, builder, connected, ms};
+use harness::{Group, LogCapture, Mode, Proxy, Server, Sharded, eventually};
 use redquorum::{Credentials, Redlock};
 
 /// A client that logs in as `old`, until the test rotates its credentials to those of `new`.
@@ -36,7 +36,7 @@ impl Rotating {
     /// Waits until the client knows that its connection is logged in as `user`.
     async fn until_logged_in(&self, servers: &[Server], user: &str) {
         let is_user = || self.connection(servers, "user").is_some_and(|found| found == user);
-        eventually(SOON, "the client logs in", is_user).await;
+        eventually(3 * SOON, "the client logs in", is_user).await;
         let calls = || self.provider_calls.load(Ordering::SeqCst);
         let before = calls();
         eventually(SOON, "the client has read the reply", || calls() > before).await;
@@ -154,4 +154,49 @@ async fn a_reconnection_with_the_last_credentials_is_logged() {
 
     eventually(SOON, "a warning", || log.text().contains("credentials were not renewed")).await;
     assert!(log.text().contains("WRONGPASS") && !log.text().contains("mistyped"), "{}", log.text());
+}
+
+/// Otherwise the client would lose its locks when the old user is deleted.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_credentials_are_used_although_no_further_connection_is_possible() {
+    let obstacles: [fn(&Server, &Proxy); 3] = [
+        |server, _| drop(server.command(&["CONFIG", "SET", "maxclients", "1"])),
+        |_, link| link.refuse(),
+        |_, link| link.slow_connect(NEVER),
+    ];
+    for obstruct in obstacles {
+        let servers = [Server::start()];
+        let link = Proxy::start(&servers[0]);
+        let client = Rotating::start(link.url(), &servers).await;
+        let mut guard = client.redlock.acquire("held").await.expect("free");
+        add_user(&servers[0], "new");
+
+        obstruct(&servers[0], &link);
+        client.provide("new");
+        client.until_logged_in(&servers, "new").await;
+        servers[0].command(&["ACL", "DELUSER", "old"]);
+
+        guard.extend(TTL).await.expect("still held");
+    }
+}
+
+#[tokio::test]
+async fn a_network_cut_is_not_logged_as_a_failed_renewal_of_credentials() {
+    let (log, _capturing) = LogCapture::start();
+    let servers = [Server::start()];
+    let link = Proxy::start(&servers[0]);
+    let client = Rotating::start(link.url(), &servers).await;
+    add_user(&servers[0], "new");
+
+    link.replies(Mode::Hold);
+    link.refuse();
+    client.provide("new");
+    let has_sent = || client.connection(&servers, "user").as_deref() == Some("new");
+    eventually(SOON, "the client sends the new login", has_sent).await;
+    link.reset();
+    link.pass();
+    link.accept();
+
+    clients::all_vote(&client.redlock).await;
+    assert!(!log.text().contains("credentials were not renewed"), "{}", log.text());
 }

@@ -1,15 +1,20 @@
 //! DNS resolution, for connection attempts and for detecting that a host name has a new address.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType, getaddrinfo};
 use futures::FutureExt;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::blocking::Blocking;
 use crate::protocol::nodes::reconnect::{NAME_EVERY, lookup_pause};
+
+/// The kind of error with which a resolver answers that a name has no address. Any other error is the resolver's failure.
+/// `NotFound` would not do, since the `redis` crate takes it for a refused connection.
+pub(crate) const NO_SUCH_NAME: io::ErrorKind = io::ErrorKind::AddrNotAvailable;
 
 /// A connection's host name, and the IP address that it resolved to.
 #[derive(Clone, Debug)]
@@ -41,6 +46,7 @@ impl Peer {
     pub(crate) async fn is_refuted_by_first_answer(&mut self) -> bool {
         let Some(mut resolver) = self.unanswered.take() else { return false };
         let answer = resolver.until_answered(&self.host, self.port).boxed().await;
+        let Ok(answer) = answer else { return true };
         if self.is_among(&answer) {
             return false;
         }
@@ -96,27 +102,40 @@ impl Resolver {
         {
             return Ok(answer);
         }
-        let found =
-            lookups.running.run("redquorum-names", move || Ok(name.to_socket_addrs()?.collect())).await;
-        let found = found.and_then(|addresses: Vec<_>| match addresses.is_empty() {
-            true => Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address")),
-            false => Ok(addresses),
-        });
+        let found = lookups.running.run("redquorum-names", move || look_up(&name.0, port)).await;
         self.is_unknown = found.is_err();
         lookups.failures = if self.is_unknown { lookups.failures.saturating_add(1) } else { 0 };
         found
     }
 
-    /// Repeats the lookup, with backoff, until it succeeds.
-    pub(crate) async fn until_answered(&mut self, host: &str, port: u16) -> Vec<SocketAddr> {
+    /// Repeats the lookup, with backoff, until the resolver answers. The only error is [`NO_SUCH_NAME`].
+    pub(crate) async fn until_answered(&mut self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         loop {
             let failures = self.lookups.lock().await.failures;
             if failures > 0 && !self.is_pending() {
                 tokio::time::sleep(lookup_pause(failures, rand::random())).await;
             }
-            if let Ok(answer) = self.resolve(host, port).boxed().await {
-                return answer;
+            match self.resolve(host, port).boxed().await {
+                Err(error) if error.kind() != NO_SUCH_NAME => {}
+                answer => return answer,
             }
         }
     }
+}
+
+/// Asks the system's resolver, and blocks until it returns.
+fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    use LookupErrorKind::{Again, Fail, Memory, System};
+    let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
+    let found = getaddrinfo(Some(host), None, Some(hints)).map_err(|error| match error.kind() {
+        Again | Fail | Memory | System => io::Error::other(error),
+        // An unknown code counts as an answer too, so that it cannot lead to a last address.
+        _ => io::Error::new(NO_SUCH_NAME, error),
+    })?;
+    let mut addresses: Vec<_> = found.flatten().map(|found| found.sockaddr).collect();
+    addresses.iter_mut().for_each(|address| address.set_port(port));
+    if addresses.is_empty() {
+        return Err(io::Error::new(NO_SUCH_NAME, "the name has no address"));
+    }
+    Ok(addresses)
 }

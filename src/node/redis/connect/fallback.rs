@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use redis::Value;
 
-use super::dns::Resolver;
+use super::dns::{NO_SUCH_NAME, Resolver};
 use crate::node::redis::address::Address;
 use crate::node::redis::probe::info::Info;
 use crate::node::topology::Endpoint;
@@ -50,11 +50,11 @@ pub(crate) async fn locate(
     let mut may_fall_back = !last.is_empty();
     let answer = loop {
         if !may_fall_back {
-            break resolver.resolve(host, *port).boxed().await?;
+            break resolver.resolve(host, *port).boxed().await;
         }
         let lookup_error = match tokio::time::timeout(wait, resolver.resolve(host, *port).boxed()).await {
-            Ok(Ok(answer)) => break answer,
-            Ok(Err(error)) => Some(error),
+            Ok(Err(error)) if error.kind() != NO_SUCH_NAME => Some(error),
+            Ok(answer) => break answer,
             Err(_still_running) => None,
         };
         // The lookups go on meanwhile, or a silent last address would delay a failover.
@@ -76,8 +76,12 @@ pub(crate) async fn locate(
             (Checked::Unusable, None) => may_fall_back = false,
         }
     };
-    last.handle_answer(&answer);
-    Ok(Located::Resolved(answer))
+    match &answer {
+        Ok(addresses) => last.handle_answer(addresses),
+        Err(error) if error.kind() == NO_SUCH_NAME => last.handle_answer(&[]),
+        Err(_) => {}
+    }
+    answer.map(Located::Resolved)
 }
 
 /// Identifies the servers at all last addresses, until one of them is the same as before.

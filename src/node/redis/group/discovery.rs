@@ -275,7 +275,8 @@ impl State {
         Some(Vote {
             primary: reply.primary.clone(),
             epoch: reply.epoch,
-            is_configured: seed.is_configured,
+            // A run ID shows the same process, but not that it still belongs to this group. Only its name could show that.
+            is_configured: seed.is_configured && seed.server.required_run.is_none(),
             is_foreign,
         })
     }

@@ -82,7 +82,7 @@ enum Route {
     Direct,
     /// At the last address of its name, where this process must be running.
     LastAddress(Id),
-    /// The same for a cluster seed that has named itself as the primary. The searches for the primary watch its name.
+    /// The same for a cluster seed that has named itself as the primary.
     LastAddressOfSeed(Id),
 }
 
@@ -314,7 +314,7 @@ impl Connector {
                 self.has_connected = true;
                 self.not_about_hello = None;
                 self.last_server.handle_connected(&link);
-                if let (Route::LastAddress(_), Some(peer)) = (self.route, &mut link.connected.peer) {
+                if let (Some(_), Some(peer)) = (self.route.required_run(), &mut link.connected.peer) {
                     tracing::warn!(
                         node = %settings.node, address = %settings.address.name(),
                         "the name was not resolved in time: reconnected to the same server at its last address"

@@ -102,6 +102,8 @@ pub(super) struct History {
     long_values: LongValues,
     /// The address with which the last session was logged in at its end.
     pub(super) login: Option<Address>,
+    /// Whether the resolver's last answer during that session was "no such name".
+    pub(super) is_name_deleted: bool,
 }
 
 impl History {
@@ -111,7 +113,7 @@ impl History {
             Findings::new(*node, address.name().clone(), node_table.clone(), *delay, clock.clone());
         findings.set_topology(address.topology());
         let (late, old_connections, long_values) = Default::default();
-        Self { findings, late, old_connections, long_values, login: None }
+        Self { findings, late, old_connections, long_values, login: None, is_name_deleted: false }
     }
 }
 
@@ -135,6 +137,7 @@ pub(super) struct Session<'a> {
     changes: BoxStream<'a, Change>,
     long_values: &'a mut LongValues,
     login: &'a mut Option<Address>,
+    is_name_deleted: &'a mut bool,
     /// Whether the client's node lists have been recorded, which happens with the first lock.
     has_announced: bool,
     tick: Pin<Box<Sleep>>,
@@ -151,7 +154,7 @@ impl<'a> Session<'a> {
         history: &'a mut History,
         settings: &'a Settings,
     ) -> Self {
-        let History { findings, late, old_connections, long_values, login } = history;
+        let History { findings, late, old_connections, long_values, login, is_name_deleted } = history;
         let now = TokioInstant::now();
         let negotiated = &link.negotiated;
         let connection = &link.connected.connection;
@@ -188,6 +191,7 @@ impl<'a> Session<'a> {
             link,
             long_values,
             login,
+            is_name_deleted,
             has_announced: false,
             tick: Box::pin(tokio::time::sleep_until(now)),
             stall_check: Box::pin(tokio::time::sleep_until(now)),
@@ -403,8 +407,9 @@ impl<'a> Session<'a> {
         }
         match self.changes.poll_next_unpin(cx) {
             Poll::Ready(Some(Change::NameMoved)) => {
-                return Err(Ended::to_leave("the name leads to another address"));
+                return Err(Ended::to_leave("the name leads to another address, or to none"));
             }
+            Poll::Ready(Some(Change::NameIsDeleted(is_deleted))) => *self.is_name_deleted = is_deleted,
             Poll::Ready(Some(Change::Authenticated(address))) => self.link.address = *address,
             _ => {}
         }

@@ -13,13 +13,13 @@ use tokio::time::timeout;
 
 use crate::node::redis::address::Address;
 use crate::node::redis::connect::Dialer;
-use crate::node::redis::connect::dns::Peer;
+use crate::node::redis::connect::dns::{NO_SUCH_NAME, Peer};
 use crate::node::redis::handshake::Link;
 use crate::node::redis::handshake::credentials::{MAX_FETCH_TIME, warn_not_renewed};
-use crate::node::redis::query::{command, query, query_unproven};
+use crate::node::redis::query::{Response, command, query, query_unproven};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
-use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::message::NodeFault;
 use crate::protocol::nodes::reconnect::{NAME_EVERY, NameWatch};
 
 /// How long the trial of new credentials may take, from connecting to the reply.
@@ -28,13 +28,18 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A change that the session must apply.
 pub(super) enum Change {
     NameMoved,
+    /// A regular lookup has shown whether the name still exists. The connection stays in either case.
+    NameIsDeleted(bool),
     /// The connection has authenticated with the credentials of this address.
     Authenticated(Box<Address>),
 }
 
 /// The changes for one connection. The stream never ends.
 pub(super) fn changes<'a>(settings: &'a Settings, link: &Link) -> BoxStream<'a, Change> {
-    let moved = stream::iter(link.connected.peer.clone()).then(name_moved);
+    let moved =
+        stream::unfold((link.connected.peer.clone(), NameWatch::default()), async |(mut peer, mut watch)| {
+            Some((next_answer(peer.as_mut()?, &mut watch).await, (peer, watch)))
+        });
     let authenticated = stream::unfold(Login::of(link), move |mut login| async move {
         settings.connection.credentials.as_ref()?;
         login.follow_provider(settings).await;
@@ -43,16 +48,18 @@ pub(super) fn changes<'a>(settings: &'a Settings, link: &Link) -> BoxStream<'a, 
     stream::select(moved, authenticated).chain(stream::pending()).boxed()
 }
 
-/// Resolves once the host name points to a different address. Failed lookups are ignored.
-async fn name_moved(mut peer: Peer) -> Change {
+/// Resolves with the resolver's next answer that matters to the session. Failed lookups are ignored.
+async fn next_answer(peer: &mut Peer, watch: &mut NameWatch) -> Change {
     if peer.is_refuted_by_first_answer().await {
         return Change::NameMoved;
     }
-    let mut watch = NameWatch::default();
     loop {
         tokio::time::sleep(NAME_EVERY).await;
-        if peer.is_current().await.is_ok_and(|is_current| watch.handle_answer(is_current)) {
-            return Change::NameMoved;
+        match peer.is_current().await {
+            Ok(is_current) if watch.handle_answer(is_current) => return Change::NameMoved,
+            Ok(_) => return Change::NameIsDeleted(false),
+            Err(error) if error.kind() == NO_SUCH_NAME => return Change::NameIsDeleted(true),
+            Err(_) => {}
         }
     }
 }
@@ -83,10 +90,17 @@ impl Login {
             tokio::time::sleep(settings.connection.credentials_interval).await;
             let why = match timeout(MAX_FETCH_TIME, settings.current_address()).await {
                 Ok(Ok(next)) if next.credentials() == self.address.credentials() => continue,
-                Ok(Ok(next)) => match self.switch(settings, self.address.with_credentials_of(&next)).await {
-                    Ok(()) => return,
-                    Err(why) => why,
-                },
+                Ok(Ok(next)) => {
+                    let next = self.address.with_credentials_of(&next);
+                    match self.switch(settings, &next).await {
+                        Ok(Ok(_)) => return self.address = next,
+                        Ok(Err(refusal)) => {
+                            self.address.redact(&server_error::describe(&refusal, &next)).into()
+                        }
+                        // The connection is ending, and the next one fetches the credentials again.
+                        Err(_) => continue,
+                    }
+                }
                 Ok(Err(why)) => why,
                 Err(_) => "the provider has not returned".into(),
             };
@@ -96,27 +110,25 @@ impl Login {
 
     /// Tries the credentials on a connection of their own first. Redis 7.4 and 8 send no reply to a failed `AUTH` while
     /// other replies are pending (redis/redis#15640), which would cost this connection.
-    async fn switch(&mut self, settings: &Settings, next: Address) -> Result<(), ServerMessage> {
-        let describe =
-            |error| ServerMessage::from(self.address.redact(&server_error::describe(&error, &next)));
-        let trial = timeout(TRIAL_TIMEOUT, self.try_elsewhere(settings, &next)).await;
-        trial
-            .map_err(|_| format!("no reply to a trial login within {TRIAL_TIMEOUT:?}"))?
-            .map_err(describe)?;
-        let auth = query(&self.connection, command!("AUTH", next.credentials())).await;
-        auth.and_then(|response| response).map_err(describe)?;
-        self.address = next;
-        Ok(())
+    ///
+    /// A trial that gets no verdict is passed over, since the present credentials may soon be removed.
+    async fn switch(&self, settings: &Settings, next: &Address) -> RedisResult<Response> {
+        if let Ok(Ok(Err(refusal))) = timeout(TRIAL_TIMEOUT, self.try_elsewhere(settings, next)).await
+            && NodeFault::of_error(&refusal) != NodeFault::TooManyClients
+        {
+            return Ok(Err(refusal));
+        }
+        query(&self.connection, command!("AUTH", next.credentials())).await
     }
 
     /// Sends the very `AUTH` that this connection would send. The `redis` crate's login has fallbacks that it lacks.
-    async fn try_elsewhere(&self, settings: &Settings, next: &Address) -> RedisResult<()> {
+    async fn try_elsewhere(&self, settings: &Settings, next: &Address) -> RedisResult<Response> {
         let mut dialer = Dialer::for_node(next.topology());
         dialer.addresses.clone_from(&self.peer);
         let info = next.with_login(None, None).with_protocol(ProtocolVersion::RESP2);
         let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
         let mut trial = dialer.connect(&settings.connection, info, config, &Arc::default()).boxed().await?;
         let auth = query_unproven(&trial.connection, command!("AUTH", next.credentials()));
-        trial.io.run(auth).await?.map(drop)
+        trial.io.run(auth).await
     }
 }

@@ -11,8 +11,8 @@ pub struct Vote<P> {
     pub primary: P,
     /// The configuration epoch that a Sentinel reported. Each failover increments it.
     pub epoch: Option<u64>,
-    /// Whether the seed is listed in the node's configured address. Otherwise it is a replica that the client
-    /// remembers.
+    /// Whether the node's configured address has led to the seed. Otherwise the client remembers it: as a replica, or at the
+    /// last address of a name that does not resolve.
     pub is_configured: bool,
     /// Whether the seed failed the check that it is in the same cluster as the last primary.
     pub is_foreign: bool,
