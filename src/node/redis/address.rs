@@ -103,12 +103,7 @@ impl Address {
 
     /// The host and port; `None` for a Unix socket.
     pub(crate) fn endpoint(&self) -> Option<Endpoint> {
-        match self.info.addr() {
-            ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
-                Endpoint::new(host, *port)
-            }
-            _ => None,
-        }
+        host_and_port(self.info.addr()).map(|(host, port)| Endpoint { host, port })
     }
 
     /// This address with the given credentials and no database, for connecting to a Sentinel.

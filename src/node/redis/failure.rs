@@ -6,13 +6,9 @@ use crate::node::redis::address::Address;
 use crate::node::redis::query::is_unknown_command;
 use crate::node::redis::server_error;
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
+use crate::protocol::nodes::attempt::Setback;
+pub(crate) use crate::protocol::nodes::reconnect::Failed;
 use crate::protocol::nodes::reconnect::Failure;
-
-/// A failed connection attempt.
-pub(crate) struct Failed {
-    pub(crate) reason: ServerMessage,
-    pub(crate) failure: Failure,
-}
 
 /// Why a handshake ended without a usable connection.
 pub(crate) enum Aborted {
@@ -28,36 +24,14 @@ impl From<RedisError> for Aborted {
 }
 
 impl Failed {
-    pub(crate) fn refused(reason: ServerMessage) -> Self {
-        Self { reason, failure: Failure::Refused }
-    }
-
-    pub(crate) fn away(reason: String) -> Self {
-        Self { failure: Failure::Away, ..Self::refused(reason.into()) }
-    }
-
-    pub(crate) fn misconfigured(reason: String) -> Self {
-        Self::refused(ServerMessage::new(NodeFault::Misconfigured, reason))
-    }
-
-    pub(crate) fn with_fault(self, fault: NodeFault) -> Self {
-        Self { reason: ServerMessage::new(fault, &*self.reason), ..self }
-    }
-
     /// Classifies a connection error, and adds a hint if it has a common cause.
-    pub(crate) fn of(
-        error: &RedisError,
-        address: &Address,
-        has_connected: bool,
-        is_unresolved: bool,
-    ) -> Self {
+    pub(crate) fn of(error: &RedisError, address: &Address, has_connected: bool) -> Self {
         let message = server_error::describe(error, address);
         // A TLS server answers a plain-text client with a TLS alert or by disconnecting. Suggest TLS after a disconnect
         // only if no connection to this node has ever worked.
         let is_protocol_mismatch = error.kind() == ErrorKind::Parse || (is_dropped(error) && !has_connected);
         let may_need_tls = is_protocol_mismatch && address.is_plain_tcp();
         let fault = match message.fault() {
-            NodeFault::Other if is_unresolved => NodeFault::Unresolved,
             NodeFault::Other if may_need_tls && is_dropped(error) => NodeFault::HangsUp,
             NodeFault::Other if may_need_tls => NodeFault::MayNeedTls,
             NodeFault::Other if is_protocol_mismatch && address.is_tls() => NodeFault::TlsHangsUp,
@@ -74,7 +48,7 @@ impl Failed {
             }
             _ => "",
         };
-        let backs_off = is_unresolved || fault == NodeFault::LoginRefused || is_refusal(error);
+        let backs_off = fault == NodeFault::LoginRefused || is_refusal(error);
         let failure = if backs_off { Failure::Refused } else { Failure::Away };
         Self { reason: ServerMessage::new(fault, format!("{message}{hint}")), failure }
     }
@@ -90,14 +64,30 @@ fn is_refusal(error: &RedisError) -> bool {
 }
 
 /// Whether the server accepted the connection and then closed it.
-pub(super) fn is_dropped(error: &RedisError) -> bool {
+fn is_dropped(error: &RedisError) -> bool {
     error.is_connection_dropped() && !error.is_connection_refusal()
+}
+
+/// What the error of a dial or a handshake shows. `is_accepted` says whether the socket was connected.
+pub(super) fn setback(error: &RedisError, address: &Address, is_accepted: bool) -> Setback {
+    match hello_support(error, address.has_password()) {
+        _ if lacks_select(error) => Setback::Other,
+        HelloSupport::No => Setback::NoHello,
+        HelloSupport::Unknown => Setback::MaybeNoHello,
+        HelloSupport::Yes if is_dropped(error) => Setback::Dropped,
+        HelloSupport::Yes if is_accepted => Setback::Other,
+        HelloSupport::Yes => Setback::Unreachable,
+    }
+}
+
+pub(super) fn lacks_select(error: &RedisError) -> bool {
+    is_unknown_command(error) && error.to_string().contains("SELECT")
 }
 
 /// Infers from the error of a `HELLO` whether the server supports that command. Some servers reply `NOAUTH` even to an
 /// unknown command. `HELLO` carries the password, so `NOAUTH` despite a password means that the server did not
 /// recognise it.
-pub(super) fn hello_support(error: &RedisError, gave_password: bool) -> HelloSupport {
+fn hello_support(error: &RedisError, gave_password: bool) -> HelloSupport {
     let no = error.kind() == ErrorKind::RESP3NotSupported
         || error.code() == Some("NOPROTO")
         || (gave_password && error.code() == Some("NOAUTH"))
@@ -114,7 +104,7 @@ pub(super) fn hello_support(error: &RedisError, gave_password: bool) -> HelloSup
 
 /// Whether a server that rejected `HELLO` supports the command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum HelloSupport {
+enum HelloSupport {
     Yes,
     No,
     Unknown,

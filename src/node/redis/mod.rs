@@ -88,7 +88,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                     tokio::time::sleep_until(attempt + pause).await;
                 }
                 attempt = TokioInstant::now();
-                connector.connect(&settings, &mut history.findings).boxed().await
+                connector.connect(&settings, &mut history.findings, history.login.as_ref()).boxed().await
             });
             tokio::select! {
                 biased;
@@ -104,17 +104,12 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                 last = None;
                 let ended = Session::new(&mut inbox, link, &mut history, &settings).run(&shutdown).await;
                 if std::mem::take(&mut history.is_name_deleted) || ended.has_left_server() {
-                    connector.handle_left();
+                    connector.past.last.handle_left();
                 }
-                connector.last_login = history.login.take();
+                calls_wait = ended.lets_calls_wait();
                 match ended {
                     Ended::ClientGone => return,
-                    Ended::Closed(reason) | Ended::Left(reason) => {
-                        calls_wait = true;
-                        (reason, Failure::Away)
-                    }
-                    Ended::Unconfirmed(_) | Ended::Unanswered(_) => {
-                        calls_wait = true;
+                    _ if ended.is_logged() => {
                         pause = Duration::ZERO;
                         continue;
                     }
@@ -123,7 +118,7 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                         pause = backoff.pause(rand::random());
                         continue;
                     }
-                    Ended::GivenUp(reason) | Ended::TimedOut(reason) => (reason, Failure::Away),
+                    _ => (ended.reason(), Failure::Away),
                 }
             }
             Err(failed) => {

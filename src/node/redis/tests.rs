@@ -10,14 +10,17 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::address::Address;
 use super::command::{Capabilities, NativeDelete};
+use super::handshake::Connector;
 use super::permissions::Permissions;
 use super::probe::reading::{self, MarkerValue, Plan, Probe};
 use super::probe::{counter, marker};
+use super::session::History;
 use super::settings::Settings;
 use crate::clock::Clock;
 use crate::config::ConnectionOptions;
 use crate::protocol::lock::message::ClientId;
 use crate::protocol::lock::{NodeId, Quorum, Timeouts};
+use crate::protocol::nodes::reconnect::{Failed, Failure};
 use crate::registry::{CleanupChannel, ListsInUse, NodeTable, Wakeups};
 
 /// The commands that a scripted server has received.
@@ -248,4 +251,34 @@ async fn probe_counters_are_pruned_only_above_32_runs() {
         counter::increment(&connection, &settings("redis://192.0.2.1"), "now".into(), true).await.unwrap();
         assert_eq!(count(&received, "HDEL"), expected);
     }
+}
+
+#[tokio::test]
+async fn only_the_probe_counters_of_earlier_runs_are_pruned() {
+    let (deleted, mut deletions) = tokio::sync::mpsc::unbounded_channel();
+    let (connection, _) = connected(move |command| {
+        if command.starts_with("HKEYS") {
+            return format!("*34\r\n$3\r\nnow{}", "\r\n$3\r\nold".repeat(33));
+        }
+        if command.starts_with("HDEL") {
+            deleted.send(command.to_owned()).unwrap();
+        }
+        ":1".to_owned()
+    })
+    .await;
+
+    counter::increment(&connection, &settings("redis://192.0.2.1"), "now".into(), true).await.unwrap();
+
+    let command = deletions.try_recv().unwrap();
+    assert_eq!(command.split(' ').skip(2).collect::<Vec<_>>(), ["old"; 33]);
+}
+
+#[tokio::test]
+async fn an_unresolvable_host_is_retried_with_backoff() {
+    // A DNS label has at most 63 characters, so the lookup fails without a query.
+    let settings = settings(&format!("redis://{}.invalid", "a".repeat(64)));
+    let mut history = History::new(&settings);
+    let connected = Connector::default().connect(&settings, &mut history.findings, None).await;
+    let Err(Failed { reason: error, failure, .. }) = connected else { panic!("connected") };
+    assert_eq!(failure, Failure::Refused, "{error}");
 }

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use crate::protocol::lock::Instant;
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 
 /// The shortest interval between the starts of two attempts.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
@@ -43,6 +44,36 @@ pub enum Failure {
     /// The server replied with an error, hung up or was too slow, or its name does not resolve. Each attempt puts load
     /// on a server, so back off.
     Refused,
+}
+
+/// A failed connection attempt.
+#[derive(Clone, Debug)]
+pub struct Failed {
+    pub reason: ServerMessage,
+    pub failure: Failure,
+}
+
+impl Failed {
+    pub fn refused(reason: ServerMessage) -> Self {
+        Self { reason, failure: Failure::Refused }
+    }
+
+    pub fn away(reason: String) -> Self {
+        Self { failure: Failure::Away, ..Self::refused(reason.into()) }
+    }
+
+    pub fn misconfigured(reason: String) -> Self {
+        Self::refused(ServerMessage::new(NodeFault::Misconfigured, reason))
+    }
+
+    /// A name does not resolve, and its last address is of no use for this `reason`.
+    pub fn unresolved(reason: &str) -> Self {
+        Self::away(format!("the name was not resolved, and {reason}")).with_fault(NodeFault::Unresolved)
+    }
+
+    pub fn with_fault(self, fault: NodeFault) -> Self {
+        Self { reason: ServerMessage::new(fault, &*self.reason), ..self }
+    }
 }
 
 /// The backoff and logging state for connecting to one node.

@@ -50,7 +50,7 @@ impl Peer {
         if self.is_among(&answer) {
             return false;
         }
-        resolver.lookups.lock().await.kept = Some((answer, Instant::now()));
+        resolver.0.lock().await.kept = Some((answer, Instant::now()));
         true
     }
 
@@ -62,11 +62,7 @@ impl Peer {
 /// Resolves a host name, with at most one lookup in progress. A slow lookup may outlast the connection attempt that
 /// started it, and the next attempt then waits for it. Clones share that lookup, and must not be used concurrently.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Resolver {
-    lookups: Arc<Mutex<Lookups>>,
-    /// Whether the last lookup failed.
-    pub(crate) is_unknown: bool,
-}
+pub(crate) struct Resolver(Arc<Mutex<Lookups>>);
 
 /// The lookups of one host and port.
 #[derive(Debug, Default)]
@@ -82,17 +78,16 @@ struct Lookups {
 impl Resolver {
     /// Whether a lookup has been started, and its result has not been read.
     pub(crate) fn is_pending(&self) -> bool {
-        self.lookups.try_lock().is_ok_and(|lookups| lookups.running.is_pending())
+        self.0.try_lock().is_ok_and(|lookups| lookups.running.is_pending())
     }
 
     /// Resolves a host name to at least one address.
     pub(crate) async fn resolve(&mut self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        self.is_unknown = false;
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
         let name = (host.to_owned(), port);
-        let mut lookups = self.lookups.lock().await;
+        let mut lookups = self.0.lock().await;
         // After a failover the host is different, so discard any pending lookup of the previous one.
         if lookups.name != name {
             *lookups = Lookups { name: name.clone(), ..Lookups::default() };
@@ -103,15 +98,14 @@ impl Resolver {
             return Ok(answer);
         }
         let found = lookups.running.run("redquorum-names", move || look_up(&name.0, port)).await;
-        self.is_unknown = found.is_err();
-        lookups.failures = if self.is_unknown { lookups.failures.saturating_add(1) } else { 0 };
+        lookups.failures = if found.is_err() { lookups.failures.saturating_add(1) } else { 0 };
         found
     }
 
     /// Repeats the lookup, with backoff, until the resolver answers. The only error is [`NO_SUCH_NAME`].
     pub(crate) async fn until_answered(&mut self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         loop {
-            let failures = self.lookups.lock().await.failures;
+            let failures = self.0.lock().await.failures;
             if failures > 0 && !self.is_pending() {
                 tokio::time::sleep(lookup_pause(failures, rand::random())).await;
             }

@@ -7,7 +7,7 @@ mod blocking;
 mod bounded_stream;
 pub(super) mod bounds;
 pub(super) mod dns;
-pub(super) mod fallback;
+pub(super) mod events;
 pub(super) mod io;
 #[cfg(feature = "tls-isolated-no-provider")]
 pub(super) mod tls;
@@ -20,13 +20,14 @@ use futures::FutureExt;
 use futures::future::select_ok;
 use redis::aio::{AsyncStream, MultiplexedConnection};
 use redis::io::tcp::{TcpSettings, socket2::SockRef};
-use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, RedisResult};
+use redis::{AsyncConnectionConfig, Client, ConnectionAddr, ConnectionInfo, ProtocolVersion, RedisResult};
 use tokio::net::TcpStream;
 
 use self::bounded_stream::Bounded;
 use self::bounds::{Limits, Unread};
 use self::dns::{Peer, Resolver};
 use self::io::Io;
+use super::address::Address;
 use crate::config::ConnectionOptions;
 use crate::node::topology::Topology;
 
@@ -37,14 +38,9 @@ pub(super) struct Connected {
     pub(super) peer: Option<Peer>,
 }
 
-/// Opens connections to one server, and keeps DNS and TLS state between attempts.
+/// Opens connections to a node's servers. It keeps nothing but a load of the platform's TLS roots that is still running.
 #[derive(Debug, Default)]
 pub(super) struct Dialer {
-    pub(super) resolver: Resolver,
-    /// IP addresses to connect to instead of resolving the host name. Empty if the name is to be resolved.
-    pub(super) addresses: Vec<SocketAddr>,
-    /// Whether the last attempt established its TCP or Unix socket connection.
-    pub(super) is_accepted: bool,
     #[cfg(feature = "tls-isolated-no-provider")]
     tls: tls::Tls,
 }
@@ -58,33 +54,34 @@ impl Dialer {
         Self {
             #[cfg(feature = "tls-isolated-no-provider")]
             tls: tls::Tls::for_node(topology),
-            ..Self::default()
         }
     }
 
-    pub(super) async fn connect(
+    /// Connects to `info`'s server at these IP `addresses`, and logs in. Without any, it resolves the host name. `unread`
+    /// shows progress from when the socket is connected.
+    pub(super) async fn open(
         &mut self,
         #[cfg_attr(not(feature = "tls-isolated-no-provider"), expect(unused_variables))]
         options: &ConnectionOptions,
         info: ConnectionInfo,
+        addresses: &[SocketAddr],
         config: AsyncConnectionConfig,
         unread: &Arc<Unread>,
     ) -> RedisResult<Connected> {
-        self.is_accepted = false;
         match info.addr() {
             ConnectionAddr::Tcp(host, port) => {
-                let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).boxed().await?;
+                let (stream, peer) = tcp(host, *port, addresses, info.tcp_settings(), unread).boxed().await?;
                 hello(&info, config, Bounded::new(stream, |it| it.into(), unread), peer).boxed().await
             }
             #[cfg(unix)]
             ConnectionAddr::Unix(path) => {
                 let stream = tokio::net::UnixStream::connect(path).await?;
-                self.is_accepted = true;
+                unread.note_progress();
                 hello(&info, config, Bounded::new(stream, |it| it.into(), unread), None).boxed().await
             }
             #[cfg(feature = "tls-isolated-no-provider")]
             ConnectionAddr::TcpTls { host, port, insecure, tls_params: None } => {
-                let (stream, peer) = self.tcp(host, *port, info.tcp_settings(), unread).boxed().await?;
+                let (stream, peer) = tcp(host, *port, addresses, info.tcp_settings(), unread).boxed().await?;
                 let stream = self.tls.connect(host, stream, &options.tls, *insecure).await?;
                 unread.note_progress();
                 hello(&info, config, Bounded::new(stream, |it| it.get_ref().0.into(), unread), peer)
@@ -94,15 +91,12 @@ impl Dialer {
             address => {
                 #[cfg(feature = "tls-no-provider")]
                 tls::install_provider()?;
-                // The `redis` crate resolves the name itself and does not report which address it used, so record all
+                // The `redis` crate resolves the name again and does not report which address it used, so record all
                 // of the name's addresses.
                 let peer = match address {
-                    ConnectionAddr::TcpTls { host, port, .. } => {
-                        Peer::of(host, &self.resolver.resolve(host, *port).await?)
-                    }
+                    ConnectionAddr::TcpTls { host, .. } => Peer::of(host, addresses),
                     _ => None,
                 };
-                unread.note_progress();
                 let connection =
                     Client::open(info)?.get_multiplexed_async_connection_with_config(&config).boxed().await?;
                 unread.note_progress();
@@ -110,35 +104,44 @@ impl Dialer {
             }
         }
     }
+}
 
-    /// Connects to all of the host's addresses concurrently, and keeps the first connection to
-    /// succeed.
-    async fn tcp(
-        &mut self,
-        host: &str,
-        port: u16,
-        settings: &TcpSettings,
-        unread: &Unread,
-    ) -> std::io::Result<(TcpStream, Option<Peer>)> {
-        let mut addresses = self.addresses.clone();
-        if addresses.is_empty() {
-            addresses = self.resolver.resolve(host, port).await?;
-            unread.note_progress();
-        }
-        let attempts = addresses.into_iter().map(|address| Box::pin(TcpStream::connect(address)));
-        let (stream, _) = select_ok(attempts).await?;
-        self.is_accepted = true;
-        stream.set_nodelay(settings.nodelay())?;
-        let socket = SockRef::from(&stream);
-        if let Some(keepalive) = settings.keepalive() {
-            socket.set_tcp_keepalive(keepalive)?;
-        }
-        #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
-        socket.set_tcp_user_timeout(settings.user_timeout())?;
-        unread.note_progress();
-        let peer = Peer::of(host, stream.peer_addr().ok().as_slice());
-        Ok((stream, peer))
+/// Connects to all of the host's addresses concurrently, and keeps the first connection to succeed.
+async fn tcp(
+    host: &str,
+    port: u16,
+    addresses: &[SocketAddr],
+    settings: &TcpSettings,
+    unread: &Unread,
+) -> std::io::Result<(TcpStream, Option<Peer>)> {
+    let addresses = if addresses.is_empty() {
+        Resolver::default().resolve(host, port).await?
+    } else {
+        addresses.to_vec()
+    };
+    let attempts = addresses.into_iter().map(|address| Box::pin(TcpStream::connect(address)));
+    let (stream, _) = select_ok(attempts).await?;
+    unread.note_progress();
+    stream.set_nodelay(settings.nodelay())?;
+    let socket = SockRef::from(&stream);
+    if let Some(keepalive) = settings.keepalive() {
+        socket.set_tcp_keepalive(keepalive)?;
     }
+    #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
+    socket.set_tcp_user_timeout(settings.user_timeout())?;
+    let peer = Peer::of(host, stream.peer_addr().ok().as_slice());
+    Ok((stream, peer))
+}
+
+/// Opens a connection for a single exchange, without the handshake. The caller enforces a timeout.
+pub(super) async fn open_brief(
+    options: &ConnectionOptions,
+    login: &Address,
+    addresses: &[SocketAddr],
+) -> RedisResult<Connected> {
+    let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    let info = login.with_protocol(ProtocolVersion::RESP2);
+    Dialer::for_node(login.topology()).open(options, info, addresses, config, &Arc::default()).boxed().await
 }
 
 /// Opens a connection for diagnostic commands. All its replies count towards one size limit, so it
@@ -151,7 +154,7 @@ pub(crate) async fn diagnostic_connection(
 ) -> RedisResult<MultiplexedConnection> {
     let unread = Arc::new(Unread::within(Limits::DIAGNOSTIC));
     let Connected { connection, io, .. } =
-        Dialer::for_node(topology).connect(options, info, config, &unread).boxed().await?;
+        Dialer::for_node(topology).open(options, info, &[], config, &unread).boxed().await?;
     io.detach();
     Ok(connection)
 }

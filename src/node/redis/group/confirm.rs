@@ -172,10 +172,7 @@ fn read(
     value("SET", stored)?;
     value("HINCRBY", written)?;
     let acks = value("WAIT", acks)?;
-    let mut info = Info::default();
-    info.read(&value("INFO", replication)?);
-    info.read(&value("INFO", stats)?);
-    info.redact(address);
+    let info = Info::of([&value("INFO", replication)?, &value("INFO", stats)?], address);
     if info.role == Some(Role::Replica) {
         return Err(Refusal::new(Kind::NotPrimary, "the server is a replica"));
     }

@@ -29,6 +29,8 @@ use crate::sync::Mutex;
 #[derive(Clone, Debug)]
 pub(crate) struct Named {
     pub(crate) choice: Choice<Server>,
+    /// The server to connect to: the chosen one, or the target of its redirect.
+    pub(crate) server: Server,
     /// One of the seeds that named it.
     pub(crate) seed: Server,
     /// The cluster node IDs of those seeds, one of which the primary must know. Empty if nothing can be checked.
@@ -308,7 +310,7 @@ fn named(choice: Choice<Server>, seeds: &[Seed]) -> Named {
     // fail it.
     let is_seed = supporters.iter().any(|(seed, _)| seed.shares_address(&choice.primary));
     let seed_ids = supporters.iter().filter(|_| !is_seed).filter_map(|(_, reply)| reply.id).collect();
-    Named { choice, seed, seed_ids }
+    Named { server: choice.primary.clone(), choice, seed, seed_ids }
 }
 
 /// Resolves the host names of the announced primaries, so that two names for one server do not

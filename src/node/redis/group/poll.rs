@@ -1,21 +1,21 @@
 //! Queries all seeds of a group concurrently. Each IP address of a seed's host name counts as a
 //! seed.
 
+use std::future::pending;
 use std::net::SocketAddr;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
+use tokio::time::Instant;
 
 use super::seed::{Asker, Reply, Server, not_at_last_address};
 use crate::node::redis::connect::dns::Resolver;
-use crate::node::redis::connect::fallback::{Located, locate};
-use crate::node::redis::failure::Failed;
-use crate::node::redis::sanitize::shown;
+use crate::node::redis::connect::events::next_event;
 use crate::node::topology::{Endpoint, MAX_SEEDS};
-use crate::protocol::lock::message::{NodeFault, ServerMessage};
-use crate::protocol::nodes::last_address::{LastAddresses, Sighting};
-use crate::protocol::nodes::reconnect::Failure;
+use crate::protocol::nodes::attempt::{self, Attempt, Past, Step, Target};
+use crate::protocol::nodes::last_address::Sighting;
+use crate::protocol::nodes::reconnect::{Failed, Failure};
 
 /// A seed's host and port before DNS resolution. Its lookup may continue after the poll ends.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(super) struct Name {
     resolver: Resolver,
     /// The resolver's last answer.
     addresses: Vec<SocketAddr>,
-    last: LastAddresses<SocketAddr>,
+    past: Past,
 }
 
 impl Name {
@@ -36,13 +36,13 @@ impl Name {
             is_configured,
             resolver: Resolver::default(),
             addresses: Vec::new(),
-            last: LastAddresses::default(),
+            past: Past::default(),
         }
     }
 
     /// Whether this seed cannot be asked until a lookup returns.
     pub(super) fn awaits_lookup(&self) -> bool {
-        self.resolver.is_pending() && self.last.is_empty()
+        self.resolver.is_pending() && self.past.last.is_empty()
     }
 
     /// Records which processes have replied at this name's addresses.
@@ -50,7 +50,7 @@ impl Name {
         for seed in seeds {
             let Some(reply) = seed.reply() else { continue };
             for address in seed.server.addresses.iter().filter(|address| self.addresses.contains(address)) {
-                self.last.handle_connected(*address, reply.run);
+                self.past.last.handle_connected(*address, reply.run);
             }
         }
     }
@@ -149,52 +149,59 @@ impl<'a> Poll<'a> {
     }
 }
 
+/// Finds the servers behind a seed's name. This is a connection attempt up to where it knows whom it may ask.
 async fn resolve(name: &mut Name, asker: Asker<'_>) -> Event {
-    let Name { endpoint, is_configured, resolver, addresses, last } = name;
-    let (endpoint, is_configured) = (&*endpoint, *is_configured);
-    let identify = move |address| identify(endpoint, address, is_configured, asker).boxed();
-    let lookup = locate(resolver, endpoint, last, asker.timeout, &identify).boxed();
-    let located = tokio::time::timeout(asker.timeout, lookup).await;
-    match located {
-        Ok(Ok(Located::Resolved(mut answer))) => {
-            // Name servers rotate their records, and all clients should ask the same seeds.
-            answer.sort();
-            answer.dedup();
-            answer.truncate(MAX_SEEDS);
-            addresses.clone_from(&answer);
-            Event::Resolved(Server::behind(endpoint, answer))
+    let Name { endpoint, is_configured, resolver, addresses, past } = name;
+    let started = Instant::now();
+    let mut attempt = Attempt::new(past, asker.timeout, asker.timeout, false);
+    let seed = Server::new(endpoint.clone());
+    let mut event = attempt::Event::Found(seed.destination(asker.address, resolver.is_pending()));
+    loop {
+        if let Err(failed) = attempt.handle(event, started.elapsed()) {
+            return Event::Ended(Err(failed));
         }
-        Ok(Ok(Located::Remembered(..))) => {
-            let mut servers = Server::behind(endpoint, addresses.clone());
-            for server in &mut servers {
-                server.required_run = server.addresses.iter().find_map(|address| last.run_at(*address));
+        let target = attempt.target();
+        let step = match attempt.step() {
+            Step::Find | Step::LookUp => pending().boxed(),
+            Step::Dial if target.required_runs.is_empty() => {
+                // Name servers rotate their records, and all clients should ask the same seeds.
+                addresses.clone_from(&target.addresses);
+                addresses.sort();
+                addresses.dedup();
+                addresses.truncate(MAX_SEEDS);
+                return Event::Resolved(Server::behind(endpoint, addresses.clone()));
             }
-            Event::Remembered(servers)
-        }
-        Ok(Err(error)) => Event::Ended(Err(Failed::refused(ServerMessage::new(
-            NodeFault::Unresolved,
-            shown(&error.to_string()),
-        )))),
-        Err(_) => {
-            let failed = Failed::away(format!("the name was not resolved within {:?}", asker.timeout));
-            Event::Ended(Err(failed.with_fault(NodeFault::LookupTimeout)))
-        }
+            Step::Dial => identify(&seed, target, *is_configured, asker).boxed(),
+            Step::Greet => break,
+        };
+        event = next_event(&attempt, started, resolver, Some(endpoint), step).await;
     }
+    let mut servers = Server::behind(endpoint, addresses.clone());
+    for server in &mut servers {
+        server.required_run = server.addresses.iter().find_map(|address| past.last.run_at(*address));
+    }
+    Event::Remembered(servers)
 }
 
-async fn identify(
-    endpoint: &Endpoint,
-    address: SocketAddr,
-    is_configured: bool,
-    asker: Asker<'_>,
-) -> Sighting {
-    let mut server = Server::new(endpoint.clone());
-    server.addresses = vec![address];
-    match asker.ask(&server, is_configured).await {
-        Ok(reply) => reply.run.map_or(Sighting::Unidentified, Sighting::Identified),
-        Err(failed) if failed.failure == Failure::Away => Sighting::Unreachable,
-        Err(_) => Sighting::Unidentified,
+/// Asks the servers at all last addresses who they are, until one of them is known.
+async fn identify(seed: &Server, target: &Target, is_configured: bool, asker: Asker<'_>) -> attempt::Event {
+    let sight = async |address: SocketAddr| {
+        let mut server = seed.clone();
+        server.addresses = vec![address];
+        match asker.ask(&server, is_configured).await {
+            Ok(reply) => (address, reply.run.map_or(Sighting::Unidentified, Sighting::Identified)),
+            Err(failed) if failed.failure == Failure::Away => (address, Sighting::Unreachable),
+            Err(_) => (address, Sighting::Unidentified),
+        }
+    };
+    let mut asked: FuturesUnordered<_> = target.addresses.iter().map(|address| sight(*address)).collect();
+    let mut seen = Vec::new();
+    while !seen.iter().any(|(_, sighting)| target.accepts(*sighting))
+        && let Some(next) = asked.next().await
+    {
+        seen.push(next);
     }
+    attempt::Event::Sighted(seen)
 }
 
 /// Queries every configured seed, and waits for all results.

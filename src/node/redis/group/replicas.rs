@@ -97,10 +97,7 @@ async fn shares_network(primary: &MultiplexedConnection, address: &Address) -> b
 async fn info(asker: Asker<'_>, replica: Server) -> Option<Info> {
     let sections = ["server", "replication"].map(|section| Some(command!("INFO", section)));
     let responses = asker.send(&replica, asker.address, sections).boxed().await.ok()?;
-    let mut info = Info::default();
-    responses.iter().flatten().flatten().for_each(|section| info.read(section));
-    info.redact(asker.address);
-    Some(info)
+    Some(Info::of(responses.iter().flatten().flatten(), asker.address))
 }
 
 /// The text of a reply. Returns `None` if it ends in mid-line, which means that it was truncated.

@@ -144,10 +144,7 @@ impl<'a> Replicator<'a> {
     /// how many to wait for.
     fn read_acks(&self, values: &[Value], address: &Address) -> Option<Acks> {
         let [.., Value::Int(acks), replication, stats] = values else { return None };
-        let mut info = Info::default();
-        info.read(replication);
-        info.read(stats);
-        info.redact(address);
+        let info = Info::of([replication, stats], address);
         let replicas = info.replicas.iter().filter(|replica| !replica.is_syncing).count() as u64;
         let acks = Acks { acks: u64::try_from(*acks).ok()?, replicas, syncs: info.syncs()? };
         self.settings.node_table.update_group(self.settings.node, |group| group.replicas = info.replicas);

@@ -10,18 +10,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use redis::{AsyncConnectionConfig, Cmd, ProtocolVersion, RedisError, RedisResult, Value};
+use redis::{Cmd, RedisError, RedisResult, Value};
 
 use crate::config::ConnectionOptions;
 use crate::node::redis::address::Address;
-use crate::node::redis::connect::Dialer;
-use crate::node::redis::connect::fallback::run_in;
+use crate::node::redis::connect::open_brief;
 use crate::node::redis::failure::Failed;
 use crate::node::redis::names;
 use crate::node::redis::probe::info::Info;
 use crate::node::redis::query::{Response, command, is_unknown_command, query_some_unproven};
 use crate::node::topology::{Endpoint, Sentinel};
 use crate::protocol::lock::message::NodeFault;
+use crate::protocol::nodes::attempt::{Destination, Location};
 use crate::protocol::nodes::restart::Id;
 
 /// A seed or a primary.
@@ -61,6 +61,17 @@ impl Server {
         } else {
             vec![server(addresses)]
         }
+    }
+
+    /// This server as the destination of a connection attempt with this login.
+    pub(crate) fn destination(&self, login: &Address, is_lookup_running: bool) -> Destination {
+        let location = match self.required_run {
+            Some(run) => Location::Remembered(self.addresses.clone(), run),
+            None if self.addresses.is_empty() => Location::Unknown { is_lookup_running },
+            None => Location::Known(self.addresses.clone()),
+        };
+        let name = Id::of(self.endpoint.to_string().as_bytes());
+        Destination { name, shown: login.redact(&self.to_string()), location }
     }
 
     /// The command that reads a seed's run ID. Only a seed with a host name may have to be recognised later.
@@ -168,9 +179,7 @@ impl Asker<'_> {
         let (primary, state, server) = replies.map_err(|error| sentinel_failure(&error, &login, sentinel))?;
         if primary == Value::Nil {
             let listed = self.send(seed, &login, [Some(command!("INFO", "sentinel"))]).boxed().await;
-            let mut info = Info::default();
-            info.read(&value(listed.ok().and_then(|[listed]| listed)));
-            info.redact(&login);
+            let info = Info::of([&value(listed.ok().and_then(|[listed]| listed))], &login);
             let known = if info.groups.is_empty() {
                 String::new()
             } else {
@@ -202,7 +211,7 @@ impl Asker<'_> {
     /// Finds the slot's owner by reading the marker key: the owner replies, and every other node
     /// redirects to it.
     async fn ask_cluster(self, seed: &Server, is_configured: bool) -> Result<Reply, Failed> {
-        let failed = |error| Failed::of(&error, self.address, true, false);
+        let failed = |error| Failed::of(&error, self.address, true);
         let questions = [
             Some(command!("GET", names::marker(self.prefix))),
             Some(command!("CLUSTER", "MYID")),
@@ -221,9 +230,7 @@ impl Asker<'_> {
             }
             _ => Server { id, ..seed.clone() },
         };
-        let mut info = Info::default();
-        info.read(&value(replication));
-        info.redact(self.address);
+        let info = Info::of([&value(replication)], self.address);
         Ok(Reply {
             primary,
             epoch: None,
@@ -242,11 +249,8 @@ impl Asker<'_> {
         login: &Address,
         commands: [Option<Cmd>; N],
     ) -> RedisResult<[Option<Response>; N]> {
-        let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
-        let info = login.at(&seed.endpoint).with_protocol(ProtocolVersion::RESP2);
-        let mut dialer = Dialer::for_node(login.topology());
-        dialer.addresses.clone_from(&seed.addresses);
-        let mut connected = dialer.connect(self.options, info, config, &Arc::default()).boxed().await?;
+        let mut connected =
+            open_brief(self.options, &login.at(&seed.endpoint), &seed.addresses).boxed().await?;
         connected.io.run(query_some_unproven(&connected.connection, commands)).await
     }
 }
@@ -258,16 +262,19 @@ fn value(response: Option<Response>) -> Value {
 
 /// The failure of a seed whose name does not resolve, and which cannot be recognised at its last address.
 pub(super) fn not_at_last_address() -> Failed {
-    let failed =
-        Failed::away("the name was not resolved, and the seed was not found at its last address".into());
-    failed.with_fault(NodeFault::Unresolved)
+    Failed::unresolved("the seed was not found at its last address")
+}
+
+/// The run ID in a reply to `INFO server`. It is masked like that of a probe, with which it is compared.
+pub(crate) fn run_in(reply: &Value, address: &Address) -> Option<Id> {
+    Info::of([reply], address).run_id.map(|run| Id::of(run.as_bytes()))
 }
 
 fn sentinel_failure(error: &RedisError, login: &Address, sentinel: &Sentinel) -> Failed {
     if is_unknown_command(error) {
         return Failed::misconfigured("it is not a Sentinel; those usually listen on port 26379".into());
     }
-    let failed = Failed::of(error, login, true, false);
+    let failed = Failed::of(error, login, true);
     let hint = match sentinel.password {
         _ if failed.reason.fault() != NodeFault::LoginRefused => "",
         None => "; a Sentinel's own are set with sentinel_user and sentinel_pass",

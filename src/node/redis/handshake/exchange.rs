@@ -75,7 +75,7 @@ pub(super) async fn run(
     polls: Option<ServerMessage>,
 ) -> Result<Negotiated, Aborted> {
     if findings.demotion.awaits_primary() {
-        reject_replica(connection).await?;
+        reject_replica(connection, address).await?;
     }
     // On the client's first connection, incrementing the probe counter can be deferred. There is no earlier value to
     // compare with, so it could not reveal a rollback.
@@ -188,23 +188,28 @@ pub(super) async fn run(
     })
 }
 
+/// Reads one section of `INFO`. It is empty if the server refuses the command.
+async fn read_info(
+    connection: &MultiplexedConnection,
+    section: &str,
+    address: &Address,
+) -> RedisResult<Info> {
+    Ok(Info::of(&query(connection, command!("INFO", section)).await?, address))
+}
+
 /// Fails if the server is a Sentinel.
 pub(super) async fn reject_sentinel(
     connection: &MultiplexedConnection,
     settings: &Settings,
     address: &Address,
 ) -> Result<(), Aborted> {
-    let mut info = Info::default();
-    info.read(&query(connection, command!("INFO", "server")).await?.unwrap_or(Value::Nil));
-    check_role(connection, settings, address, &info).await
+    check_role(connection, settings, address, &read_info(connection, "server", address).await?).await
 }
 
 /// Fails if the server is a replica. This precedes the greeting, whose tracking would leave an entry on a server on which the
 /// client cannot rewrite the marker.
-async fn reject_replica(connection: &MultiplexedConnection) -> Result<(), Aborted> {
-    let mut info = Info::default();
-    info.read(&query(connection, command!("INFO", "replication")).await?.unwrap_or(Value::Nil));
-    if info.role == Some(Role::Replica) {
+async fn reject_replica(connection: &MultiplexedConnection, address: &Address) -> Result<(), Aborted> {
+    if read_info(connection, "replication", address).await?.role == Some(Role::Replica) {
         return Err(Aborted::Unusable(Failed::refused(NOT_THE_PRIMARY.into())));
     }
     Ok(())
@@ -229,10 +234,7 @@ async fn check_role(
 ) -> Result<(), Aborted> {
     let mut monitored = None;
     if info.is_sentinel {
-        let mut info = Info::default();
-        info.read(&query(connection, command!("INFO", "sentinel")).await?.unwrap_or(Value::Nil));
-        info.redact(address);
-        monitored = Some(info.groups);
+        monitored = Some(read_info(connection, "sentinel", address).await?.groups);
     }
     settings.node_table.update_group(settings.node, |group| group.monitored = monitored);
     let topology = address.topology();

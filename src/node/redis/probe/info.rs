@@ -53,6 +53,14 @@ pub(crate) struct Info {
 }
 
 impl Info {
+    /// Reads these replies to `INFO`, and masks the password of `address`.
+    pub(crate) fn of<'a>(sections: impl IntoIterator<Item = &'a Value>, address: &Address) -> Self {
+        let mut info = Self::default();
+        sections.into_iter().for_each(|section| info.read(section));
+        info.redact(address);
+        info
+    }
+
     pub(crate) fn read(&mut self, info: &Value) {
         let text = match info {
             Value::BulkString(bytes) => String::from_utf8_lossy(bytes).into_owned(),

@@ -1,6 +1,7 @@
 //! One connection from its handshake to its end. [`Session::poll`] is the request path.
 
 mod coalescing;
+mod ended;
 mod liveness;
 mod refresh;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use tokio::time::{Instant as TokioInstant, Sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::coalescing::Coalescing;
+pub(super) use self::ended::Ended;
 use self::liveness::{Liveness, Silence};
 use self::refresh::Change;
 use super::address::Address;
@@ -36,7 +38,7 @@ use super::server_error;
 use super::settings::Settings;
 use crate::node::Inbox;
 use crate::protocol::load::delay::stall::OVERDUE_MARGIN;
-use crate::protocol::lock::message::{ConnectionId, NodeFault, Operation, ServerMessage};
+use crate::protocol::lock::message::{ConnectionId, Operation};
 use crate::protocol::nodes::rank::NodeName;
 
 /// How long a dropped client keeps serving accepted calls, such as the releases of its last guards.
@@ -45,54 +47,6 @@ pub(crate) const LINGER: Duration = Duration::from_millis(500);
 /// The maximum number of calls to take in one poll, before reading replies and yielding to other
 /// tasks.
 const CALLS_PER_POLL: usize = 128;
-
-/// Why a session ended.
-pub(super) enum Ended {
-    /// The server is probably still up, so new calls wait for the next connection.
-    Closed(ServerMessage),
-    /// Like `Closed`, but the client disconnected in order to reach another server.
-    Left(ServerMessage),
-    /// Like `Left`, because confirmations kept failing. That has already been logged.
-    Unconfirmed(ServerMessage),
-    /// Like `Closed`, because confirmations got no reply. That has already been logged.
-    Unanswered(ServerMessage),
-    /// The server violates the protocol. Calls are rejected until the next connection is up.
-    GivenUp(ServerMessage),
-    /// Like `GivenUp`, but the server has stopped replying.
-    TimedOut(ServerMessage),
-    ClientGone,
-}
-
-impl Ended {
-    fn to_reconnect(reason: &str) -> Self {
-        Self::Closed(format!("reconnecting, since {reason}").into())
-    }
-
-    fn to_leave(reason: &str) -> Self {
-        Self::Left(format!("reconnecting, since {reason}").into())
-    }
-
-    /// Whether the client has left the server on purpose, as opposed to having lost its connection.
-    pub(super) fn has_left_server(&self) -> bool {
-        matches!(self, Self::Left(_) | Self::Unconfirmed(_))
-    }
-}
-
-impl From<OutOfSync> for Ended {
-    fn from(OutOfSync: OutOfSync) -> Self {
-        Self::GivenUp("replies are out of sync with requests; reconnecting".into())
-    }
-}
-
-impl From<Leave> for Ended {
-    fn from(leave: Leave) -> Self {
-        match leave {
-            Leave::Replaced => Self::to_leave("another server is the primary"),
-            Leave::Unconfirmed(reason) => Self::Unconfirmed(reason),
-            Leave::Unanswered(reason) => Self::Unanswered(reason),
-        }
-    }
-}
 
 /// The node's state that persists across connections.
 pub(super) struct History {
@@ -368,7 +322,9 @@ impl<'a> Session<'a> {
                     self.inbox.report_old_connections_closed();
                 }
                 ProbeEvent::Reconnect(reason) => return Err(Ended::to_leave(reason)),
-                ProbeEvent::ScriptsAllowed => return Err(Ended::to_reconnect("scripts may be used again")),
+                ProbeEvent::ScriptsAllowed => {
+                    return Err(Ended::Closed("reconnecting, since scripts may be used again".into()));
+                }
             }
         }
         self.monitor.as_mut().map_or(Ok(()), |monitor| Ok(monitor.poll(cx)?))
@@ -440,20 +396,10 @@ impl<'a> Session<'a> {
             Some(sent_too_much) => Ended::GivenUp(sent_too_much.clone()),
             None => ended,
         };
-        let reason = match &ended {
-            Ended::Closed(reason)
-            | Ended::Left(reason)
-            | Ended::Unconfirmed(reason)
-            | Ended::Unanswered(reason)
-            | Ended::GivenUp(reason)
-            | Ended::TimedOut(reason) => reason.clone(),
-            Ended::ClientGone => ServerMessage::new(NodeFault::ClientClosed, "client closed"),
-        };
+        let reason = ended.reason();
         // Update admission first, so that no new call is assigned to this connection while its
         // calls are being failed.
-        let is_closed =
-            matches!(ended, Ended::Closed(_) | Ended::Left(_) | Ended::Unconfirmed(_) | Ended::Unanswered(_));
-        if is_closed {
+        if ended.lets_calls_wait() {
             self.inbox.reconnect(reason.clone())
         } else {
             self.inbox.close(reason.clone())

@@ -2,18 +2,17 @@
 //! run separately from the probes.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::stream::{self, BoxStream, StreamExt};
+use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, ProtocolVersion, RedisResult};
 use tokio::time::timeout;
 
 use crate::node::redis::address::Address;
-use crate::node::redis::connect::Dialer;
 use crate::node::redis::connect::dns::{NO_SUCH_NAME, Peer};
+use crate::node::redis::connect::open_brief;
 use crate::node::redis::handshake::Link;
 use crate::node::redis::handshake::credentials::{MAX_FETCH_TIME, warn_not_renewed};
 use crate::node::redis::query::{Response, command, query, query_unproven};
@@ -123,11 +122,8 @@ impl Login {
 
     /// Sends the very `AUTH` that this connection would send. The `redis` crate's login has fallbacks that it lacks.
     async fn try_elsewhere(&self, settings: &Settings, next: &Address) -> RedisResult<Response> {
-        let mut dialer = Dialer::for_node(next.topology());
-        dialer.addresses.clone_from(&self.peer);
-        let info = next.with_login(None, None).with_protocol(ProtocolVersion::RESP2);
-        let config = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
-        let mut trial = dialer.connect(&settings.connection, info, config, &Arc::default()).boxed().await?;
+        let mut trial =
+            open_brief(&settings.connection, &next.with_login(None, None), &self.peer).boxed().await?;
         let auth = query_unproven(&trial.connection, command!("AUTH", next.credentials()));
         trial.io.run(auth).await
     }

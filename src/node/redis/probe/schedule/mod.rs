@@ -363,7 +363,7 @@ fn next_probe(findings: &Findings, planned: TokioInstant, now: TokioInstant) -> 
 
 /// Whether the wall clock went backwards, or diverged from the client's clock, between two
 /// readings.
-pub(crate) fn have_diverged((before, wall_before): (Instant, u64), (now, wall): (Instant, u64)) -> bool {
+fn have_diverged((before, wall_before): (Instant, u64), (now, wall): (Instant, u64)) -> bool {
     let wall_elapsed = Duration::from_micros(wall.saturating_sub(wall_before));
     now.since(before).abs_diff(wall_elapsed) > MAX_CLOCK_DIVERGENCE || wall < wall_before
 }

@@ -209,3 +209,16 @@ async fn a_probe_shares_the_node_lists_that_it_has_read() {
     tick_after(&mut node.prober(&[("ZREVRANGE", "*0")]).await.0, PROBE_INTERVAL).await;
     assert!(node.settings.lists_in_use.records()[0].is_some());
 }
+
+#[test]
+fn a_wall_clock_jump_triggers_a_probe() {
+    let at = |millis: u64, wall: u64| (Instant::default().after(Duration::from_millis(millis)), wall * 1_000);
+    for (before, now, expected) in [
+        (at(0, 5_000), at(250, 5_250), false),
+        (at(0, 5_000), at(250, 6_250), false),
+        (at(0, 5_000), at(250, 6_251), true),
+        (at(0, 5_000), at(250, 4_999), true),
+    ] {
+        assert_eq!(have_diverged(before, now), expected, "{before:?} {now:?}");
+    }
+}

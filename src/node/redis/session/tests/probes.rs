@@ -110,3 +110,73 @@ async fn the_marker_is_tracked_only_for_a_restart_delay_and_on_a_server_that_all
         assert_eq!(commands.iter().any(|(_, command)| command == "CLIENT CACHING YES"), expected);
     }
 }
+
+/// Runs a session until 3.5 s after its first probe, on a server that echoes the password in `INFO` and refuses to write
+/// a marker. Also returns the number of refused writes.
+async fn probe_a_full_server() -> (Fixture, u64) {
+    let mut fixture = Fixture::new();
+    fixture.settings.address = Address::parse("redis://:S3ntinel@192.0.2.1").unwrap();
+    fixture.settings.in_queue = true;
+    let (link, server) = link().await;
+    let link = Link { address: fixture.settings.address.clone(), ..link };
+    let marks = Arc::new(AtomicU64::new(0));
+    let counted = marks.clone();
+    tokio::spawn(serve(server, move |command| {
+        let answer = match command.split(' ').next().unwrap() {
+            "INFO" => "+master_replid:S3ntinel",
+            "TIME" => "*2\r\n$2\r\n10\r\n$1\r\n5",
+            "GET" => "$-1",
+            "SET" => {
+                counted.fetch_add(u64::from(command.starts_with("SET redquorum:node")), Ordering::Relaxed);
+                "-OOM no"
+            }
+            _ => "*0",
+        };
+        format!("{answer}\r\n")
+    }));
+    let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
+    let session = Session::new(inbox, link, history, settings);
+    tokio::select! {
+        _ = session.run(shutdown) => panic!("the connection was given up"),
+        () = tokio::time::sleep(PROBE_INTERVAL + Duration::from_millis(3_500)) => {}
+    }
+    (fixture, marks.load(Ordering::Relaxed))
+}
+
+/// Rule 10.
+#[tokio::test(start_paused = true)]
+async fn a_probe_masks_an_echoed_password() {
+    let (fixture, _) = probe_a_full_server().await;
+    let server_info = fixture.settings.node_table.server_info(NodeId::new(0));
+    assert_eq!(server_info.replication.as_deref(), Some("***"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_marker_write_is_retried_once_a_second() {
+    let (_, writes) = probe_a_full_server().await;
+    assert_eq!(writes, 4);
+}
+
+/// The commands that a session sends if it is idle for `idle` and then sets a key.
+async fn commands_after(mut fixture: Fixture, idle: Duration) -> Vec<String> {
+    let (link, server) = link().await;
+    let (sender, commands) = std::sync::mpsc::channel();
+    tokio::spawn(serve_all(server, move |command| {
+        sender.send(command.to_owned()).unwrap();
+        echo(command).unwrap_or_else(|| "+OK\r\n".into())
+    }));
+    set_after(&mut fixture, link, idle).await;
+    commands.try_iter().collect()
+}
+
+/// With a long probe interval an idle client sends nothing, and a probe goes ahead of its next request.
+#[tokio::test(start_paused = true)]
+async fn an_idle_client_sends_nothing_between_probes() {
+    let mut fixture = Fixture::new();
+    fixture.settings.connection.probe_interval = Duration::from_secs(300);
+
+    let commands = commands_after(fixture, Duration::from_secs(290)).await;
+
+    assert_eq!(commands[..4], ["INFO replication", "TIME", "INFO server", "SET redquorum:none  XX"]);
+    assert!(commands[4].starts_with("PING ") && commands[5].starts_with("SET k"), "{commands:?}");
+}

@@ -1,0 +1,68 @@
+//! Why a session has ended, and the three things that follow from that for the next connection.
+
+use crate::node::redis::group::monitor::Leave;
+use crate::node::redis::pipeline::OutOfSync;
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
+
+pub(in crate::node::redis) enum Ended {
+    /// The connection has broken, or the client has closed it to repeat the handshake.
+    Closed(ServerMessage),
+    /// Another server has taken this one's place.
+    Left(ServerMessage),
+    /// The primary's replicas have kept failing to confirm it.
+    Unconfirmed(ServerMessage),
+    /// Confirmations have got no reply, for which the network may be at fault.
+    Unanswered(ServerMessage),
+    /// The server has violated the protocol.
+    GivenUp(ServerMessage),
+    /// The server has stopped replying.
+    TimedOut(ServerMessage),
+    ClientGone,
+}
+
+impl Ended {
+    pub(super) fn to_leave(reason: &str) -> Self {
+        Self::Left(format!("reconnecting, since {reason}").into())
+    }
+
+    pub(in crate::node::redis) fn reason(&self) -> ServerMessage {
+        use Ended::*;
+        match self {
+            Closed(why) | Left(why) | Unconfirmed(why) | Unanswered(why) | GivenUp(why) | TimedOut(why) => {
+                why.clone()
+            }
+            ClientGone => ServerMessage::new(NodeFault::ClientClosed, "client closed"),
+        }
+    }
+
+    /// Whether new calls wait for the next connection, since it will probably succeed. Otherwise they are rejected.
+    pub(in crate::node::redis) fn lets_calls_wait(&self) -> bool {
+        !matches!(self, Self::GivenUp(_) | Self::TimedOut(_) | Self::ClientGone)
+    }
+
+    /// Whether the client has left the server on purpose, and so must not return to its address by itself.
+    pub(in crate::node::redis) fn has_left_server(&self) -> bool {
+        matches!(self, Self::Left(_) | Self::Unconfirmed(_))
+    }
+
+    /// Whether the cause is in the log already.
+    pub(in crate::node::redis) fn is_logged(&self) -> bool {
+        matches!(self, Self::Unconfirmed(_) | Self::Unanswered(_))
+    }
+}
+
+impl From<OutOfSync> for Ended {
+    fn from(OutOfSync: OutOfSync) -> Self {
+        Self::GivenUp("replies are out of sync with requests; reconnecting".into())
+    }
+}
+
+impl From<Leave> for Ended {
+    fn from(leave: Leave) -> Self {
+        match leave {
+            Leave::Replaced => Self::to_leave("another server is the primary"),
+            Leave::Unconfirmed(reason) => Self::Unconfirmed(reason),
+            Leave::Unanswered(reason) => Self::Unanswered(reason),
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! One attempt to connect to a node: what to look up, which address to open with which login, and when to give up.
+//!
+//! The driver performs [`Attempt::step`]. Beside it, it waits for the resolver if [`Attempt::awaits_resolver`], and for
+//! [`Attempt::poll_timeout`]. The first result cancels the others, and goes to [`Attempt::handle`]. All times count from the
+//! attempt's start.
+//!
+//! Two rules keep strangers out:
+//!
+//! - Nothing counts from a server that neither the resolver nor its run ID vouches for, not even its errors.
+//! - No login goes to an address that the resolver has disowned, or that the client has left on purpose.
+
+#[cfg(test)]
+mod tests;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::last_address::{LastAddresses, Sighting, lookup_wait};
+use super::reconnect::Failed;
+use super::restart::Id;
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
+
+/// How many servers one attempt tries, following `MOVED` errors or a newly announced primary.
+const MAX_SERVERS: usize = 5;
+
+/// What the earlier attempts for one node have shown.
+#[derive(Clone, Debug, Default)]
+pub struct Past {
+    pub last: LastAddresses<SocketAddr>,
+    /// The host and port that have led to `last`. `None` before the first connection, and for a seed, which has only one name.
+    name: Option<Id>,
+    /// Whether a server has closed a connection during the handshake.
+    was_dropped: bool,
+    /// Whether a server has refused the login of the last connection too.
+    is_old_login_refused: bool,
+    /// An error of `HELLO` that RESP2 got as well. If it recurs, RESP2 is not tried again.
+    not_about_hello: Option<ServerMessage>,
+}
+
+/// The server that the node's address or its seeds have named.
+#[derive(Clone, Debug)]
+pub struct Destination {
+    /// Its host and port.
+    pub name: Id,
+    /// Its name in messages.
+    pub shown: Arc<str>,
+    pub location: Location,
+}
+
+#[derive(Clone, Debug)]
+pub enum Location {
+    /// It is at these IP addresses, or at a Unix socket if there are none.
+    Known(Vec<SocketAddr>),
+    /// Its name does not resolve, but this process has replied as a seed at its last addresses.
+    Remembered(Vec<SocketAddr>, Id),
+    /// Its name must be looked up. An earlier attempt may have left that lookup running.
+    Unknown { is_lookup_running: bool },
+}
+
+/// What the driver must do now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Step {
+    /// Name the destination. For a group, ask its seeds.
+    Find,
+    /// Only wait for the resolver.
+    LookUp,
+    /// Connect to the [`Target`] and log in. If it requires a run ID, read that, and send nothing else.
+    Dial,
+    /// Run the handshake on the open connection. It writes to the server, and records its replies.
+    Greet,
+}
+
+/// Where and how to connect.
+#[derive(Clone, Debug, Default)]
+pub struct Target {
+    pub addresses: Vec<SocketAddr>,
+    /// The server must be one of these processes. Empty if the resolver, the seeds or the user have given the addresses.
+    pub required_runs: Vec<Id>,
+    /// Why RESP2 is used in place of RESP3, if it is.
+    pub hello_error: Option<ServerMessage>,
+    /// Why the connection does without wake-ups, if it does.
+    pub wakeup_error: Option<ServerMessage>,
+}
+
+#[derive(Clone, Debug)]
+pub enum Event {
+    Found(Destination),
+    /// The destination or the seeds point to another primary, which [`Step::Find`] will name.
+    Replaced,
+    Resolved(Vec<SocketAddr>),
+    /// The resolver has answered that the name has no address.
+    NoSuchName(Failed),
+    LookupFailed(Failed),
+    /// A target that requires no run ID has accepted the login.
+    Opened,
+    /// What was found at the addresses of a target that requires a run ID.
+    Sighted(Vec<(SocketAddr, Sighting)>),
+    /// The connection is ready. This ends the attempt, with the address that a host name has led to and the run ID there.
+    Connected(Option<SocketAddr>, Option<Id>),
+    Failed(Setback, Failed),
+    /// The destination and its lookup have made no progress for this long.
+    Stalled(Duration),
+    Timeout,
+}
+
+/// How a step has failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Setback {
+    /// Nothing accepted the connection.
+    Unreachable,
+    /// The server closed the connection without an error.
+    Dropped,
+    /// The server does not know `HELLO`, or RESP3.
+    NoHello,
+    /// A generic error, with which a proxy may reject `HELLO`.
+    MaybeNoHello,
+    /// A wake-up has put the connection's replies out of step, or may have.
+    NoWakeups,
+    /// The server works, but cannot be this node, such as a replica or a Sentinel.
+    Unusable,
+    Other,
+}
+
+#[derive(Debug)]
+enum Lookup {
+    /// The destination's addresses are settled.
+    Done,
+    /// The resolver has not replied. The last address is next tried at this time, if it may be.
+    Silent {
+        fall_back_at: Option<Duration>,
+    },
+    Failed(Failed),
+}
+
+/// The state machine of one attempt. The module documentation has the driver's contract.
+#[derive(Debug)]
+pub struct Attempt<'a> {
+    past: &'a mut Past,
+    timeout: Duration,
+    lookup_wait: Duration,
+    has_old_login: bool,
+    /// Why the newest login is not used, if it is not.
+    refusal: Option<Failed>,
+    destinations: Vec<Destination>,
+    lookup: Lookup,
+    target: Target,
+    step: Step,
+}
+
+impl Past {
+    pub fn has_connected(&self) -> bool {
+        self.name.is_some()
+    }
+}
+
+impl Target {
+    /// Whether this is one of the required processes.
+    pub fn accepts(&self, sighting: Sighting) -> bool {
+        matches!(sighting, Sighting::Identified(run) if self.required_runs.contains(&run))
+    }
+}
+
+impl<'a> Attempt<'a> {
+    /// `has_old_login` says whether the last connection's login differs from the newest one, which servers may not know yet.
+    pub fn new(past: &'a mut Past, timeout: Duration, stall_timeout: Duration, has_old_login: bool) -> Self {
+        Self {
+            has_old_login: has_old_login && !past.is_old_login_refused,
+            past,
+            timeout,
+            lookup_wait: lookup_wait(stall_timeout),
+            refusal: None,
+            destinations: Vec::new(),
+            lookup: Lookup::Done,
+            target: Target::default(),
+            step: Step::Find,
+        }
+    }
+
+    pub fn step(&self) -> Step {
+        self.step
+    }
+
+    pub fn target(&self) -> &Target {
+        &self.target
+    }
+
+    /// Why the step must use the last connection's login. `None` if it must use the newest.
+    pub fn refusal(&self) -> Option<&Failed> {
+        self.refusal.as_ref()
+    }
+
+    /// The lookups go on while a last address is tried, or a silent one would delay a failover by DNS.
+    pub fn awaits_resolver(&self) -> bool {
+        matches!(self.step, Step::LookUp | Step::Dial) && !matches!(self.lookup, Lookup::Done)
+    }
+
+    pub fn poll_timeout(&self) -> Duration {
+        match self.lookup {
+            Lookup::Silent { fall_back_at: Some(at) } if self.step == Step::LookUp => at.min(self.timeout),
+            _ => self.timeout,
+        }
+    }
+
+    /// Chooses the next step. An error ends the attempt.
+    pub fn handle(&mut self, event: Event, now: Duration) -> Result<(), Failed> {
+        self.step = match event {
+            Event::Found(destination) => self.turn_to(destination, now)?,
+            Event::Replaced => Step::Find,
+            Event::Resolved(addresses) => {
+                self.handle_answer(&addresses);
+                // The refusal may have been a stranger's.
+                self.refusal = None;
+                self.dial(addresses, Vec::new())
+            }
+            Event::NoSuchName(failed) => {
+                self.handle_answer(&[]);
+                return Err(failed);
+            }
+            Event::LookupFailed(failed) => {
+                let Lookup::Silent { fall_back_at: Some(_) } = self.lookup else { return Err(failed) };
+                self.lookup = Lookup::Failed(failed);
+                self.fall_back()
+            }
+            Event::Opened => Step::Greet,
+            Event::Sighted(sightings) => self.handle_sightings(&sightings, now)?,
+            Event::Connected(address, run) => {
+                *self.past = Past { name: self.destinations.last().map(|it| it.name), ..Past::default() };
+                address.into_iter().for_each(|address| self.past.last.handle_connected(address, run));
+                self.step
+            }
+            Event::Failed(setback, failed) => self.retry(setback, failed, now)?,
+            Event::Stalled(limit) => return Err(self.timed_out(limit)),
+            Event::Timeout if now >= self.timeout => return Err(self.timed_out(self.timeout)),
+            Event::Timeout => self.fall_back(),
+        };
+        Ok(())
+    }
+
+    fn turn_to(&mut self, destination: Destination, now: Duration) -> Result<Step, Failed> {
+        if self.destinations.len() == MAX_SERVERS {
+            let tried = Vec::from_iter(self.destinations.iter().map(|it| &*it.shown)).join(" → ");
+            return Err(Failed::away(format!(
+                "redirect loop: the servers disagree on the primary ({tried})"
+            )));
+        }
+        self.destinations.push(destination.clone());
+        self.lookup = Lookup::Done;
+        // The seeds' refusal says nothing about this server, and may have been only a failed lookup.
+        self.refusal = None;
+        match destination.location {
+            Location::Known(addresses) => Ok(self.dial(addresses, Vec::new())),
+            Location::Remembered(_, run) if self.past.last.has_left(run) => {
+                Err(Failed::unresolved("the client has left the server at its last address"))
+            }
+            Location::Remembered(addresses, run) => Ok(self.dial(addresses, vec![run])),
+            Location::Unknown { is_lookup_running } => {
+                // An earlier attempt's lookup has had its time.
+                let wait = if is_lookup_running { Duration::ZERO } else { self.lookup_wait };
+                let may_fall_back = self.has_last_name() && !self.past.last.is_empty();
+                self.lookup = Lookup::Silent { fall_back_at: may_fall_back.then_some(now + wait) };
+                Ok(Step::LookUp)
+            }
+        }
+    }
+
+    /// Whether the last addresses are those of the destination.
+    fn has_last_name(&self) -> bool {
+        self.past.name.is_none() || self.past.name == self.destinations.last().map(|it| it.name)
+    }
+
+    fn handle_answer(&mut self, addresses: &[SocketAddr]) {
+        self.lookup = Lookup::Done;
+        if self.has_last_name() {
+            self.past.last.handle_answer(addresses);
+        }
+    }
+
+    fn dial(&mut self, addresses: Vec<SocketAddr>, required_runs: Vec<Id>) -> Step {
+        self.target = Target { addresses, required_runs, ..Target::default() };
+        Step::Dial
+    }
+
+    fn fall_back(&mut self) -> Step {
+        let last = &self.past.last;
+        self.dial(last.addresses().collect(), last.addresses().filter_map(|it| last.run_at(it)).collect())
+    }
+
+    fn handle_sightings(&mut self, seen: &[(SocketAddr, Sighting)], now: Duration) -> Result<Step, Failed> {
+        let mut is_same = false;
+        for &(address, sighting) in seen {
+            self.past.last.handle_sighting(address, sighting);
+            is_same |= self.target.accepts(sighting);
+        }
+        let is_unreachable = seen.iter().all(|(_, sighting)| *sighting == Sighting::Unreachable);
+        if is_same { Ok(Step::Greet) } else { self.leave_last_address(is_unreachable, now) }
+    }
+
+    /// Goes back to the resolver. An unreachable address is tried again, since that puts no load on any server.
+    fn leave_last_address(&mut self, is_unreachable: bool, now: Duration) -> Result<Step, Failed> {
+        match &mut self.lookup {
+            Lookup::Silent { fall_back_at } => {
+                *fall_back_at = is_unreachable.then_some(now + self.lookup_wait)
+            }
+            Lookup::Failed(failed) => return Err(failed.clone()),
+            Lookup::Done => return Err(Failed::unresolved("the server was not found at its last address")),
+        }
+        Ok(Step::LookUp)
+    }
+
+    /// Tries again with fewer features or the old login, if that can help.
+    fn retry(&mut self, setback: Setback, failed: Failed, now: Duration) -> Result<Step, Failed> {
+        let reason = failed.reason.clone();
+        let is_refused = reason.fault() == NodeFault::LoginRefused;
+        // A seed's refusal at its last address is reported as the failure of its lookup.
+        let may_be_refused = matches!(reason.fault(), NodeFault::Unresolved | NodeFault::LookupTimeout);
+        let may_downgrade = self.step == Step::Dial && self.target.hello_error.is_none();
+        match setback {
+            Setback::NoWakeups => self.target.wakeup_error = Some(reason),
+            Setback::NoHello if may_downgrade => self.target.hello_error = Some(reason),
+            Setback::MaybeNoHello if may_downgrade && self.past.not_about_hello.as_ref() != Some(&reason) => {
+                self.target.hello_error = Some(reason);
+            }
+            // A server that shuts down closes a connection just as a TLS port does, but it refuses the next one.
+            Setback::Dropped if !self.past.has_connected() && !self.past.was_dropped => {
+                self.past.was_dropped = true
+            }
+            _ if (is_refused || may_be_refused) && self.has_old_login && self.refusal.is_none() => {
+                self.refusal = Some(failed);
+                self.target.hello_error = None;
+            }
+            _ if self.step == Step::Dial && !self.target.required_runs.is_empty() => {
+                return self.leave_last_address(setback == Setback::Unreachable, now);
+            }
+            _ => {
+                if setback == Setback::Unusable {
+                    self.past.last.handle_left();
+                }
+                if let Some(hello_error) = self.target.hello_error.take() {
+                    self.past.not_about_hello = (hello_error == reason).then_some(reason);
+                }
+                // If the old login is refused, the cause is what the newest one has met.
+                let first = self.refusal.take().filter(|_| is_refused);
+                self.past.is_old_login_refused |= first.is_some();
+                return Err(first.unwrap_or(failed));
+            }
+        }
+        Ok(if self.step == Step::Find { Step::Find } else { Step::Dial })
+    }
+
+    fn timed_out(&self, limit: Duration) -> Failed {
+        let (fault, hint) = match self.lookup {
+            _ if !self.awaits_resolver() => (NodeFault::Timeout, ""),
+            Lookup::Failed(_) => {
+                (NodeFault::Unresolved, " (the name lookup has failed, and the last address does not reply)")
+            }
+            _ => (NodeFault::LookupTimeout, " (the name lookup has not returned)"),
+        };
+        Failed::away(format!("no connection within {limit:?}{hint}")).with_fault(fault)
+    }
+}
