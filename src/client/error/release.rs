@@ -54,7 +54,8 @@ pub enum ReleaseError {
         #[source]
         report: Report,
     },
-    /// Too few nodes replied. The client retries in the background until they do or the lock expires.
+    /// Too few nodes replied, not counting an unconfirmed primary that lacks the key. The client retries in the background until
+    /// they do or the lock expires.
     Unconfirmed {
         /// The key on the servers.
         key: Key,
