@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::blocking::Blocking;
+use crate::node::topology::Endpoint;
 use crate::protocol::nodes::reconnect::{NAME_EVERY, lookup_pause};
 
 /// The kind of error with which a resolver answers that a name has no address. Any other error is the resolver's failure.
@@ -19,10 +20,9 @@ pub(crate) const NO_SUCH_NAME: io::ErrorKind = io::ErrorKind::AddrNotAvailable;
 /// A connection's host name, and the IP address that it resolved to.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
-    pub(crate) host: Arc<str>,
-    pub(crate) port: u16,
-    /// The IP address of the connection. There are several if it is unknown which of the resolved addresses is in use.
-    pub(crate) addresses: Vec<IpAddr>,
+    pub(crate) name: Endpoint,
+    /// The address of the connection. There are several if it is unknown which of the resolved addresses is in use.
+    pub(crate) addresses: Vec<SocketAddr>,
     /// The resolver that has not answered, if the connection was made to the name's last address.
     pub(crate) unanswered: Option<Resolver>,
 }
@@ -31,22 +31,23 @@ impl Peer {
     /// Returns `None` if `host` is an IP address, which cannot change.
     pub(super) fn of(host: &str, addresses: &[SocketAddr]) -> Option<Self> {
         let port = addresses.first().filter(|_| host.parse::<IpAddr>().is_err())?.port();
-        let addresses = addresses.iter().map(SocketAddr::ip).collect();
-        Some(Self { host: host.into(), port, addresses, unanswered: None })
+        Some(Self {
+            name: Endpoint { host: host.into(), port },
+            addresses: addresses.to_vec(),
+            unanswered: None,
+        })
     }
 
     /// Resolves the host name again, and returns whether it still has this address.
     pub(crate) async fn is_current(&self) -> io::Result<bool> {
-        let found = Resolver::default().resolve(&self.host, self.port).boxed().await?;
-        Ok(self.is_among(&found))
+        Ok(self.is_among(&Resolver::default().resolve(&self.name).boxed().await?))
     }
 
     /// Waits for the answer that the connection has done without, and returns whether it lacks this address. The next connection
     /// then gets that answer, and need not wait for a slow resolver again.
     pub(crate) async fn is_refuted_by_first_answer(&mut self) -> bool {
         let Some(mut resolver) = self.unanswered.take() else { return false };
-        let answer = resolver.until_answered(&self.host, self.port).boxed().await;
-        let Ok(answer) = answer else { return true };
+        let Ok(answer) = resolver.until_answered(&self.name).boxed().await else { return true };
         if self.is_among(&answer) {
             return false;
         }
@@ -55,7 +56,7 @@ impl Peer {
     }
 
     fn is_among(&self, addresses: &[SocketAddr]) -> bool {
-        addresses.iter().any(|address| self.addresses.contains(&address.ip()))
+        addresses.iter().any(|address| self.addresses.iter().any(|own| own.ip() == address.ip()))
     }
 }
 
@@ -67,7 +68,7 @@ pub(crate) struct Resolver(Arc<Mutex<Lookups>>);
 /// The lookups of one host and port.
 #[derive(Debug, Default)]
 struct Lookups {
-    name: (String, u16),
+    name: Option<Endpoint>,
     running: Blocking<Vec<SocketAddr>>,
     /// How many have failed in a row.
     failures: u32,
@@ -82,34 +83,34 @@ impl Resolver {
     }
 
     /// Resolves a host name to at least one address.
-    pub(crate) async fn resolve(&mut self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    pub(crate) async fn resolve(&mut self, name: &Endpoint) -> io::Result<Vec<SocketAddr>> {
+        let Endpoint { host, port } = name.clone();
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
-        let name = (host.to_owned(), port);
         let mut lookups = self.0.lock().await;
         // After a failover the host is different, so discard any pending lookup of the previous one.
-        if lookups.name != name {
-            *lookups = Lookups { name: name.clone(), ..Lookups::default() };
+        if lookups.name.as_ref() != Some(name) {
+            *lookups = Lookups { name: Some(name.clone()), ..Lookups::default() };
         }
         if let Some((answer, arrived)) = lookups.kept.take()
             && arrived.elapsed() < NAME_EVERY
         {
             return Ok(answer);
         }
-        let found = lookups.running.run("redquorum-names", move || look_up(&name.0, port)).await;
+        let found = lookups.running.run("redquorum-names", move || look_up(&host, port)).await;
         lookups.failures = if found.is_err() { lookups.failures.saturating_add(1) } else { 0 };
         found
     }
 
     /// Repeats the lookup, with backoff, until the resolver answers. The only error is [`NO_SUCH_NAME`].
-    pub(crate) async fn until_answered(&mut self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    pub(crate) async fn until_answered(&mut self, name: &Endpoint) -> io::Result<Vec<SocketAddr>> {
         loop {
             let failures = self.0.lock().await.failures;
             if failures > 0 && !self.is_pending() {
                 tokio::time::sleep(lookup_pause(failures, rand::random())).await;
             }
-            match self.resolve(host, port).boxed().await {
+            match self.resolve(name).boxed().await {
                 Err(error) if error.kind() != NO_SUCH_NAME => {}
                 answer => return answer,
             }

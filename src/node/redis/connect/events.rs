@@ -22,9 +22,9 @@ pub(crate) async fn next_event(
     step: BoxFuture<'_, Event>,
 ) -> Event {
     let lookup = match name.filter(|_| attempt.awaits_resolver()) {
-        Some(name) if attempt.step() == Step::LookUp => resolver.resolve(&name.host, name.port).boxed(),
+        Some(name) if attempt.step() == Step::LookUp => resolver.resolve(name).boxed(),
         // A failure is no reason to cancel the dial of a last address.
-        Some(name) => resolver.until_answered(&name.host, name.port).boxed(),
+        Some(name) => resolver.until_answered(name).boxed(),
         None => pending().boxed(),
     };
     let error = tokio::select! {

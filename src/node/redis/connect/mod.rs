@@ -29,7 +29,7 @@ use self::dns::{Peer, Resolver};
 use self::io::Io;
 use super::address::Address;
 use crate::config::ConnectionOptions;
-use crate::node::topology::Topology;
+use crate::node::topology::{Endpoint, Topology};
 
 /// An open connection, which ends when this is dropped.
 pub(super) struct Connected {
@@ -114,11 +114,10 @@ async fn tcp(
     settings: &TcpSettings,
     unread: &Unread,
 ) -> std::io::Result<(TcpStream, Option<Peer>)> {
-    let addresses = if addresses.is_empty() {
-        Resolver::default().resolve(host, port).await?
-    } else {
-        addresses.to_vec()
-    };
+    let mut addresses = addresses.to_vec();
+    if addresses.is_empty() {
+        addresses = Resolver::default().resolve(&Endpoint { host: host.into(), port }).await?;
+    }
     let attempts = addresses.into_iter().map(|address| Box::pin(TcpStream::connect(address)));
     let (stream, _) = select_ok(attempts).await?;
     unread.note_progress();

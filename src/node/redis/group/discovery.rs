@@ -319,8 +319,7 @@ pub(crate) async fn resolve_primaries(seeds: &mut [Seed]) {
     let primaries =
         seeds.iter_mut().filter_map(|seed| Some(&mut seed.result.as_mut()?.as_mut().ok()?.primary));
     let lookups = primaries.filter(|primary| primary.addresses.is_empty()).map(|primary| async move {
-        let found = Resolver::default().resolve(&primary.endpoint.host, primary.endpoint.port).boxed().await;
-        primary.addresses = found.unwrap_or_default();
+        primary.addresses = Resolver::default().resolve(&primary.endpoint).boxed().await.unwrap_or_default();
     });
     join_all(lookups).await;
 }

@@ -65,9 +65,9 @@ pub(crate) struct Seed {
 }
 
 enum Event {
-    Resolved(Vec<Server>),
-    /// The name did not resolve, and these are the servers of its last answer.
-    Remembered(Vec<Server>),
+    /// The servers behind a name. If it did not resolve, they are those of its last answer. One that could not be recognised
+    /// there is `unknown`, and counts as a failed seed, so that the others need the same majority as before.
+    Located { known: Vec<Server>, unknown: Vec<Server> },
     /// The seed has replied, or it or its lookup has failed.
     Ended(Result<Reply, Failed>),
 }
@@ -109,26 +109,17 @@ impl<'a> Poll<'a> {
     pub(super) async fn advance(&mut self) -> bool {
         let Some((index, event)) = self.events.next().await else { return false };
         let Some(seed) = self.seeds[index].take() else { return true };
+        let is_configured = seed.is_configured;
         match event {
-            Event::Resolved(servers) => {
-                servers.into_iter().for_each(|server| self.ask(server, seed.is_configured))
-            }
-            Event::Remembered(servers) => {
-                servers.into_iter().for_each(|server| self.ask_again(server, seed.is_configured))
+            Event::Located { known, unknown } => {
+                known.into_iter().for_each(|server| self.ask(server, is_configured));
+                let result = || Some(Err(not_at_last_address()));
+                let failed = |server| Some(Seed { server, is_configured, result: result() });
+                self.seeds.extend(unknown.into_iter().map(failed));
             }
             Event::Ended(result) => self.seeds[index] = Some(Seed { result: Some(result), ..seed }),
         }
         true
-    }
-
-    /// Queries a server at its last address. One that could not be recognised counts as a failed seed, so that the others need
-    /// the same majority as before.
-    fn ask_again(&mut self, server: Server, is_configured: bool) {
-        if server.required_run.is_some() {
-            self.ask(server, is_configured);
-        } else {
-            self.add(server, is_configured, async { Event::Ended(Err(not_at_last_address())) });
-        }
     }
 
     /// Queries a server, unless it is already being queried under another host name.
@@ -155,7 +146,7 @@ async fn resolve(name: &mut Name, asker: Asker<'_>) -> Event {
     let started = Instant::now();
     let mut attempt = Attempt::new(past, asker.timeout, asker.timeout, false);
     let seed = Server::new(endpoint.clone());
-    let mut event = attempt::Event::Found(seed.destination(asker.address, resolver.is_pending()));
+    let mut event = seed.found(resolver.is_pending());
     loop {
         if let Err(failed) = attempt.handle(event, started.elapsed()) {
             return Event::Ended(Err(failed));
@@ -169,7 +160,8 @@ async fn resolve(name: &mut Name, asker: Asker<'_>) -> Event {
                 addresses.sort();
                 addresses.dedup();
                 addresses.truncate(MAX_SEEDS);
-                return Event::Resolved(Server::behind(endpoint, addresses.clone()));
+                let known = Server::behind(endpoint, addresses.clone());
+                return Event::Located { known, unknown: Vec::new() };
             }
             Step::Dial => identify(&seed, target, *is_configured, asker).boxed(),
             Step::Greet => break,
@@ -180,7 +172,8 @@ async fn resolve(name: &mut Name, asker: Asker<'_>) -> Event {
     for server in &mut servers {
         server.required_run = server.addresses.iter().find_map(|address| past.last.run_at(*address));
     }
-    Event::Remembered(servers)
+    let (known, unknown) = servers.into_iter().partition(|server| server.required_run.is_some());
+    Event::Located { known, unknown }
 }
 
 /// Asks the servers at all last addresses who they are, until one of them is known.
@@ -196,7 +189,7 @@ async fn identify(seed: &Server, target: &Target, is_configured: bool, asker: As
     };
     let mut asked: FuturesUnordered<_> = target.addresses.iter().map(|address| sight(*address)).collect();
     let mut seen = Vec::new();
-    while !seen.iter().any(|(_, sighting)| target.accepts(*sighting))
+    while !target.is_among(&seen)
         && let Some(next) = asked.next().await
     {
         seen.push(next);

@@ -87,8 +87,8 @@ pub(super) async fn uptimes(
 /// Whether the replicas reach the primary at the same address as this client. Otherwise a proxy or NAT lies in between, and
 /// the replicas' addresses may mean other machines here, which must not be sent the password.
 async fn shares_network(primary: &MultiplexedConnection, address: &Address) -> bool {
-    let Some(Endpoint { host, port }) = address.endpoint() else { return false };
-    let own = Resolver::default().resolve(&host, port).boxed().await.unwrap_or_default();
+    let Some(name) = address.endpoint() else { return false };
+    let own = Resolver::default().resolve(&name).boxed().await.unwrap_or_default();
     let Some(text) = query(primary, list()).await.ok().and_then(text) else { return false };
     let local = |line| field(line, "laddr")?.parse::<SocketAddr>().ok();
     !text.is_empty() && text.lines().all(|line| local(line).is_some_and(|local| own.contains(&local)))

@@ -21,7 +21,7 @@ use crate::node::redis::probe::info::Info;
 use crate::node::redis::query::{Response, command, is_unknown_command, query_some_unproven};
 use crate::node::topology::{Endpoint, Sentinel};
 use crate::protocol::lock::message::NodeFault;
-use crate::protocol::nodes::attempt::{Destination, Location};
+use crate::protocol::nodes::attempt::{Event, Location};
 use crate::protocol::nodes::restart::Id;
 
 /// A seed or a primary.
@@ -63,15 +63,14 @@ impl Server {
         }
     }
 
-    /// This server as the destination of a connection attempt with this login.
-    pub(crate) fn destination(&self, login: &Address, is_lookup_running: bool) -> Destination {
+    /// Makes this server the destination of a connection attempt.
+    pub(crate) fn found(&self, is_lookup_running: bool) -> Event {
         let location = match self.required_run {
             Some(run) => Location::Remembered(self.addresses.clone(), run),
             None if self.addresses.is_empty() => Location::Unknown { is_lookup_running },
             None => Location::Known(self.addresses.clone()),
         };
-        let name = Id::of(self.endpoint.to_string().as_bytes());
-        Destination { name, shown: login.redact(&self.to_string()), location }
+        Event::Found(self.to_string().into(), location)
     }
 
     /// The command that reads a seed's run ID. Only a seed with a host name may have to be recognised later.
@@ -204,7 +203,7 @@ impl Asker<'_> {
                 .zip(number("num-other-sentinels").map(|others| others.saturating_add(1))),
             id: None,
             histories: Default::default(),
-            run: run_in(&server, self.address),
+            run: Info::of([&server], self.address).run(),
         })
     }
 
@@ -238,7 +237,7 @@ impl Asker<'_> {
             quorum: None,
             id,
             histories: [info.replication, info.former],
-            run: run_in(&value(server), self.address),
+            run: Info::of([&value(server)], self.address).run(),
         })
     }
 
@@ -263,11 +262,6 @@ fn value(response: Option<Response>) -> Value {
 /// The failure of a seed whose name does not resolve, and which cannot be recognised at its last address.
 pub(super) fn not_at_last_address() -> Failed {
     Failed::unresolved("the seed was not found at its last address")
-}
-
-/// The run ID in a reply to `INFO server`. It is masked like that of a probe, with which it is compared.
-pub(crate) fn run_in(reply: &Value, address: &Address) -> Option<Id> {
-    Info::of([reply], address).run_id.map(|run| Id::of(run.as_bytes()))
 }
 
 fn sentinel_failure(error: &RedisError, login: &Address, sentinel: &Sentinel) -> Failed {

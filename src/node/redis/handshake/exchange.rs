@@ -74,8 +74,11 @@ pub(super) async fn run(
     pushes: Option<&Pushes>,
     polls: Option<ServerMessage>,
 ) -> Result<Negotiated, Aborted> {
-    if findings.demotion.awaits_primary() {
-        reject_replica(connection, address).await?;
+    // This precedes the greeting, whose tracking would leave an entry on a replica, where the client cannot rewrite the marker.
+    if findings.demotion.awaits_primary()
+        && read_info(connection, "replication", address).await?.role == Some(Role::Replica)
+    {
+        return Err(Aborted::Unusable(Failed::refused(NOT_THE_PRIMARY.into())));
     }
     // On the client's first connection, incrementing the probe counter can be deferred. There is no earlier value to
     // compare with, so it could not reveal a rollback.
@@ -189,30 +192,12 @@ pub(super) async fn run(
 }
 
 /// Reads one section of `INFO`. It is empty if the server refuses the command.
-async fn read_info(
+pub(super) async fn read_info(
     connection: &MultiplexedConnection,
     section: &str,
     address: &Address,
 ) -> RedisResult<Info> {
     Ok(Info::of(&query(connection, command!("INFO", section)).await?, address))
-}
-
-/// Fails if the server is a Sentinel.
-pub(super) async fn reject_sentinel(
-    connection: &MultiplexedConnection,
-    settings: &Settings,
-    address: &Address,
-) -> Result<(), Aborted> {
-    check_role(connection, settings, address, &read_info(connection, "server", address).await?).await
-}
-
-/// Fails if the server is a replica. This precedes the greeting, whose tracking would leave an entry on a server on which the
-/// client cannot rewrite the marker.
-async fn reject_replica(connection: &MultiplexedConnection, address: &Address) -> Result<(), Aborted> {
-    if read_info(connection, "replication", address).await?.role == Some(Role::Replica) {
-        return Err(Aborted::Unusable(Failed::refused(NOT_THE_PRIMARY.into())));
-    }
-    Ok(())
 }
 
 /// Whether the server has the commands that `confirm` needs, ignoring ACLs. Hosted services may
@@ -226,7 +211,7 @@ async fn supports_confirm(connection: &MultiplexedConnection) -> RedisResult<boo
 }
 
 /// Fails if the server is a Sentinel, or is a replica although the address should lead to a group's primary.
-async fn check_role(
+pub(super) async fn check_role(
     connection: &MultiplexedConnection,
     settings: &Settings,
     address: &Address,

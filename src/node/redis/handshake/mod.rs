@@ -68,7 +68,7 @@ impl Connector {
         let timeout = settings.connect_timeout.unwrap_or(LONGEST_CONNECT);
         let newest = self.credentials.address(settings, timeout).await?;
         let old_login = old_login.filter(|old| old.credentials() != newest.credentials());
-        let mut visit = Visit::new(settings, self.locator.as_ref(), self.past.has_connected());
+        let mut visit = Visit::new(settings, self.locator.as_ref(), self.past.name.is_none());
         let mut attempt =
             Attempt::new(&mut self.past, timeout, settings.stall_timeout(), old_login.is_some());
         let mut interruption = pending().boxed();
@@ -80,7 +80,7 @@ impl Connector {
             let name = login.endpoint();
             let event = next_event(&attempt, started, &mut self.resolver, name.as_ref(), step).await;
             match event {
-                Event::Found(_) => interruption = visit.interruption(&login).fuse().boxed(),
+                Event::Found(..) => interruption = visit.interruption(&login).fuse().boxed(),
                 Event::Resolved(_) => visit.unread.note_progress(),
                 _ => {}
             }

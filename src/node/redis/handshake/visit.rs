@@ -1,27 +1,25 @@
 //! Performs the steps of a connection attempt on one server, and reports each result as an [`Event`]. It repeats nothing.
 
 use std::future::pending;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use redis::{AsyncConnectionConfig, ProtocolVersion};
 
-use super::exchange::{self, Negotiated};
+use super::exchange::{self, Negotiated, check_role, read_info};
 use super::pushes::{Pushes, Subscription};
 use crate::node::redis::address::Address;
 use crate::node::redis::connect::bounds::Unread;
 use crate::node::redis::connect::{Connected, Dialer, open_brief};
 use crate::node::redis::failure::{Aborted, lacks_select, setback};
 use crate::node::redis::group::discovery::{Locator, Named, members};
-use crate::node::redis::group::seed::{Server, redirect, run_in};
+use crate::node::redis::group::seed::{Server, redirect};
 use crate::node::redis::group::watch::Discovered;
 use crate::node::redis::probe::findings::Findings;
-use crate::node::redis::query::{command, query};
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::message::NodeFault;
-use crate::protocol::nodes::attempt::{Attempt, Destination, Event, Location, Setback, Step, Target};
+use crate::protocol::nodes::attempt::{Attempt, Event, Location, Setback, Step, Target};
 use crate::protocol::nodes::last_address::Sighting;
 use crate::protocol::nodes::reconnect::{Failed, Failure};
 use crate::protocol::nodes::restart::Id;
@@ -39,11 +37,15 @@ pub(crate) struct Link {
     pub(crate) discovered: Option<Discovered>,
 }
 
+/// The result of a step on the server.
+type Performed = Result<Event, Aborted>;
+
 /// The part of an attempt that concerns one destination.
 pub(super) struct Visit<'a> {
     settings: &'a Settings,
     locator: Option<&'a Arc<Locator>>,
-    has_connected: bool,
+    /// Whether the node has had no connection yet.
+    is_first: bool,
     /// The primary, once a group's seeds have named it.
     named: Option<Named>,
     /// The cluster node IDs that the server has reported.
@@ -59,13 +61,9 @@ pub(super) struct Visit<'a> {
 }
 
 impl<'a> Visit<'a> {
-    pub(super) fn new(
-        settings: &'a Settings,
-        locator: Option<&'a Arc<Locator>>,
-        has_connected: bool,
-    ) -> Self {
+    pub(super) fn new(settings: &'a Settings, locator: Option<&'a Arc<Locator>>, is_first: bool) -> Self {
         let (named, members, unread, dialed_at, pushes, connected, link) = Default::default();
-        Self { settings, locator, has_connected, named, members, unread, dialed_at, pushes, connected, link }
+        Self { settings, locator, is_first, named, members, unread, dialed_at, pushes, connected, link }
     }
 
     /// The destination's address, with the credentials of `login`.
@@ -93,19 +91,15 @@ impl<'a> Visit<'a> {
 
     /// Begins the visit of the next destination.
     async fn find(&mut self, login: &Address, is_lookup_running: bool) -> Event {
-        *self = Self::new(self.settings, self.locator, self.has_connected);
-        let server = match (self.locator, login.endpoint()) {
+        *self = Self::new(self.settings, self.locator, self.is_first);
+        match (self.locator, login.endpoint()) {
             (Some(locator), _) => match locator.primary(self.settings, login).await {
-                Ok(named) => self.named.insert(named).server.clone(),
-                Err(failed) => return Event::Failed(Setback::Other, failed),
+                Ok(named) => self.named.insert(named).server.found(is_lookup_running),
+                Err(failed) => Event::Failed(Setback::Other, failed),
             },
-            (None, Some(endpoint)) => Server::new(endpoint),
-            (None, None) => {
-                let (shown, location) = (login.name().clone(), Location::Known(Vec::new()));
-                return Event::Found(Destination { name: Id::of(shown.as_bytes()), shown, location });
-            }
-        };
-        Event::Found(server.destination(login, is_lookup_running))
+            (None, Some(endpoint)) => Server::new(endpoint).found(is_lookup_running),
+            (None, None) => Event::Found(login.name().clone(), Location::Known(Vec::new())),
+        }
     }
 
     /// Resolves if the visit stalls. It also keeps asking a group's seeds, or a frozen primary would delay the failover by a
@@ -132,12 +126,7 @@ impl<'a> Visit<'a> {
         }
     }
 
-    async fn dial(
-        &mut self,
-        dialer: &mut Dialer,
-        login: &Address,
-        target: &Target,
-    ) -> Result<Event, Aborted> {
+    async fn dial(&mut self, dialer: &mut Dialer, login: &Address, target: &Target) -> Performed {
         let options = &self.settings.connection;
         self.connected = None;
         self.dialed_at = self.unread.progress();
@@ -150,24 +139,19 @@ impl<'a> Visit<'a> {
         if target.required_runs.is_empty() && opened.as_ref().is_err_and(lacks_select) {
             let (user, password) = login.credentials();
             let mut brief = open_brief(options, &login.with_login(user, password), &target.addresses).await?;
-            brief.io.run(exchange::reject_sentinel(&brief.connection, self.settings, login)).await?;
+            let info = brief.io.run(read_info(&brief.connection, "server", login)).await?;
+            brief.io.run(check_role(&brief.connection, self.settings, login, &info)).await?;
         }
         let Connected { connection, io, .. } = self.connected.insert(opened?);
         if target.required_runs.is_empty() {
             return Ok(Event::Opened);
         }
-        let info = io.run(query(connection, command!("INFO", "server"))).await?;
-        let run = info.ok().and_then(|info| run_in(&info, login));
+        let run = io.run(read_info(connection, "server", login)).await?.run();
         let sighting = run.map_or(Sighting::Unidentified, Sighting::Identified);
         Ok(Event::Sighted(target.addresses.iter().map(|address| (*address, sighting)).collect()))
     }
 
-    async fn greet(
-        &mut self,
-        findings: &mut Findings,
-        login: &Address,
-        target: &Target,
-    ) -> Result<Event, Aborted> {
+    async fn greet(&mut self, findings: &mut Findings, login: &Address, target: &Target) -> Performed {
         let Some(mut connected) = self.connected.take() else { return pending().await };
         let Connected { connection, io, peer } = &mut connected;
         if let Some(named) = self.named.as_ref().filter(|_| login.topology().is_cluster()) {
@@ -180,8 +164,7 @@ impl<'a> Visit<'a> {
             return Ok(Event::Failed(Setback::NoWakeups, Failed::refused(reason)));
         }
         // If the `redis` crate drives the connection, it has also opened it, and cannot be given an address.
-        let peer = peer.as_ref().filter(|_| io.is_inline());
-        let address = peer.and_then(|peer| Some(SocketAddr::new(*peer.addresses.first()?, peer.port)));
+        let address = peer.as_ref().filter(|_| io.is_inline()).and_then(|it| it.addresses.first().copied());
         let run = negotiated.run_id.as_ref().map(|run| Id::of(run.as_bytes()));
         let discovered = self.publish_primary();
         let unread = self.unread.clone();
@@ -196,7 +179,7 @@ impl<'a> Visit<'a> {
         let Named { choice, server: primary, .. } = self.named.take()?;
         // The announced host name has led to a server, so it cannot be an echoed password and is shown unmasked.
         node_table.update_group(*node, |group| group.primary = Some(primary.to_string().into()));
-        if !choice.has_majority && !self.has_connected {
+        if !choice.has_majority && self.is_first {
             tracing::warn!(
                 safety = true, %node, address = %address.name(), %primary,
                 "no majority of the seeds has named this primary: if the others are down, and one that replied \
@@ -228,7 +211,7 @@ impl<'a> Visit<'a> {
             locator.redirect_to(Named { server, ..named.clone() });
             return Event::Replaced;
         }
-        let failed = Failed::of(&error, login, self.has_connected);
+        let failed = Failed::of(&error, login, !self.is_first);
         Event::Failed(setback(&error, login, self.is_accepted()), failed)
     }
 
@@ -240,7 +223,7 @@ impl<'a> Visit<'a> {
             // The server may be overloaded, and immediate retries from all clients would keep it so.
             failed.failure = Failure::Refused;
             // A plain-text server reads a TLS hello as an incomplete command, and never replies.
-            if login.is_tls() && !self.has_connected {
+            if login.is_tls() && self.is_first {
                 reason += " (does this port speak TLS? servers have one of their own for it, tls-port)";
                 failed = failed.with_fault(NodeFault::TlsTimeout);
             }
@@ -249,8 +232,10 @@ impl<'a> Visit<'a> {
             failed = failed.with_fault(NodeFault::LookupTimeout);
         }
         if let Some(Named { server, seed, .. }) = &self.named {
-            reason = format!("primary {}, announced by {seed}: {reason}", login.redact(&server.to_string()));
-            if !self.has_connected && !self.is_accepted() {
+            // An announced name may be an echo of the password.
+            let announced = login.redact(&server.to_string());
+            reason = format!("primary {announced}, announced by {seed}: {}", login.redact(&reason));
+            if self.is_first && !self.is_accepted() {
                 reason += &announcement_advice(login);
             }
         }

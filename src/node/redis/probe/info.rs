@@ -8,7 +8,7 @@ use redis::Value;
 use crate::node::redis::address::Address;
 use crate::node::redis::command::{Capabilities, NativeDelete};
 use crate::node::redis::sanitize::{shown, word};
-use crate::protocol::nodes::restart::Role;
+use crate::protocol::nodes::restart::{Id, Role};
 use crate::registry::Replica;
 
 /// The maximum number of replicas, or of a Sentinel's groups, to read from `INFO`.
@@ -59,6 +59,11 @@ impl Info {
         sections.into_iter().for_each(|section| info.read(section));
         info.redact(address);
         info
+    }
+
+    /// The server's process, if it tells its run ID.
+    pub(crate) fn run(&self) -> Option<Id> {
+        self.run_id.as_ref().map(|run| Id::of(run.as_bytes()))
     }
 
     pub(crate) fn read(&mut self, info: &Value) {

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::node::redis::address::Address;
 use crate::node::redis::connect::dns::{NO_SUCH_NAME, Peer};
-use crate::node::redis::connect::open_brief;
+use crate::node::redis::connect::{Connected, open_brief};
 use crate::node::redis::handshake::Link;
 use crate::node::redis::handshake::credentials::{MAX_FETCH_TIME, warn_not_renewed};
 use crate::node::redis::query::{Response, command, query, query_unproven};
@@ -35,11 +35,13 @@ pub(super) enum Change {
 
 /// The changes for one connection. The stream never ends.
 pub(super) fn changes<'a>(settings: &'a Settings, link: &Link) -> BoxStream<'a, Change> {
-    let moved =
-        stream::unfold((link.connected.peer.clone(), NameWatch::default()), async |(mut peer, mut watch)| {
-            Some((next_answer(peer.as_mut()?, &mut watch).await, (peer, watch)))
-        });
-    let authenticated = stream::unfold(Login::of(link), move |mut login| async move {
+    let Connected { connection, peer, .. } = &link.connected;
+    let moved = stream::unfold((peer.clone(), NameWatch::default()), async |(mut peer, mut watch)| {
+        Some((next_answer(peer.as_mut()?, &mut watch).await, (peer, watch)))
+    });
+    let peer = peer.as_ref().map_or(Vec::new(), |peer| peer.addresses.clone());
+    let login = Login { connection: connection.clone(), address: link.address.clone(), peer };
+    let authenticated = stream::unfold(login, move |mut login| async move {
         settings.connection.credentials.as_ref()?;
         login.follow_provider(settings).await;
         Some((Change::Authenticated(Box::new(login.address.clone())), login))
@@ -73,16 +75,6 @@ struct Login {
 }
 
 impl Login {
-    fn of(link: &Link) -> Self {
-        let peer = link.connected.peer.iter();
-        let peer = peer.flat_map(|peer| peer.addresses.iter().map(|&ip| SocketAddr::new(ip, peer.port)));
-        Self {
-            connection: link.connected.connection.clone(),
-            address: link.address.clone(),
-            peer: peer.collect(),
-        }
-    }
-
     /// Resolves once the connection has logged in with new credentials.
     async fn follow_provider(&mut self, settings: &Settings) {
         loop {
@@ -122,8 +114,8 @@ impl Login {
 
     /// Sends the very `AUTH` that this connection would send. The `redis` crate's login has fallbacks that it lacks.
     async fn try_elsewhere(&self, settings: &Settings, next: &Address) -> RedisResult<Response> {
-        let mut trial =
-            open_brief(&settings.connection, &next.with_login(None, None), &self.peer).boxed().await?;
+        let anonymous = next.with_login(None, None);
+        let mut trial = open_brief(&settings.connection, &anonymous, &self.peer).boxed().await?;
         let auth = query_unproven(&trial.connection, command!("AUTH", next.credentials()));
         trial.io.run(auth).await
     }

@@ -28,8 +28,8 @@ const MAX_SERVERS: usize = 5;
 #[derive(Clone, Debug, Default)]
 pub struct Past {
     pub last: LastAddresses<SocketAddr>,
-    /// The host and port that have led to `last`. `None` before the first connection, and for a seed, which has only one name.
-    name: Option<Id>,
+    /// The host and port of the last connection. `None` before the first one, and for a seed, which has only one name.
+    pub name: Option<Arc<str>>,
     /// Whether a server has closed a connection during the handshake.
     was_dropped: bool,
     /// Whether a server has refused the login of the last connection too.
@@ -38,16 +38,7 @@ pub struct Past {
     not_about_hello: Option<ServerMessage>,
 }
 
-/// The server that the node's address or its seeds have named.
-#[derive(Clone, Debug)]
-pub struct Destination {
-    /// Its host and port.
-    pub name: Id,
-    /// Its name in messages.
-    pub shown: Arc<str>,
-    pub location: Location,
-}
-
+/// Where the server is that the node's address or its seeds have named.
 #[derive(Clone, Debug)]
 pub enum Location {
     /// It is at these IP addresses, or at a Unix socket if there are none.
@@ -85,7 +76,8 @@ pub struct Target {
 
 #[derive(Clone, Debug)]
 pub enum Event {
-    Found(Destination),
+    /// The destination's host and port, and where that is.
+    Found(Arc<str>, Location),
     /// The destination or the seeds point to another primary, which [`Step::Find`] will name.
     Replaced,
     Resolved(Vec<SocketAddr>),
@@ -142,22 +134,17 @@ pub struct Attempt<'a> {
     has_old_login: bool,
     /// Why the newest login is not used, if it is not.
     refusal: Option<Failed>,
-    destinations: Vec<Destination>,
+    /// The names of the destinations so far, ending with the present one.
+    destinations: Vec<Arc<str>>,
     lookup: Lookup,
     target: Target,
     step: Step,
 }
 
-impl Past {
-    pub fn has_connected(&self) -> bool {
-        self.name.is_some()
-    }
-}
-
 impl Target {
-    /// Whether this is one of the required processes.
-    pub fn accepts(&self, sighting: Sighting) -> bool {
-        matches!(sighting, Sighting::Identified(run) if self.required_runs.contains(&run))
+    /// Whether one of the required processes has been seen.
+    pub fn is_among(&self, seen: &[(SocketAddr, Sighting)]) -> bool {
+        self.required_runs.iter().any(|run| seen.iter().any(|(_, it)| *it == Sighting::Identified(*run)))
     }
 }
 
@@ -205,12 +192,12 @@ impl<'a> Attempt<'a> {
     /// Chooses the next step. An error ends the attempt.
     pub fn handle(&mut self, event: Event, now: Duration) -> Result<(), Failed> {
         self.step = match event {
-            Event::Found(destination) => self.turn_to(destination, now)?,
+            Event::Found(name, location) => self.turn_to(name, location, now)?,
             Event::Replaced => Step::Find,
             Event::Resolved(addresses) => {
                 self.handle_answer(&addresses);
-                // The refusal may have been a stranger's.
-                self.refusal = None;
+                // A refusal at the last address may have been a stranger's.
+                self.refusal.take_if(|_| !self.target.required_runs.is_empty());
                 self.dial(addresses, Vec::new())
             }
             Event::NoSuchName(failed) => {
@@ -225,7 +212,7 @@ impl<'a> Attempt<'a> {
             Event::Opened => Step::Greet,
             Event::Sighted(sightings) => self.handle_sightings(&sightings, now)?,
             Event::Connected(address, run) => {
-                *self.past = Past { name: self.destinations.last().map(|it| it.name), ..Past::default() };
+                *self.past = Past { name: self.destinations.pop(), ..Past::default() };
                 address.into_iter().for_each(|address| self.past.last.handle_connected(address, run));
                 self.step
             }
@@ -237,18 +224,18 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    fn turn_to(&mut self, destination: Destination, now: Duration) -> Result<Step, Failed> {
+    fn turn_to(&mut self, name: Arc<str>, location: Location, now: Duration) -> Result<Step, Failed> {
         if self.destinations.len() == MAX_SERVERS {
-            let tried = Vec::from_iter(self.destinations.iter().map(|it| &*it.shown)).join(" → ");
-            return Err(Failed::away(format!(
-                "redirect loop: the servers disagree on the primary ({tried})"
-            )));
+            let tried = self.destinations.join(" → ");
+            let reason = format!("redirect loop: the servers disagree on the primary ({tried})");
+            return Err(Failed::away(reason));
         }
-        self.destinations.push(destination.clone());
+        // Only the seeds' own refusal still counts. The session must be able to ask them with its login.
+        let is_first = self.destinations.is_empty();
+        self.refusal.take_if(|refusal| !is_first || refusal.reason.fault() != NodeFault::LoginRefused);
+        self.destinations.push(name);
         self.lookup = Lookup::Done;
-        // The seeds' refusal says nothing about this server, and may have been only a failed lookup.
-        self.refusal = None;
-        match destination.location {
+        match location {
             Location::Known(addresses) => Ok(self.dial(addresses, Vec::new())),
             Location::Remembered(_, run) if self.past.last.has_left(run) => {
                 Err(Failed::unresolved("the client has left the server at its last address"))
@@ -266,7 +253,7 @@ impl<'a> Attempt<'a> {
 
     /// Whether the last addresses are those of the destination.
     fn has_last_name(&self) -> bool {
-        self.past.name.is_none() || self.past.name == self.destinations.last().map(|it| it.name)
+        self.past.name.is_none() || self.past.name.as_ref() == self.destinations.last()
     }
 
     fn handle_answer(&mut self, addresses: &[SocketAddr]) {
@@ -287,21 +274,20 @@ impl<'a> Attempt<'a> {
     }
 
     fn handle_sightings(&mut self, seen: &[(SocketAddr, Sighting)], now: Duration) -> Result<Step, Failed> {
-        let mut is_same = false;
         for &(address, sighting) in seen {
             self.past.last.handle_sighting(address, sighting);
-            is_same |= self.target.accepts(sighting);
         }
-        let is_unreachable = seen.iter().all(|(_, sighting)| *sighting == Sighting::Unreachable);
-        if is_same { Ok(Step::Greet) } else { self.leave_last_address(is_unreachable, now) }
+        if self.target.is_among(seen) {
+            return Ok(Step::Greet);
+        }
+        self.leave_last_address(seen.iter().all(|(_, sighting)| *sighting == Sighting::Unreachable), now)
     }
 
     /// Goes back to the resolver. An unreachable address is tried again, since that puts no load on any server.
     fn leave_last_address(&mut self, is_unreachable: bool, now: Duration) -> Result<Step, Failed> {
+        let retry_at = is_unreachable.then_some(now + self.lookup_wait);
         match &mut self.lookup {
-            Lookup::Silent { fall_back_at } => {
-                *fall_back_at = is_unreachable.then_some(now + self.lookup_wait)
-            }
+            Lookup::Silent { fall_back_at } => *fall_back_at = retry_at,
             Lookup::Failed(failed) => return Err(failed.clone()),
             Lookup::Done => return Err(Failed::unresolved("the server was not found at its last address")),
         }
@@ -315,16 +301,15 @@ impl<'a> Attempt<'a> {
         // A seed's refusal at its last address is reported as the failure of its lookup.
         let may_be_refused = matches!(reason.fault(), NodeFault::Unresolved | NodeFault::LookupTimeout);
         let may_downgrade = self.step == Step::Dial && self.target.hello_error.is_none();
+        // A server that shuts down closes a connection just as a TLS port does, but it refuses the next one.
+        let may_be_shutting_down = self.past.name.is_none() && !self.past.was_dropped;
         match setback {
             Setback::NoWakeups => self.target.wakeup_error = Some(reason),
             Setback::NoHello if may_downgrade => self.target.hello_error = Some(reason),
             Setback::MaybeNoHello if may_downgrade && self.past.not_about_hello.as_ref() != Some(&reason) => {
                 self.target.hello_error = Some(reason);
             }
-            // A server that shuts down closes a connection just as a TLS port does, but it refuses the next one.
-            Setback::Dropped if !self.past.has_connected() && !self.past.was_dropped => {
-                self.past.was_dropped = true
-            }
+            Setback::Dropped if may_be_shutting_down => self.past.was_dropped = true,
             _ if (is_refused || may_be_refused) && self.has_old_login && self.refusal.is_none() => {
                 self.refusal = Some(failed);
                 self.target.hello_error = None;

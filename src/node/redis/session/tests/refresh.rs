@@ -3,6 +3,7 @@
 use super::*;
 use crate::config::{Credentials, CredentialsProvider};
 use crate::node::redis::connect::dns::Peer;
+use crate::node::topology::Endpoint;
 use crate::protocol::nodes::reconnect::NAME_EVERY;
 
 /// The connection ends once its host name resolves elsewhere, even though the old server still
@@ -13,9 +14,10 @@ async fn a_connection_closes_when_its_host_name_resolves_elsewhere() {
         let mut fixture = Fixture::new();
         let (link, server) = link().await;
         tokio::spawn(serve(server, |_| "+PONG\r\n".into()));
-        let addresses = vec![address.into()];
+        let addresses = vec![(address, 6379).into()];
         // This host resolves without the resolver's thread, for which the paused clock would not wait.
-        let peer = Some(Peer { host: "127.0.0.1".into(), port: 6379, addresses, unanswered: None });
+        let name = Endpoint::new("127.0.0.1", 6379).unwrap();
+        let peer = Some(Peer { name, addresses, unanswered: None });
         let Fixture { inbox, history, settings, shutdown, .. } = &mut fixture;
         let mut running = pin!(
             Session::new(

@@ -192,8 +192,8 @@ fn the_attempt_ends_in_time_and_its_error_names_a_true_cause(history: &History) 
 fn servers_that_keep_redirecting_end_the_attempt() {
     let mut past = Past::default();
     let mut attempt = Attempt::new(&mut past, TIMEOUT, STALL_TIMEOUT, false);
-    let server = Destination { name: Id::of(b"a"), shown: "a".into(), location: Location::Known(vec![LAST]) };
-    let mut events = [Event::Found(server), Event::Replaced].into_iter().cycle().take(100);
+    let found = Event::Found("a".into(), Location::Known(vec![LAST]));
+    let mut events = [found, Event::Replaced].into_iter().cycle().take(100);
 
     let failed = events.find_map(|event| attempt.handle(event, Duration::ZERO).err()).unwrap();
 
@@ -205,9 +205,8 @@ fn dials(setback: Setback, fault: NodeFault) -> [usize; 3] {
     let mut past = Past::default();
     [(); 3].map(|()| {
         let mut attempt = Attempt::new(&mut past, TIMEOUT, STALL_TIMEOUT, true);
-        let server =
-            Destination { name: Id::of(b"a"), shown: "a".into(), location: Location::Known(vec![LAST]) };
-        attempt.handle(Event::Found(server), Duration::ZERO).unwrap();
+        let found = Event::Found("a".into(), Location::Known(vec![LAST]));
+        attempt.handle(found, Duration::ZERO).unwrap();
         let failure = Event::Failed(setback, Failed::refused(ServerMessage::new(fault, "an error")));
         (1..100).find(|_| attempt.handle(failure.clone(), Duration::ZERO).is_err()).unwrap()
     })

@@ -137,10 +137,6 @@ fn run_of(server: Server) -> Id {
     Id::of(if matches!(server, Server::Same | Server::SameBehindProxy) { b"ours" } else { b"else" })
 }
 
-fn destination(name: &str, location: Location) -> Destination {
-    Destination { name: Id::of(name.as_bytes()), shown: name.into(), location }
-}
-
 fn error(fault: NodeFault) -> Failed {
     Failed::refused(ServerMessage::new(fault, "an error"))
 }
@@ -151,7 +147,7 @@ impl<'a> World<'a> {
         let (mut past, mut seed_past) = (Past::default(), Past::default());
         let mut first = Attempt::new(&mut past, TIMEOUT, STALL_TIMEOUT, false);
         for event in [
-            Event::Found(destination("name", Location::Unknown { is_lookup_running: false })),
+            Event::Found("name".into(), Location::Unknown { is_lookup_running: false }),
             Event::Resolved(vec![LAST]),
             Event::Opened,
             Event::Connected(Some(LAST), Some(run_of(Server::Same))),
@@ -213,23 +209,23 @@ impl<'a> World<'a> {
 
     fn find(&mut self, login: Login) -> Event {
         let by_name =
-            destination("name", Location::Unknown { is_lookup_running: self.case.is_lookup_running });
+            Event::Found("name".into(), Location::Unknown { is_lookup_running: self.case.is_lookup_running });
         match self.case.route {
             _ if self.facts.last() == Some(&Fact::Announced) => {
-                Event::Found(destination("successor", Location::Known(vec![NEW])))
+                Event::Found("successor".into(), Location::Known(vec![NEW]))
             }
             Route::Sentinel if login != self.case.login => {
                 self.facts.push(Fact::Refused(None, login));
                 Event::Failed(Setback::Other, error(NodeFault::LoginRefused))
             }
-            Route::Plain | Route::Sentinel => Event::Found(by_name),
+            Route::Plain | Route::Sentinel => by_name,
             Route::Cluster => {
                 self.facts.push(Fact::Search);
                 let mut past = std::mem::take(&mut self.seed_past);
                 let asked = self.ask_seed(&mut past, by_name, login);
                 self.seed_past = past;
                 match asked {
-                    Ok(location) => Event::Found(destination("name", location)),
+                    Ok(location) => Event::Found("name".into(), location),
                     Err(failed) => Event::Failed(Setback::Other, failed),
                 }
             }
@@ -237,10 +233,9 @@ impl<'a> World<'a> {
     }
 
     /// A seed that the resolver has led to only checks the login. The node's own dial then meets the case's server.
-    fn ask_seed(&mut self, past: &mut Past, seed: Destination, login: Login) -> Result<Location, Failed> {
+    fn ask_seed(&mut self, past: &mut Past, mut event: Event, login: Login) -> Result<Location, Failed> {
         let started = self.now;
         let mut attempt = Attempt::new(past, STALL_TIMEOUT, STALL_TIMEOUT, false);
-        let mut event = Event::Found(seed);
         for _ in 0..100 {
             attempt.handle(event, self.now - started)?;
             let Target { addresses, required_runs, .. } = attempt.target().clone();
