@@ -199,7 +199,9 @@ impl<'a> World<'a> {
                 progress_at = self.now;
             }
             let is_connected = matches!(event, Event::Connected(..));
+            let is_over = matches!(event, Event::Stalled(_)) || self.now >= TIMEOUT;
             attempt.handle(event, self.now)?;
+            assert!(!is_over, "the attempt outlasts its time: {:?}, {:?}", self.case, self.facts);
             if is_connected {
                 return Ok(());
             }
