@@ -20,7 +20,7 @@ static VARIABLE_PARTS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         (r"(3\d){4}(2d30312d3031)", "<year>$2"),
         (r"[0-9A-F]{32}", "<id>"),
         (r"\b[0-9a-f]{40}\b", "<run ID>"),
-        (r"\b[0-9a-f]{32}\b", "<marker ID>"),
+        (r"\b[0-9a-f]{32}:(\d)", "<marker ID>:$1"),
         (r"\b[0-9a-f]{16}@127\.0\.0\.1:\d+", "<node list>"),
         (r"[12]\d{15}", "<µs>"),
         (r"[12]\d{12}", "<ms>"),
