@@ -55,7 +55,6 @@ pub(crate) use self::group::poll::ask_all;
 pub(crate) use self::group::seed::Asker;
 use self::handshake::Connector;
 pub(crate) use self::permissions::permission_probes;
-#[cfg(feature = "serde")]
 pub(crate) use self::sanitize::is_harmful;
 pub(crate) use self::session::LINGER;
 use self::session::{Ended, History, Session};
