@@ -304,7 +304,7 @@ fn the_documented_pipe_fails_with_its_first_program_and_keeps_the_last_backup() 
 fn the_documented_rsync_job_accepts_only_vanished_files() {
     let home = Home::with(durable_node());
     let call = block(JOBS, "sh\n", "rsync").lines().last().expect("a call");
-    for (status, expected) in [(0, 0), (24, 0), (23, 1)] {
+    for (status, expected) in [(0, 0), (24, 0), (23, 23)] {
         home.write("rsync", &format!("#!/bin/sh\nexit {status}\n"));
 
         assert_eq!(code(&home.shell(&format!("chmod +x rsync; PATH=$PWD:$PATH; {call}"))), expected);

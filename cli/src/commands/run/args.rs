@@ -25,7 +25,7 @@ use crate::exit::Failure;
 ///
 /// Your shell runs pipes, redirections and && outside the lock, even if the command is skipped. So put them into
 /// the command: -- bash -o pipefail -c './dump | gzip > db.gz'. With pipefail, a failure of ./dump fails the command.
-/// To count another exit code as a success, test for it there: -- sh -c 'rsync -a src/ dst/ || [ $? = 24 ]'.
+/// To count another exit code as a success, test for it there: -- sh -c 'rsync -a src/ dst/ || exit $(($? == 24 ? 0 : $?))'.
 ///
 /// If the lock cannot be renewed, the command gets --signal, and is killed before the next holder can begin. On
 /// Linux this includes processes that left the group. Remote work, as of psql or ssh, can go on.
