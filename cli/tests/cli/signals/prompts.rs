@@ -21,6 +21,8 @@ read -r key < /dev/tty; echo \"key [$key]\" > /dev/tty; : > paged; cat";
 /// Goes on until the pager has read from the terminal.
 const LINGER: &str = "until [ -e paged ]; do sleep 0.02; done";
 
+const NESTED: &str = "$RUN --pass-nodes job -- $RUN inner --";
+
 struct Console {
     terminal: Terminal,
     scratch: Scratch,
@@ -90,6 +92,68 @@ fn a_prompt_works_inside_a_command_substitution() {
     console.answer("Password:", "secret");
 
     console.terminal.shows("ended 0, got [secret]");
+}
+
+/// There the command turns the echo off before it has the terminal, so `run` must not restore what it finds then.
+#[test]
+fn a_prompt_inside_a_command_substitution_hides_the_password_and_leaves_the_echo_on() {
+    let Some(console) = Console::open() else { return };
+    console.terminal.enter("output=$($RUN job -- sh ask > /dev/null; sh pager < ask); echo ended $?");
+
+    console.answer("Password:", "secret");
+    console.answer("paged echo", "visible");
+
+    console.assert_ends_well();
+    let screen = console.terminal.screen();
+    assert!(!screen.contains("secret") && screen.contains("visible\nkey [visible]"), "{screen}");
+}
+
+#[test]
+fn setting_modes_inside_a_command_substitution_leaves_the_terminal_to_the_pager() {
+    for run in ["$RUN job --", NESTED] {
+        let Some(console) = Console::open() else { return };
+        let command = "stty sane < /dev/tty; echo first; . ./linger";
+        console.terminal.enter(&format!("output=$({run} sh -c '{command}' | sh pager); echo ended $?"));
+
+        console.answer("paged first", "q");
+
+        console.terminal.shows("key [q]");
+        console.assert_ends_well();
+    }
+}
+
+#[test]
+fn a_prompt_works_under_nested_calls() {
+    for line in [
+        format!("output=$({NESTED} sh ask); echo \"ended $?, $output\""),
+        format!("{NESTED} sh ask | cat; echo ended $?"),
+        format!("$RUN --pass-nodes job -- sh -c \"$RUN inner -- sh ask; :\" | cat; echo ended $?"),
+    ] {
+        let Some(console) = Console::open() else { return };
+        console.terminal.enter(&line);
+
+        console.answer("Password:", "secret");
+
+        console.terminal.shows("got [secret]");
+        console.assert_ends_well();
+    }
+}
+
+#[test]
+fn ctrl_z_suspends_nested_calls_until_fg() {
+    // The signal comes to the command if that has the terminal, and otherwise to the outer `run`.
+    for job in ["sh wait", "sh wait | cat"] {
+        let Some(console) = Console::open() else { return };
+        std::fs::write(console.scratch.path("wait"), "echo Waiting; read -r line < go")
+            .expect("write a file");
+        console.terminal.enter(&format!("mkfifo go; {NESTED} {job}"));
+        console.terminal.shows("Waiting");
+
+        console.terminal.type_in("C-z");
+        console.answer("Stopped", "(echo > go &); fg; echo ended $?");
+
+        console.assert_ends_well();
+    }
 }
 
 /// As with `$(… | fzf)`.

@@ -239,6 +239,13 @@ impl ProcessGroup {
         self.ended.is_none() || group || !self.adopted().is_empty()
     }
 
+    /// Whether a member of the group has a suspended child in another group, as a nested `run` has.
+    pub fn has_suspended_job(&self) -> bool {
+        let is_member = |pid| getpgid(Some(pid)) == Ok(self.leader);
+        let mut suspended = processes().filter(|pid| stat(*pid, 0).as_deref() == Some("T"));
+        suspended.any(|pid| !is_member(pid) && parent(pid).is_some_and(is_member))
+    }
+
     /// Whether every process in the group belongs to another user, so that it cannot be signalled.
     pub fn is_owned_by_other_user(&self) -> bool {
         cfg!(target_os = "linux") && !self.is_empty() && killpg(self.leader, None) == Err(Errno::EPERM)

@@ -119,6 +119,17 @@ fn on_terminal_signal(stage: Stage, setting: Setting) -> Action {
     Action::Forward(Recipients::Main)
 }
 
+/// The signal that has suspended the command of a nested `run`. That `run` has handlers for these signals, so it can
+/// follow its command only with SIGSTOP. Before that, it takes back the terminal if it has lent it.
+pub fn nested_suspension(forwarded: Option<Signal>, place: Place, command_has_terminal: bool) -> Signal {
+    match forwarded {
+        Some(signal) => signal,
+        None if place == Place::NoTerminal => Signal::SIGSTOP,
+        None if command_has_terminal => Signal::SIGTSTP,
+        None => Signal::SIGTTIN,
+    }
+}
+
 /// Decides on a command that was suspended `by` a signal, which `run` may have forwarded.
 pub fn on_suspension(by: Signal, was_forwarded: bool, setting: Setting) -> Reaction {
     if by == Signal::SIGSTOP {
@@ -223,6 +234,21 @@ mod tests {
                     matches!(action, Action::Forward(Recipients::Group) | Action::StopRemaining);
                 assert_ne!(action, Action::Forward(Recipients::Main), "{stage:?} {case:?}");
                 assert_eq!(reaches_all, !asks_for_terminal(signal), "{stage:?} {case:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_nested_run_stands_for_the_signal_that_suspended_its_command() {
+        for (place, command_has_terminal, unforwarded) in [
+            (Place::NoTerminal, false, SIGSTOP),
+            (Place::Foreground, true, SIGTSTP),
+            (Place::Foreground, false, SIGTTIN),
+            (Place::Background, false, SIGTTIN),
+        ] {
+            assert_eq!(nested_suspension(None, place, command_has_terminal), unforwarded);
+            for signal in [SIGTSTP, SIGTTIN, SIGTTOU] {
+                assert_eq!(nested_suspension(Some(signal), place, command_has_terminal), signal);
             }
         }
     }

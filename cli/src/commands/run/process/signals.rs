@@ -89,16 +89,17 @@ impl Signals {
     }
 }
 
-/// Keeps the command from inheriting an ignored SIGTTIN or SIGTTOU in the foreground, as inside `$(…)`. It would not be
-/// suspended for using the terminal, which is how `run` learns of that, and its reads would fail. Lending the terminal in
-/// advance would instead take it from the rest of a pipeline.
+/// Keeps the command from inheriting an ignored SIGTTIN in the foreground, as inside `$(…)`. It would not be suspended
+/// for reading from the terminal, which is how `run` learns of that, and its reads would fail. Lending the terminal in
+/// advance would instead take it from the rest of a pipeline, which cannot ask for it back. For the same reason SIGTTOU
+/// stays ignored: the command can then write and change settings without the terminal being lent.
 ///
-/// `exec` resets a handler to the default action. These handlers do nothing, so `run` still ignores the signals.
+/// `exec` resets a handler to the default action. This handler does nothing, so `run` still ignores the signal.
 fn let_command_ask_for_terminal(ignored: &SigSet) -> std::io::Result<()> {
-    for kind in ignored.iter().filter(|kind| policy::asks_for_terminal(*kind)) {
-        if Terminal::open().is_some_and(|terminal| terminal.place() == Place::Foreground) {
-            let _ = signal(SignalKind::from_raw(kind as i32))?;
-        }
+    if ignored.contains(Signal::SIGTTIN)
+        && Terminal::open().is_some_and(|terminal| terminal.place() == Place::Foreground)
+    {
+        let _ = signal(SignalKind::from_raw(Signal::SIGTTIN as i32))?;
     }
     Ok(())
 }

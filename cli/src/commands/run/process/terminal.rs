@@ -22,7 +22,7 @@ pub struct Terminal {
     /// The settings to restore when the command gives up the terminal.
     saved_settings: Option<Termios>,
     loan: Loan,
-    /// Whether a peer has asked for the terminal. The settings are then the peer's too, and are no longer restored.
+    /// Whether a peer and the command may both have changed the settings. They are then no longer saved for restoring.
     is_shared: bool,
 }
 
@@ -46,6 +46,8 @@ impl Terminal {
         if io::stdin().is_terminal() && io::stdout().is_terminal() {
             self.lend(group);
         }
+        // Such a command can turn the echo off before it asks for the terminal.
+        self.is_shared = startup::ignored().contains(Signal::SIGTTOU);
     }
 
     /// Puts `group` in the foreground, unless the job is in the background. Returns whether it is there now.
@@ -100,7 +102,7 @@ impl Terminal {
         }
     }
 
-    fn foreground(&self) -> Option<Pid> {
+    pub fn foreground(&self) -> Option<Pid> {
         tcgetpgrp(&self.tty).ok().map(|group| Pid::from_raw(group.as_raw_nonzero().get()))
     }
 

@@ -89,11 +89,15 @@ impl Supervisor<'_> {
     }
 
     /// Handles a command that was suspended. The lock's deadlines still apply to it.
-    pub(super) fn handle_suspension(&mut self, by: Signal) {
-        let forwarded = self.job_control.forwarded.take();
-        let was_forwarded =
-            forwarded.is_some_and(|(signal, at)| signal == by && now() <= at + SUSPEND_WINDOW);
-        match policy::on_suspension(by, was_forwarded, setting(self.terminal.as_ref())) {
+    pub(super) fn handle_suspension(&mut self, mut by: Signal) {
+        let recent = self.job_control.forwarded.take().filter(|(_, at)| now() <= *at + SUSPEND_WINDOW);
+        let forwarded = recent.map(|(signal, _)| signal);
+        let setting = setting(self.terminal.as_ref());
+        if by == Signal::SIGSTOP && self.group.has_suspended_job() {
+            let foreground = self.terminal.as_ref().and_then(Terminal::foreground);
+            by = policy::nested_suspension(forwarded, setting.place, foreground == Some(self.group.id()));
+        }
+        match policy::on_suspension(by, forwarded == Some(by), setting) {
             Reaction::Wait => {}
             Reaction::Resume => self.resume_command(),
             Reaction::LendTerminal => {
