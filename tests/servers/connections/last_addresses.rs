@@ -31,8 +31,8 @@ fn is_connected_to(redlock: &Redlock, server: &Server) -> bool {
     node.health == Health::Up && node.run_id.as_deref() == server.info("server", "run_id").as_deref()
 }
 
-async fn cluster_client(seed_port: u16) -> Redlock {
-    let url = format!("redis+cluster://{NAME}:{seed_port}?confirm=1");
+async fn cluster_client(seed_port: u16, confirm: usize) -> Redlock {
+    let url = format!("redis+cluster://{NAME}:{seed_port}?confirm={confirm}");
     connected(undelayed::builder([url]).prefix(Sharded::PREFIX).probe_interval(ms(200))).await
 }
 
@@ -122,7 +122,7 @@ async fn a_connection_that_never_broke_outlasts_its_name_but_is_not_replaced() {
 async fn assert_seed_is_not_followed(dns: &NameServer, lose_name: impl FnOnce()) {
     let Some(cluster) = Sharded::start() else { return };
     let seed = &cluster[2];
-    let redlock = cluster_client(seed.port()).await;
+    let redlock = cluster_client(seed.port(), 1).await;
     let mut guard = held_on_all(&redlock, "k").await;
 
     lose_name();
@@ -150,24 +150,36 @@ async fn a_seed_at_its_last_address_is_not_followed_into_another_cluster() {
     assert_seed_is_not_followed(&dns, || dns.set(Lookups::Failed)).await;
 }
 
-/// The client leaves a primary that reports `CLUSTERDOWN`, and the replicas lead it back there.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_primary_that_is_the_only_seed_is_used_again_after_another_shard_has_failed() {
-    let Some(dns) = name_server() else { return };
+/// The client disconnects from a primary that reports `CLUSTERDOWN`, but nothing speaks against that server.
+async fn assert_primary_is_used_again(dns: &NameServer, replicas: usize) {
     let Some(cluster) = Sharded::start() else { return };
-    // Two replicas would decide a search before the seed has replied.
-    cluster[2].kill9();
-    cluster[0].until_replicas(1);
-    let redlock = cluster_client(cluster[0].port()).await;
+    cluster[1 + replicas..3].iter().for_each(Server::kill9);
+    let are_gone = || cluster[0].info("replication", "connected_slaves") == Some(replicas.to_string());
+    eventually(SOON, "the primary has lost the other replicas", are_gone).await;
+    let redlock = cluster_client(cluster[0].port(), replicas).await;
 
     dns.set(Lookups::Failed);
     cluster[3].freeze();
     until_cluster_state(&cluster[..1], "fail").await;
-    eventually(2 * SOON, "the client leaves", || redlock.nodes()[0].health != Health::Up).await;
+    eventually(2 * SOON, "the client disconnects", || redlock.nodes()[0].health != Health::Up).await;
     cluster[3].thaw();
-    until_cluster_state(&cluster[..2], "ok").await;
+    until_cluster_state(&cluster[..=replicas], "ok").await;
 
     all_vote(&redlock).await;
+}
+
+/// Two replicas would decide a search before the seed has replied.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_primary_that_is_the_only_seed_is_used_again_after_another_shard_has_failed() {
+    let Some(dns) = name_server() else { return };
+    assert_primary_is_used_again(&dns, 1).await;
+}
+
+/// No replica names it by its IP address, as in a cluster that announces host names.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_primary_that_is_known_only_by_name_is_used_again_after_another_shard_has_failed() {
+    let Some(dns) = name_server() else { return };
+    assert_primary_is_used_again(&dns, 0).await;
 }
 
 /// A client may open several connections to a last address, and the address may change hands between any two.

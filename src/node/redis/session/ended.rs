@@ -2,10 +2,11 @@
 
 use crate::node::redis::group::monitor::Leave;
 use crate::node::redis::pipeline::OutOfSync;
+use crate::node::redis::probe::schedule::Reconnection;
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 
 pub(in crate::node::redis) enum Ended {
-    /// The connection has broken, or the client has closed it to repeat the handshake.
+    /// The connection has broken, or the client has closed it although nothing speaks against the server.
     Closed(ServerMessage),
     /// Another server has taken this one's place.
     Left(ServerMessage),
@@ -21,10 +22,6 @@ pub(in crate::node::redis) enum Ended {
 }
 
 impl Ended {
-    pub(super) fn to_leave(reason: &str) -> Self {
-        Self::Left(format!("reconnecting, since {reason}").into())
-    }
-
     pub(in crate::node::redis) fn reason(&self) -> ServerMessage {
         use Ended::*;
         match self {
@@ -57,10 +54,19 @@ impl From<OutOfSync> for Ended {
     }
 }
 
+impl From<Reconnection> for Ended {
+    fn from(reconnection: Reconnection) -> Self {
+        match reconnection {
+            Reconnection::Elsewhere(reason) => Self::Left(format!("reconnecting, since {reason}").into()),
+            Reconnection::Anywhere(reason) => Self::Closed(format!("reconnecting, since {reason}").into()),
+        }
+    }
+}
+
 impl From<Leave> for Ended {
     fn from(leave: Leave) -> Self {
         match leave {
-            Leave::Replaced => Self::to_leave("another server is the primary"),
+            Leave::Replaced => Reconnection::Elsewhere("another server is the primary").into(),
             Leave::Unconfirmed(reason) => Self::Unconfirmed(reason),
             Leave::Unanswered(reason) => Self::Unanswered(reason),
         }

@@ -33,6 +33,7 @@ use super::pipeline::{OutOfSync, Pipeline};
 use super::probe::findings::Findings;
 use super::probe::lists;
 use super::probe::old_connections::OldConnections;
+use super::probe::schedule::Reconnection::Elsewhere;
 use super::probe::schedule::{ProbeEvent, Prober};
 use super::server_error;
 use super::settings::Settings;
@@ -321,10 +322,7 @@ impl<'a> Session<'a> {
                     self.pipeline.late.forget();
                     self.inbox.report_old_connections_closed();
                 }
-                ProbeEvent::Reconnect(reason) => return Err(Ended::to_leave(reason)),
-                ProbeEvent::ScriptsAllowed => {
-                    return Err(Ended::Closed("reconnecting, since scripts may be used again".into()));
-                }
+                ProbeEvent::Reconnect(reconnection) => return Err(reconnection.into()),
             }
         }
         self.monitor.as_mut().map_or(Ok(()), |monitor| Ok(monitor.poll(cx)?))
@@ -363,7 +361,7 @@ impl<'a> Session<'a> {
         }
         match self.changes.poll_next_unpin(cx) {
             Poll::Ready(Some(Change::NameMoved)) => {
-                return Err(Ended::to_leave("the name leads to another address, or to none"));
+                return Err(Elsewhere("the name leads to another address, or to none").into());
             }
             Poll::Ready(Some(Change::NameIsDeleted(is_deleted))) => *self.is_name_deleted = is_deleted,
             Poll::Ready(Some(Change::Authenticated(address))) => self.link.address = *address,

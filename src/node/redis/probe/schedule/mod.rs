@@ -10,6 +10,7 @@ use redis::RedisResult;
 use redis::aio::MultiplexedConnection;
 use tokio::time::Instant as TokioInstant;
 
+use self::Reconnection::{Anywhere, Elsewhere};
 use super::canary::Canary;
 use super::counter::{self, Count};
 use super::findings::Findings;
@@ -47,10 +48,15 @@ pub(crate) enum ProbeEvent {
     Named(NodeName),
     /// The server has closed all of this client's old connections.
     OldConnectionsClosed,
-    /// The session should reconnect in order to reach another server, for this reason.
-    Reconnect(&'static str),
-    /// The server no longer refuses scripts. Only a handshake enables them.
-    ScriptsAllowed,
+    Reconnect(Reconnection),
+}
+
+/// Why the session should reconnect.
+pub(crate) enum Reconnection {
+    /// Another server must take this one's place.
+    Elsewhere(&'static str),
+    /// Nothing speaks against this server, so the next connection may lead to it again.
+    Anywhere(&'static str),
 }
 
 /// The result of a job.
@@ -226,10 +232,10 @@ impl<'a> Prober<'a> {
                 // proxy may lead to the slot's new owner.
                 match error.code() {
                     Some("MOVED") => {
-                        return Some(ProbeEvent::Reconnect("another cluster node owns the slot"));
+                        return Some(ProbeEvent::Reconnect(Elsewhere("another cluster node owns the slot")));
                     }
                     Some("CLUSTERDOWN") if self.settings.address.topology().is_cluster() => {
-                        return Some(ProbeEvent::Reconnect("this cluster node is cut off"));
+                        return Some(ProbeEvent::Reconnect(Anywhere("this cluster node is cut off")));
                     }
                     _ => {}
                 }
@@ -257,7 +263,7 @@ impl<'a> Prober<'a> {
                 self.findings.handle_writes(&probe.writes, address);
                 self.findings.share_lists(&mut probe, &self.settings.lists_in_use);
                 if self.findings.must_leave_replica(self.settings.address.topology()) {
-                    return Some(ProbeEvent::Reconnect("the node is a replica"));
+                    return Some(ProbeEvent::Reconnect(Elsewhere("the node is a replica")));
                 }
                 self.follow_up(&probe, now);
                 return self.findings.name().map(ProbeEvent::Named);
@@ -273,7 +279,10 @@ impl<'a> Prober<'a> {
                 self.due.marker = now;
                 self.probe_by(now);
             }
-            Done::ScriptsAllowed(true) => return Some(ProbeEvent::ScriptsAllowed),
+            // Only a handshake enables them.
+            Done::ScriptsAllowed(true) => {
+                return Some(ProbeEvent::Reconnect(Anywhere("scripts may be used again")));
+            }
             Done::OldConnection(id, Some(true)) => {
                 self.due.old_connections = (now, OLD_CONNECTION_PAUSE);
                 return self.old_connections.handle_closed(id).then_some(ProbeEvent::OldConnectionsClosed);
