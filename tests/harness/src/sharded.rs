@@ -111,8 +111,13 @@ impl Sharded {
 
     /// Waits until every server knows `primary` with its two replicas.
     fn settle(&self, primary: usize) {
-        let follows = format!("slave {}", id(&self[primary]));
+        let primary_id = id(&self[primary]);
+        let follows = format!("slave {primary_id}");
         eventually_blocking(SETTLE_TIMEOUT, "the cluster agrees on the primary", || {
+            // In Redis 8.8, a replica that hears of a failover from the demoted primary first keeps following that server.
+            for server in self.iter().filter(|server| follows_a_replica(server)) {
+                let _ = server.try_command(&["CLUSTER", "REPLICATE", &primary_id]);
+            }
             self.iter().all(|server| {
                 ask::<String>(server, &["CLUSTER", "INFO"]).contains("cluster_state:ok")
                     && ask::<String>(server, &["CLUSTER", "NODES"]).matches(&follows).count() == 2
@@ -149,6 +154,15 @@ fn ask<T: redis::FromRedisValue>(server: &Server, command: &[&str]) -> T {
 
 fn id(server: &Server) -> String {
     ask(server, &["CLUSTER", "MYID"])
+}
+
+/// Whether the server's own view of the cluster has it replicate a replica.
+fn follows_a_replica(server: &Server) -> bool {
+    let nodes: String = ask(server, &["CLUSTER", "NODES"]);
+    // A line has a node's ID, its address, its flags and the ID of its primary.
+    let lines: Vec<Vec<&str>> = nodes.lines().map(|line| line.split(' ').collect()).collect();
+    let own = lines.iter().find(|fields| fields[2].contains("myself")).expect("a line for the server itself");
+    lines.iter().any(|fields| fields[0] == own[3] && fields[2].contains("slave"))
 }
 
 fn slot(server: &Server) -> u16 {
