@@ -127,7 +127,7 @@ fn a_prompt_works_under_nested_calls() {
     for line in [
         format!("output=$({NESTED} sh ask); echo \"ended $?, $output\""),
         format!("{NESTED} sh ask | cat; echo ended $?"),
-        format!("$RUN --pass-nodes job -- sh -c \"$RUN inner -- sh ask; :\" | cat; echo ended $?"),
+        "$RUN --pass-nodes job -- sh -c \"$RUN inner -- sh ask; :\" | cat; echo ended $?".to_owned(),
     ] {
         let Some(console) = Console::open() else { return };
         console.terminal.enter(&line);
