@@ -6,8 +6,6 @@ use std::process::Command;
 
 use harness::{Certificate, Server, ServerSet};
 
-use crate::doctor::diagnose;
-use crate::primitives::{call, holding, stop};
 use crate::support::*;
 
 #[test]
@@ -26,7 +24,7 @@ fn an_empty_list_names_its_pattern() {
 fn attempts_to_free_a_lock_by_its_name_point_to_revoke() {
     let points_to_revoke = |line: &str| {
         let output = run_to_end(cli_without_nodes(&line.split(' ').collect::<Vec<_>>()));
-        assert_eq!(code(&output), 64, "{output:?}");
+        assert_eq!(code(&output), exit::USAGE, "{output:?}");
         err(&output).contains("redquorum revoke KEY")
     };
     for line in ["unlock job", "release job", "release run", "--json release job", "--prefix a unlock job"] {
@@ -57,7 +55,10 @@ fn an_inaccessible_home_is_named_as_the_cause() {
     fs::set_permissions(home.dir(), Permissions::from_mode(0o700)).expect("set the mode");
 
     for (variable, output) in outputs {
-        assert!(code(&output) == 78 && err(&output).contains(&format!("set {variable} to")), "{output:?}");
+        assert!(
+            code(&output) == exit::CONFIG && err(&output).contains(&format!("set {variable} to")),
+            "{output:?}"
+        );
     }
 }
 
@@ -77,7 +78,7 @@ fn a_run_on_new_nodes_says_when_the_restart_delay_ends() {
 fn quartz_days_in_a_schedule_are_refused_with_an_alternative() {
     let is_advised = |schedule: &str| {
         let output = run_to_end(cli_without_nodes(&["run", "--schedule", schedule, "job", "--", "true"]));
-        assert_eq!(code(&output), 64, "{output:?}");
+        assert_eq!(code(&output), exit::USAGE, "{output:?}");
         err(&output).contains("--every month")
     };
     for schedule in ["0 0 L * *", "0 0 15,l * *", "0 0 L-2 * *", "0 0 15W * *", "0 0 * * 5L", "0 0 * * fri#2"]
@@ -104,7 +105,7 @@ fn mistakes_in_the_nodes_of_a_file_are_named() {
 
         let output = run_to_end(command);
 
-        assert!(code(&output) == 78 && err(&output).contains(cause), "{nodes}: {output:?}");
+        assert!(code(&output) == exit::CONFIG && err(&output).contains(cause), "{nodes}: {output:?}");
         assert!(!err(&output).contains("Zebra"), "{output:?}");
     }
 }
@@ -133,7 +134,7 @@ fn the_command_that_promotes_a_replica_comes_with_a_warning() {
     let (primary, replica) = (ServerSet::start(1), ServerSet::start(1));
     replica.command(&["REPLICAOF", "127.0.0.1", &primary[0].port().to_string()]);
 
-    let shown = out(&call(&replica, "--json doctor --only replica", 2));
+    let shown = out(&call(&replica, "--json doctor --only replica", exit::DANGER));
     assert!(shown.contains("REPLICAOF NO ONE") && shown.contains("could then have two holders"), "{shown}");
 }
 
@@ -152,7 +153,7 @@ fn a_wait_for_a_full_node_names_the_cause() {
     let cluster = ServerSet::start(1);
     cluster.command(&["CONFIG", "SET", "maxmemory", "1"]);
 
-    let shown = err(&call(&cluster, "run --wait 10s job -- true", 69));
+    let shown = err(&call(&cluster, "run --wait 10s job -- true", exit::NO_QUORUM));
     assert!(shown.lines().any(|line| line.contains("waiting for lock") && line.contains("OOM")), "{shown}");
 }
 

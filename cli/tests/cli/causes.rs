@@ -5,7 +5,6 @@ use std::net::{SocketAddr, TcpListener};
 
 use harness::{Proxy, Server};
 
-use crate::doctor::{diagnose, good};
 use crate::support::*;
 
 #[test]
@@ -66,7 +65,10 @@ fn run_does_not_wait_for_a_proxy_that_rejects_the_login_without_an_error_code() 
 
         assert!(running.ends_within(TIMEOUT));
         let output = running.end();
-        assert!(code(&output) == 69 && err(&output).contains("or in the password file"), "{output:?}");
+        assert!(
+            code(&output) == exit::NO_QUORUM && err(&output).contains("or in the password file"),
+            "{output:?}"
+        );
     }
 }
 

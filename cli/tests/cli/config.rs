@@ -21,13 +21,13 @@ fn nodes_come_from_flags_environment_or_a_file() {
     assert_eq!(code(&run_to_end(with_file(&good))), 0);
     let mut environment = with_file(&good);
     environment.env("REDQUORUM_NODES", "redis://127.0.0.1:1");
-    assert_eq!(code(&run_to_end(environment)), 69);
+    assert_eq!(code(&run_to_end(environment)), exit::NO_QUORUM);
     let mut flag = with_file(&good);
     flag.env("REDQUORUM_NODES", "redis://127.0.0.1:1").args(["--nodes", &url]);
     assert_eq!(code(&run_to_end(flag)), 0);
 
     let wrong = run_to_end(with_file("nodes = [\"redis://:hunter2@a\"]\nttl = true\n"));
-    assert_eq!(code(&wrong), 78);
+    assert_eq!(code(&wrong), exit::CONFIG);
     let message = err(&wrong);
     assert!(
         message.contains("config.toml") && message.contains("line 2") && !message.contains("hunter2"),
@@ -35,7 +35,7 @@ fn nodes_come_from_flags_environment_or_a_file() {
     );
     let mut missing = cli_without_nodes(&["nodes"]);
     missing.env("REDQUORUM_CONFIG", scratch.path("none"));
-    assert_eq!(code(&run_to_end(missing)), 78);
+    assert_eq!(code(&run_to_end(missing)), exit::CONFIG);
 
     let home = scratch.path("home");
     std::fs::create_dir_all(home.join("redquorum")).expect("make a directory");
@@ -62,7 +62,7 @@ fn an_unreadable_config_file_is_not_skipped() {
         let mut command = cli_without_nodes(&[args]);
         command.env("XDG_CONFIG_HOME", home.parent().expect("a directory"));
         let output = run_to_end(command);
-        assert_eq!(code(&output), 78, "{output:?}");
+        assert_eq!(code(&output), exit::CONFIG, "{output:?}");
         assert!(err(&output).contains("config.toml"), "{output:?}");
     }
     // Users without a home may have a file or nothing in its place.
@@ -193,7 +193,10 @@ fn bad_settings_are_refused_with_their_source_and_cause() {
     ] {
         let output = config(file, variable.as_slice(), &[]);
         let message = event(&output, "error")["message"].as_str().expect("text").to_owned();
-        assert!(code(&output) == 78 && message.contains(expected) && !message.contains("Zebra"), "{message}");
+        assert!(
+            code(&output) == exit::CONFIG && message.contains(expected) && !message.contains("Zebra"),
+            "{message}"
+        );
     }
 }
 
@@ -209,6 +212,6 @@ fn an_ignored_address_option_causes_a_warning() {
 fn oversized_input_files_are_refused() {
     for [command, flag] in [["config", "--config"], ["config", "--tls-roots"], ["release", "--parts"]] {
         let output = run_to_end(cli_without_nodes(&[command, flag, "/dev/zero"]));
-        assert!(code(&output) == 78 && err(&output).contains("4 MiB"), "{flag}: {output:?}");
+        assert!(code(&output) == exit::CONFIG && err(&output).contains("4 MiB"), "{flag}: {output:?}");
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use harness::ServerSet;
 use nix::sys::signal::{Signal, kill};
 
-use crate::primitives::call;
 use crate::schema::assert_events;
 use crate::support::*;
 use crate::terminal::Terminal;

@@ -11,74 +11,10 @@ use serde_json::Value;
 use crate::doctor_fixes::pasted;
 use crate::routing::balancer;
 use crate::support::*;
-use harness::{Mode, Quirk, Server, ServerBuilder, ServerSet, StandIn};
-
-/// A server configured as `docs/operations.md` recommends.
-pub fn good() -> ServerBuilder {
-    Server::builder().aof().args(["--aof-load-truncated", "no"])
-}
+use harness::{Mode, Quirk, Server, ServerSet, StandIn};
 
 fn good_set() -> ServerSet {
     ServerSet::start_with(3, |_| good())
-}
-
-/// Runs `doctor`, and returns its exit code, the names of its findings, and its JSON output.
-pub fn diagnose(urls: &[String], args: &[&str]) -> (i32, BTreeSet<String>, Value) {
-    let mut command = cli_without_nodes(&["--json", "doctor"]);
-    if !args.contains(&"--clocks") {
-        command.args(["--clocks", "100ms"]);
-    }
-    command.args(args).env("REDQUORUM_NODES", urls.join(","));
-    let output = run_to_end(command);
-    let value: Value =
-        serde_json::from_str(&out(&output)).unwrap_or_else(|error| panic!("{error}: {output:?}"));
-    let findings = value["findings"].as_array().expect("findings").clone();
-    for finding in &findings {
-        for field in ["what", "why"] {
-            assert!(finding[field].as_str().is_some_and(|text| !text.is_empty()), "{finding}");
-        }
-        let commands = finding["commands"].as_array().expect("commands");
-        assert!(finding["mend"] != "" || !commands.is_empty(), "{finding}");
-    }
-    let names = findings.iter().filter_map(|finding| Some(finding["fault"].as_str()?.to_owned()));
-    let names: BTreeSet<_> = names.collect();
-    assert_agrees(urls, args, code(&output), &value);
-    (code(&output), names, value)
-}
-
-/// Invariant: `doctor` and `nodes` agree. If `nodes` finds no quorum, `doctor` reports a danger.
-///
-/// Skipped during a restart delay: servers report their uptime in whole seconds, so two clients may see it
-/// end a second apart.
-#[track_caller]
-fn assert_agrees(urls: &[String], args: &[&str], ended: i32, value: &Value) {
-    let mut command = cli_without_nodes(&["--json", "nodes"]);
-    // Nodes in their restart delay may have become eligible since `doctor` ran.
-    if value["findings"]
-        .as_array()
-        .is_some_and(|findings| findings.iter().any(|it| it["fault"] == "too-young"))
-    {
-        return;
-    }
-    let mut args = args.iter();
-    while let Some(arg) = args.next() {
-        match *arg {
-            "--only" | "--ignore" => return,
-            "--clocks" | "--ttl" => drop(args.next()),
-            "--no-restart-delay" => drop(command.arg(arg)),
-            _ => drop(command.arg(arg).arg(args.next().expect("a value"))),
-        }
-    }
-    let output = run_to_end({
-        command.env("REDQUORUM_NODES", urls.join(","));
-        command
-    });
-    // The same address twice is refused by the library.
-    match code(&output) {
-        69 => assert_eq!(ended, 2, "{output:?}: {value:#}"),
-        78 => {}
-        code => assert_eq!(code, 0, "{output:?}"),
-    }
 }
 
 /// Asserts the findings and the exit code.
@@ -191,14 +127,18 @@ fn unsafe_settings_are_reported() {
         cluster[1].info("memory", "used_memory").and_then(|used| used.parse().ok()).expect("a number");
     let nearly = (used + used / 20).to_string();
     for (settings, code, fault) in [
-        (&[("maxmemory-policy", "allkeys-lru", "noeviction")][..], 1, "eviction-armed"),
-        (&[("maxmemory", "100mb", "0"), ("maxmemory-policy", "volatile-ttl", "noeviction")], 2, "eviction"),
-        (&[("maxmemory", &nearly, "0")], 2, "memory-full"),
-        (&[("min-replicas-to-write", "1", "0")], 2, "needs-replicas"),
-        (&[("appendfsync", "everysec", "always")], 1, "fsync"),
-        (&[("no-appendfsync-on-rewrite", "yes", "no")], 1, "fsync-on-rewrite"),
-        (&[("aof-load-truncated", "yes", "no")], 1, "aof-load-truncated"),
-        (&[("timeout", "2", "0")], 1, "idle-timeout"),
+        (&[("maxmemory-policy", "allkeys-lru", "noeviction")][..], exit::WARNING, "eviction-armed"),
+        (
+            &[("maxmemory", "100mb", "0"), ("maxmemory-policy", "volatile-ttl", "noeviction")],
+            exit::DANGER,
+            "eviction",
+        ),
+        (&[("maxmemory", &nearly, "0")], exit::DANGER, "memory-full"),
+        (&[("min-replicas-to-write", "1", "0")], exit::DANGER, "needs-replicas"),
+        (&[("appendfsync", "everysec", "always")], exit::WARNING, "fsync"),
+        (&[("no-appendfsync-on-rewrite", "yes", "no")], exit::WARNING, "fsync-on-rewrite"),
+        (&[("aof-load-truncated", "yes", "no")], exit::WARNING, "aof-load-truncated"),
+        (&[("timeout", "2", "0")], exit::WARNING, "idle-timeout"),
     ] {
         for (name, wrong, _) in settings {
             cluster[1].command(&["CONFIG", "SET", name, wrong]);
@@ -226,7 +166,7 @@ fn forged_fencing_counters_are_reported() {
     cluster[1].command(&["SET", "{text}:redquorum:fence", "17"]);
     cluster[1].command(&["RPUSH", "{list}:redquorum:fence", "17"]);
     let (code, _, value) = diagnose(&cluster.urls(), &[]);
-    assert_eq!(code, 1, "{value}");
+    assert_eq!(code, exit::WARNING, "{value}");
     let findings = value["findings"].as_array().expect("findings");
     assert_eq!(findings.len(), 6, "{value}");
     for finding in findings {
@@ -259,16 +199,21 @@ fn unreachable_nodes_and_rejected_logins_are_reported() {
         .exec(&mut admin)
         .expect("a user");
     let with = |url: String| vec![cluster[0].url(), cluster[1].url(), url];
-    assert_found(&with(locked.url()), &[], 2, &["denied"]);
-    assert_found(&with(locked.url_with(None, Some("wrong"), 0)), &[], 2, &["denied"]);
+    assert_found(&with(locked.url()), &[], exit::DANGER, &["denied"]);
+    assert_found(&with(locked.url_with(None, Some("wrong"), 0)), &[], exit::DANGER, &["denied"]);
     assert_found(&with(locked.url_with(None, Some("s3cret"), 0)), &[], 0, &[]);
     // Another user may read the settings, with the password of the default user.
-    assert_found(&with(locked.url_with(Some("app"), Some("0ther"), 0)), &[], 1, &["tells-password"]);
+    assert_found(
+        &with(locked.url_with(Some("app"), Some("0ther"), 0)),
+        &[],
+        exit::WARNING,
+        &["tells-password"],
+    );
 
     cluster[2].kill9();
-    assert_found(&cluster.urls(), &[], 2, &["unreachable"]);
+    assert_found(&cluster.urls(), &[], exit::DANGER, &["unreachable"]);
     cluster[1].kill9();
-    assert_found(&cluster.urls(), &[], 2, &["unreachable", "no-majority"]);
+    assert_found(&cluster.urls(), &[], exit::DANGER, &["unreachable", "no-majority"]);
 }
 
 /// Nodes that are not what a lock needs: the same one twice, a copy, a replica, in cluster mode, too few, an even number.
@@ -277,16 +222,16 @@ fn invalid_node_lists_are_reported() {
     let cluster = good_set();
     let again = format!("redis://localhost:{}", cluster[0].port());
     let (first, second) = (cluster[0].url(), cluster[1].url());
-    assert_found(&[first.clone(), second.clone(), again], &[], 2, &["same-server"]);
-    assert_found(&[first.clone(), second.clone(), format!("{first}/3")], &[], 2, &["same-server"]);
-    assert_found(std::slice::from_ref(&first), &[], 1, &["one-node"]);
+    assert_found(&[first.clone(), second.clone(), again], &[], exit::DANGER, &["same-server"]);
+    assert_found(&[first.clone(), second.clone(), format!("{first}/3")], &[], exit::DANGER, &["same-server"]);
+    assert_found(std::slice::from_ref(&first), &[], exit::WARNING, &["one-node"]);
     let fourth = good().start();
-    assert_found(&[cluster.urls(), vec![fourth.url()]].concat(), &[], 1, &["even"]);
+    assert_found(&[cluster.urls(), vec![fourth.url()]].concat(), &[], exit::WARNING, &["even"]);
 
     let marker = cluster[0].get("redquorum:node").expect("a marker");
     let own = cluster[2].get("redquorum:node").expect("a marker");
     cluster[2].command(&["SET", "redquorum:node", &marker]);
-    assert_found(&cluster.urls(), &[], 2, &["copied-data"]);
+    assert_found(&cluster.urls(), &[], exit::DANGER, &["copied-data"]);
     cluster[2].command(&["SET", "redquorum:node", &own]);
 
     let clustered = good().args(["--cluster-enabled", "yes"]).start();
@@ -302,7 +247,7 @@ fn invalid_node_lists_are_reported() {
         cluster[2].info("replication", "master_link_status").as_deref() == Some("up")
     });
     // It is a copy, and its primary has a replica: that is one fault, not three.
-    assert_found(&cluster.urls(), &[], 2, &["replica"]);
+    assert_found(&cluster.urls(), &[], exit::DANGER, &["replica"]);
     let (_, _, value) = diagnose(&cluster.urls(), &[]);
     assert!(value["findings"][0]["what"].as_str().is_some_and(|what| what.ends_with(&port)), "{value:#}");
 }
@@ -313,7 +258,10 @@ fn total_outages_are_reported_as_a_danger() {
     let clustered = ServerSet::start_with(3, |_| good().args(["--cluster-enabled", "yes"]));
     for args in [&[][..], &[]] {
         let (code, found, value) = diagnose(&clustered.urls(), args);
-        assert!(code == 2 && found.contains("no-majority") && found.contains("cluster"), "{value:#}");
+        assert!(
+            code == exit::DANGER && found.contains("no-majority") && found.contains("cluster"),
+            "{value:#}"
+        );
         let what = finding(&value, "no-majority")["what"].as_str().expect("text");
         assert!(what.starts_with("0 of 3 nodes are fit to vote"), "{what}");
     }
@@ -327,7 +275,7 @@ fn total_outages_are_reported_as_a_danger() {
         };
         let urls = [url(&cluster[0]), url(&cluster[1]), cluster[2].url()];
         let (code, found, value) = diagnose(&urls, &[]);
-        assert!(code == 2 && found.contains("lock-command-refused"), "{value:#}");
+        assert!(code == exit::DANGER && found.contains("lock-command-refused"), "{value:#}");
         let what = finding(&value, "no-majority")["what"].as_str().expect("text");
         assert!(what.starts_with("1 of 3 nodes are fit to vote"), "{what}");
     }
@@ -375,9 +323,9 @@ fn findings_are_deduplicated_and_can_be_ignored() {
     assert_eq!((count("fsync"), count("idle-timeout"), count("same-server")), (1, 1, 1), "{value:#}");
 
     let urls = cluster.urls();
-    assert_found(&urls, &["--only", "fsync"], 1, &["fsync"]);
+    assert_found(&urls, &["--only", "fsync"], exit::WARNING, &["fsync"]);
     assert_found(&urls, &["--only", "eviction,even"], 0, &[]);
-    assert_found(&urls, &["--ignore", "fsync"], 1, &["idle-timeout"]);
+    assert_found(&urls, &["--ignore", "fsync"], exit::WARNING, &["idle-timeout"]);
     let (code, _, value) = diagnose(&urls, &["--ignore", "fsync,idle-timeout"]);
     assert_eq!((code, &value["ignored"]), (0, &2.into()), "{value:#}");
     let mut unknown = cli_without_nodes(&["doctor", "--ignore", "fsink"]);
@@ -390,9 +338,9 @@ fn findings_are_deduplicated_and_can_be_ignored() {
 #[test]
 fn missing_persistence_and_recent_data_loss_are_reported() {
     let cluster = ServerSet::start(3);
-    assert_found(&cluster.urls(), &[], 1, &["no-append-only-file"]);
+    assert_found(&cluster.urls(), &[], exit::WARNING, &["no-append-only-file"]);
     cluster.iter().for_each(Server::restart);
-    assert_found(&cluster.urls(), &[], 2, &["no-append-only-file", "too-young", "no-majority"]);
+    assert_found(&cluster.urls(), &[], exit::DANGER, &["no-append-only-file", "too-young", "no-majority"]);
 }
 
 #[test]
@@ -422,7 +370,7 @@ fn availability_depends_only_on_whether_nodes_grant() {
     server.command(&["ACL", "SETUSER", "default", "-config"]);
     assert_found(&[server.url()], &only, 0, &[]);
     server.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-    assert_found(&[server.url()], &only, 2, &["refuses-locks", "no-majority"]);
+    assert_found(&[server.url()], &only, exit::DANGER, &["refuses-locks", "no-majority"]);
 }
 
 /// The finding with this name.
@@ -438,7 +386,7 @@ fn finding<'a>(value: &'a Value, fault: &str) -> &'a Value {
 fn nodes_in_their_restart_delay_form_no_quorum() {
     let cluster = ServerSet::start_with(3, |_| good().just_started());
     let (code, found, value) = diagnose(&cluster.urls(), &[]);
-    assert_eq!(code, 2, "{value:#}");
+    assert_eq!(code, exit::DANGER, "{value:#}");
     assert_eq!(found, BTreeSet::from(["too-young", "no-majority"].map(str::to_owned)), "{value:#}");
     let majority = finding(&value, "no-majority");
     let what = majority["what"].as_str().expect("text");
@@ -458,11 +406,16 @@ fn a_duplicate_server_does_not_count_towards_the_quorum() {
     let cluster = good_set();
     let (first, port) = (cluster[0].url(), cluster[0].port());
     let again = format!("redis://localhost:{port}");
-    assert_found(&[first.clone(), again, format!("{first}/3")], &[], 2, &["same-server", "no-majority"]);
+    assert_found(
+        &[first.clone(), again, format!("{first}/3")],
+        &[],
+        exit::DANGER,
+        &["same-server", "no-majority"],
+    );
     assert_found(
         &[first, format!("redis://localhost:{port}")],
         &[],
-        2,
+        exit::DANGER,
         &["same-server", "no-majority", "even"],
     );
 }
@@ -478,17 +431,18 @@ fn essential_and_optional_permissions_are_reported_separately() {
     };
     assert_found(&as_user(&[]), &[], 0, &[]);
     let able = cluster[1].version().at_least((8, 4), (8, 1));
-    let (code, fault) = if able { (1, "no-scripts") } else { (2, "lock-command-refused") };
+    let (code, fault) =
+        if able { (exit::WARNING, "no-scripts") } else { (exit::DANGER, "lock-command-refused") };
     assert_found(&as_user(&["-pexpire"]), &[], code, &[fault]);
     assert_found(&as_user(&["-eval", "-evalsha"]), &[], code, &[fault]);
     if cluster[1].version().at_least((7, 0), (0, 0)) {
-        assert_found(&as_user(&["-client|tracking"]), &[], 1, &["no-tracking"]);
+        assert_found(&as_user(&["-client|tracking"]), &[], exit::WARNING, &["no-tracking"]);
     }
-    assert_found(&as_user(&["-publish"]), &[], 1, &["line-command-refused"]);
-    assert_found(&as_user(&["resetchannels"]), &[], 1, &["line-command-refused"]);
+    assert_found(&as_user(&["-publish"]), &[], exit::WARNING, &["line-command-refused"]);
+    assert_found(&as_user(&["resetchannels"]), &[], exit::WARNING, &["line-command-refused"]);
     assert_found(&as_user(&["resetkeys", "~other:*"]), &["--prefix", "other:"], 0, &[]);
     let (code, found, value) = diagnose(&as_user(&["resetkeys", "~other:*"]), &[]);
-    assert!(code == 2 && found.contains("lock-command-refused"), "{value:#}");
+    assert!(code == exit::DANGER && found.contains("lock-command-refused"), "{value:#}");
 }
 
 #[test]
@@ -496,8 +450,8 @@ fn renamed_commands_are_reported() {
     let renamed = |name: &'static str| good().args(["--rename-command", name, ""]).start();
     let (cluster, hello, publish) = (good_set(), renamed("HELLO"), renamed("PUBLISH"));
     let with = |server: &Server| vec![cluster[0].url(), cluster[1].url(), server.url()];
-    assert_found(&with(&hello), &[], 1, &["no-wake-up"]);
-    assert_found(&with(&publish), &[], 1, &["line-command-refused"]);
+    assert_found(&with(&hello), &[], exit::WARNING, &["no-wake-up"]);
+    assert_found(&with(&publish), &[], exit::WARNING, &["line-command-refused"]);
 }
 
 /// A replica that was promoted, which is no danger by itself, and an address that leads to two servers.
@@ -510,11 +464,11 @@ fn promoted_replicas_and_load_balancers_are_reported() {
         cluster[2].info("replication", "master_link_status").as_deref() == Some("up")
     });
     cluster[2].command(&["REPLICAOF", "NO", "ONE"]);
-    assert_found(&cluster.urls(), &[], 1, &["promoted", "too-young"]);
+    assert_found(&cluster.urls(), &[], exit::WARNING, &["promoted", "too-young"]);
 
     let url = balancer(vec![cluster[1].port(), fourth.port()]);
     let (code, found, value) = diagnose(&[cluster[0].url(), url, cluster[2].url()], &[]);
-    assert!(code == 2 && found.contains("several-servers"), "{value:#}");
+    assert!(code == exit::DANGER && found.contains("several-servers"), "{value:#}");
 }
 
 #[test]
@@ -524,7 +478,7 @@ fn a_node_near_maxclients_is_reported() {
     let busy: Vec<_> =
         (0..8).map(|_| TcpStream::connect(("127.0.0.1", cluster[1].port())).expect("connect")).collect();
     eventually("all are accepted", || cluster[1].connected_clients() >= 8);
-    assert_found(&cluster.urls(), &[], 1, &["few-clients-left"]);
+    assert_found(&cluster.urls(), &[], exit::WARNING, &["few-clients-left"]);
     drop(busy);
 }
 
@@ -535,9 +489,14 @@ fn slow_replies_are_reported() {
     let proxies = cluster.proxies();
     let urls: Vec<_> = proxies.iter().map(harness::Proxy::url).collect();
     proxies[2].replies(Mode::Delay(Duration::from_millis(300)));
-    assert_found(&urls, &["--reply-timeout", "250ms", "--only", "reply-timeout"], 2, &["reply-timeout"]);
+    assert_found(
+        &urls,
+        &["--reply-timeout", "250ms", "--only", "reply-timeout"],
+        exit::DANGER,
+        &["reply-timeout"],
+    );
     proxies[1].replies(Mode::Delay(Duration::from_millis(300)));
-    assert_found(&urls, &["--ttl", "2500ms", "--only", "slow"], 1, &["slow"]);
+    assert_found(&urls, &["--ttl", "2500ms", "--only", "slow"], exit::WARNING, &["slow"]);
 }
 
 /// A clock that is off, one that runs at another rate, and this machine's own.
@@ -549,20 +508,20 @@ fn clock_offset_and_drift_are_reported() {
     let ahead =
         |index: usize, seconds: f64, rate: f64| ClockProxy::start(&cluster[index], seconds, rate).url();
     let with = |url: String| vec![cluster[0].url(), cluster[1].url(), url];
-    assert_found(&with(ahead(2, 30.0, 0.0)), &[], 1, &["clock-offset"]);
-    assert_found(&with(ahead(2, -30.0, 0.0)), &[], 1, &["clock-offset"]);
+    assert_found(&with(ahead(2, 30.0, 0.0)), &[], exit::WARNING, &["clock-offset"]);
+    assert_found(&with(ahead(2, -30.0, 0.0)), &[], exit::WARNING, &["clock-offset"]);
     // This clock also gains an offset, which depends on how long the check takes.
     let fast = with(ahead(2, 0.0, 0.2));
     assert_found(
         &fast,
         &["--clocks", "2s", "--only", "clock-rate", "--ignore", "unchecked"],
-        2,
+        exit::DANGER,
         &["clock-rate"],
     );
     let all: Vec<_> = (0..3).map(|index| ahead(index, -60.0, 0.0)).collect();
-    assert_found(&all, &[], 1, &["client-clock"]);
+    assert_found(&all, &[], exit::WARNING, &["client-clock"]);
     let two = [cluster[0].url(), ahead(1, -60.0, 0.0), ahead(2, -60.0, 0.0)];
-    assert_found(&two, &[], 2, &["fencing-clocks", "clock-offset", "client-clock"]);
+    assert_found(&two, &[], exit::DANGER, &["fencing-clocks", "clock-offset", "client-clock"]);
 }
 
 /// A single node always agrees with the nodes' median.
@@ -700,11 +659,11 @@ fn clients_at_other_reconfiguration_steps_are_reported() {
     };
 
     let (behind, _taken) = (held([&old, &[]]), held([&old, &new]));
-    eventually("a client is behind", || is(1, &["step-open"]));
+    eventually("a client is behind", || is(exit::WARNING, &["step-open"]));
     let ahead = held([&new, &[]]);
     let seen = || diagnose(&new, &["--only", "other-lists"]);
     eventually("a client has none of its lists", || (seen().0, seen().1.len()) == (0, 1));
-    eventually("two clients have no list in common", || is(2, &["step-open", "step-skipped"]));
+    eventually("two clients have no list in common", || is(exit::DANGER, &["step-open", "step-skipped"]));
     drop((behind, ahead));
     eventually("all clients have both lists", || is(0, &[]));
     assert_eq!(
@@ -733,12 +692,12 @@ fn a_reconfiguration_step_does_not_pass_beside_a_client_with_another_prefix() {
     let shown = |flags| out(&run_to_end(cli_with(old, &[&["doctor"], &step(flags)[..]].concat())));
 
     let (code, found, value) = diagnose(old, &step(&[]));
-    assert_eq!((code, Vec::from_iter(found)), (1, vec!["other-prefix".to_owned()]), "{value:#}");
+    assert_eq!((code, Vec::from_iter(found)), (exit::WARNING, vec!["other-prefix".to_owned()]), "{value:#}");
     assert!(value["clients_checked"][0].is_null() && value["clients_skipped"][0].is_string(), "{value:#}");
     assert!(shown(&[]).contains("skipped 1 client with another prefix"), "{}", shown(&[]));
 
     let (code, found, value) = diagnose(old, &step(&["--prefix", "billing:"]));
-    assert_eq!((code, Vec::from_iter(found)), (1, vec!["step-open".to_owned()]), "{value:#}");
+    assert_eq!((code, Vec::from_iter(found)), (exit::WARNING, vec!["step-open".to_owned()]), "{value:#}");
     assert!(value["clients_checked"][0].is_string() && value["clients_skipped"][0].is_null(), "{value:#}");
     assert!(shown(&["--prefix", "billing:"]).contains("checked 1 client with this prefix"));
 
@@ -758,8 +717,8 @@ fn the_last_reconfiguration_step_does_not_pass_beside_a_client_with_only_the_old
     let _service = service_with_one_list(&urls[..3], "billing:", &cluster[0]);
     let step = ["--only", "step-open,step-skipped"];
 
-    assert_found(&urls[1..], &step, 1, &["other-prefix"]);
-    assert_found(&urls[1..], &[&step[..], &["--prefix", "billing:"]].concat(), 1, &["step-open"]);
+    assert_found(&urls[1..], &step, exit::WARNING, &["other-prefix"]);
+    assert_found(&urls[1..], &[&step[..], &["--prefix", "billing:"]].concat(), exit::WARNING, &["step-open"]);
 }
 
 /// A list's fingerprint depends on the spelling of its addresses.
@@ -771,7 +730,7 @@ fn a_reconfiguration_step_does_not_pass_beside_a_client_that_spells_its_nodes_di
     let _service = service_with_one_list(&by_name, "", &cluster[0]);
 
     let flags = ["--next-nodes", &urls[1..].join(","), "--only", "step-open,step-skipped"];
-    assert_found(&urls[..3], &flags, 1, &["step-open"]);
+    assert_found(&urls[..3], &flags, exit::WARNING, &["step-open"]);
 }
 
 /// Invariant: the summary counts only the checks that ran.
@@ -814,22 +773,22 @@ fn a_check_that_cannot_be_made_does_not_pass() {
     };
     let (code, _, value) =
         gate(&ServerSet::start_with(4, |_| good().args(["--rename-command", "CLIENT", ""])));
-    assert_eq!((code, &value["looked_for"]), (1, &0.into()), "{value:#}");
+    assert_eq!((code, &value["looked_for"]), (exit::WARNING, &0.into()), "{value:#}");
     assert!(finding(&value, "unchecked")["what"].to_string().contains("CLIENT LIST"), "{value:#}");
 
     let cluster = ServerSet::start(4);
     cluster[0].kill9();
     assert_eq!(gate(&cluster).0, 0, "a dead node can be replaced: a minority hides no client");
-    assert_found(&cluster.urls(), &["--only", "eviction"], 1, &["unchecked"]);
+    assert_found(&cluster.urls(), &["--only", "eviction"], exit::WARNING, &["unchecked"]);
     cluster[1].kill9();
-    assert_eq!(gate(&cluster).0, 1);
+    assert_eq!(gate(&cluster).0, exit::WARNING);
 }
 
 #[test]
 fn an_unavailable_config_command_is_only_a_note() {
     let cluster = ServerSet::start_with(3, |_| good().args(["--rename-command", "CONFIG", ""]));
     assert_found(&cluster.urls(), &[], 0, &["limited-access"]);
-    assert_found(&cluster.urls(), &["--only", "fsync"], 1, &["unchecked"]);
+    assert_found(&cluster.urls(), &["--only", "fsync"], exit::WARNING, &["unchecked"]);
 }
 
 #[test]
@@ -848,9 +807,14 @@ fn a_sharded_cluster_is_reported() {
             .all(|shard| format!("{:?}", shard.command(&["CLUSTER", "INFO"])).contains("cluster_state:ok"))
     });
     for shard in shards.iter() {
-        assert_found(&[shard.url()], &["--only", "sharded-cluster,refuses-locks"], 2, &["sharded-cluster"]);
+        assert_found(
+            &[shard.url()],
+            &["--only", "sharded-cluster,refuses-locks"],
+            exit::DANGER,
+            &["sharded-cluster"],
+        );
         let output = run_to_end(cli_with(&[shard.url()], &["run", "--nonblock", "job", "--", "true"]));
-        assert!(code(&output) == 69 && err(&output).contains("Cluster"), "{output:?}");
+        assert!(code(&output) == exit::NO_QUORUM && err(&output).contains("Cluster"), "{output:?}");
     }
 }
 
@@ -873,7 +837,7 @@ fn servers_with_limited_info_are_checked_as_far_as_possible() {
     assert_found(
         &urls,
         &["--no-restart-delay", "--ignore", "no-append-only-file"],
-        1,
+        exit::WARNING,
         &["old-version", "unchecked", "limited-access"],
     );
 
@@ -911,7 +875,7 @@ fn a_server_that_hides_its_age_is_available() {
         let servers = ServerSet::start(1);
         servers.command(&["ACL", "SETUSER", "default", rule]);
         assert_found(&servers.urls(), &["--only", "availability"], 0, &[]);
-        assert_found(&servers.urls(), &["--only", "too-young", "--ttl", "1h"], 1, &["too-young"]);
+        assert_found(&servers.urls(), &["--only", "too-young", "--ttl", "1h"], exit::WARNING, &["too-young"]);
     }
 }
 

@@ -8,7 +8,6 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::doctor::{diagnose, good};
 use crate::support::*;
 use crate::terminal::Terminal;
 use harness::{Server, ServerSet};

@@ -208,7 +208,7 @@ fn readme_commands_work() {
         let output = home.shell(&format!("export REDQUORUM_NODES={nodes}\n{short_call}"));
         let expected = match call {
             call if call.contains("doctor") => 1,
-            call if call.contains("watch") => 64,
+            call if call.contains("watch") => exit::USAGE,
             _ => 0,
         };
         assert_eq!(code(&output), expected, "{call}: {}", out(&output));
@@ -342,8 +342,8 @@ fn the_documented_remote_job_is_not_started_again_after_max_hold() {
 
     let [first, second] = [(); 2].map(|()| home.shell(&script));
 
-    assert!(code(&first) == 124 && out(&first).contains("remote work"), "{first:?}");
-    assert_eq!((code(&second), home.scratch.read("sent").as_str()), (79, "statement\n"));
+    assert!(code(&first) == exit::TIMED_OUT && out(&first).contains("remote work"), "{first:?}");
+    assert_eq!((code(&second), home.scratch.read("sent").as_str()), (exit::EXHAUSTED, "statement\n"));
 }
 
 #[test]
@@ -365,8 +365,8 @@ fn the_documented_alert_notices_one_node_that_is_down_or_full() {
     assert_eq!(code(&home.shell(call)), 0);
 
     home.cluster[0].command(&["CONFIG", "SET", "maxmemory", "1"]);
-    assert_eq!(code(&home.shell(call)), 2);
+    assert_eq!(code(&home.shell(call)), exit::DANGER);
 
     home.cluster[0].kill9();
-    assert_eq!(code(&home.shell(call)), 2);
+    assert_eq!(code(&home.shell(call)), exit::DANGER);
 }

@@ -11,8 +11,7 @@ use harness::{Certificate, Lookups, NameServer, Network, Proxy, Server, server_w
 use redquorum::{Health, Redlock, RedlockBuilder};
 
 use crate::causes::failing_proxy;
-use crate::doctor::diagnose;
-use crate::support::TIMEOUT;
+use crate::support::{TIMEOUT, diagnose};
 
 /// Pieces of advice. A row's messages may have only those that it lists.
 const ADVICE: [&str; 12] = [

@@ -36,7 +36,7 @@ fn every_command_has_help() {
     assert!(out(&overview).contains("Examples:") && out(&overview).contains("Exit codes:"));
     assert!(!out(&overview).contains("guardian"), "that one is not for people");
     let alone = run_to_end(cli_without_nodes(&[]));
-    assert!(code(&alone) == 64 && err(&alone).contains("Shows who holds a lock"), "{alone:?}");
+    assert!(code(&alone) == exit::USAGE && err(&alone).contains("Shows who holds a lock"), "{alone:?}");
     // The full description appears in both the help and the manual page.
     for shown in
         [run_to_end(cli_without_nodes(&["run", "--help"])), run_to_end(cli_without_nodes(&["man", "run"]))]
@@ -48,9 +48,9 @@ fn every_command_has_help() {
 #[test]
 fn run_without_a_double_dash_gets_a_hint() {
     let wrong = run_to_end(cli_without_nodes(&["run", "job", "sleep", "3"]));
-    assert!(code(&wrong) == 64 && err(&wrong).contains("redquorum run KEY -- COMMAND"), "{wrong:?}");
+    assert!(code(&wrong) == exit::USAGE && err(&wrong).contains("redquorum run KEY -- COMMAND"), "{wrong:?}");
     let other = run_to_end(cli_without_nodes(&["run", "--waits", "3", "job", "--", "sleep", "3"]));
-    assert!(code(&other) == 64 && !err(&other).contains("two dashes"), "{other:?}");
+    assert!(code(&other) == exit::USAGE && !err(&other).contains("two dashes"), "{other:?}");
 }
 
 /// Completions include signal names, but not the internal watchdog command. In bash they also complete the
@@ -119,7 +119,7 @@ fn each_command_has_a_manual_page() {
     let scratch = Scratch::new();
     let folder = scratch.path("man1");
     assert_eq!(code(&run_to_end(cli_without_nodes(&["man", "--all", folder.to_str().expect("a path")]))), 0);
-    assert_eq!(code(&run_to_end(cli_without_nodes(&["man", "none"]))), 64);
+    assert_eq!(code(&run_to_end(cli_without_nodes(&["man", "none"]))), exit::USAGE);
     let has_man = std::process::Command::new("man").arg("--version").output().is_ok();
     if !has_man {
         harness::skip("needs man");
@@ -175,7 +175,7 @@ fn usage_errors_show_the_same_usage_as_help() {
             })
         };
         let (help, refused) = (called(&[command, "--help"]), called(wrong));
-        assert_eq!(code(&refused), 64, "{wrong:?}");
+        assert_eq!(code(&refused), exit::USAGE, "{wrong:?}");
         assert_eq!(usage(&err(&refused)), usage(&out(&help)), "{wrong:?}: {}", err(&refused));
     }
 }
@@ -190,7 +190,7 @@ fn help_lists_the_config_sources_that_errors_refer_to() {
         let mut command = cli_without_nodes(&["nodes"]);
         command.env("REDQUORUM_NODES", url);
         let refused = run_to_end(command);
-        assert_eq!(code(&refused), 78);
+        assert_eq!(code(&refused), exit::CONFIG);
         assert!(err(&refused).contains("`redquorum help nodes`"), "{}", err(&refused));
     }
     for args in [&["help", "nodes"][..], &["nodes", "--help"]] {
@@ -215,7 +215,8 @@ fn a_wrong_password_fails_without_waiting() {
         assert!(running.ends_within(TIMEOUT));
         let output = running.end();
         assert!(
-            code(&output) == 69 && err(&output).matches("check the user and the password").count() == 1,
+            code(&output) == exit::NO_QUORUM
+                && err(&output).matches("check the user and the password").count() == 1,
             "{output:?}"
         );
     }
@@ -308,7 +309,7 @@ fn pipes_get_plain_text() {
         let output = child.wait_with_output().expect("it ends");
         let message = err(&output);
         assert!(!message.contains("panicked"), "{args:?}: {message}");
-        assert!([0, 141].contains(&code(&output)), "{args:?}: {output:?}");
+        assert!([0, exit::BROKEN_PIPE].contains(&code(&output)), "{args:?}: {output:?}");
     }
 }
 
@@ -383,7 +384,8 @@ fn usage_errors_show_no_password() {
             let output =
                 run_to_end(cli_without_nodes(&format.into_iter().chain(call.split(' ')).collect::<Vec<_>>()));
             assert!(
-                [64, 78].contains(&code(&output)) && !format!("{output:?}").contains("Zebra"),
+                [exit::USAGE, exit::CONFIG].contains(&code(&output))
+                    && !format!("{output:?}").contains("Zebra"),
                 "{call}: {output:?}"
             );
         }
@@ -412,11 +414,11 @@ fn flock_flags_are_accepted_or_get_a_hint() {
     let cluster = ServerSet::start(1);
     cluster[0].command(&["SET", "müller", "somebody"]);
     for (args, expected, text) in [
-        (&["--nonblock", "müller", "--", "true"][..], 75, "redquorum: lock \"müller\" is held"),
+        (&["--nonblock", "müller", "--", "true"][..], exit::HELD, "redquorum: lock \"müller\" is held"),
         (&["--timeout", "0.2", "--conflict-exit-code", "1", "müller", "--", "true"], 1, "gave up after"),
-        (&["-n", "job", "--", "true"], 64, "--nonblock"),
-        (&["-n", "-q", "job", "--", "true"], 64, "--nonblock"),
-        (&["job", "--", "echo one && echo two"], 127, "sh -c"),
+        (&["-n", "job", "--", "true"], exit::USAGE, "--nonblock"),
+        (&["-n", "-q", "job", "--", "true"], exit::USAGE, "--nonblock"),
+        (&["job", "--", "echo one && echo two"], exit::NOT_FOUND, "sh -c"),
         (&["job\r", "--", "true"], 0, "line endings"),
     ] {
         let output = run_to_end(cli(&cluster, &[&["run"], args].concat()));

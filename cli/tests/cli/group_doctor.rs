@@ -3,7 +3,6 @@
 use harness::{Group, Port, Quirk, Server, Sharded, StandIn};
 use serde_json::Value;
 
-use crate::doctor::diagnose;
 use crate::support::*;
 
 /// The findings of one check, each with its advice and commands as one text.

@@ -3,7 +3,6 @@
 use harness::{Group, Server, Sharded};
 use serde_json::{Value, json};
 
-use crate::doctor::diagnose;
 use crate::support::*;
 
 /// Standard output and error as one line, so that wrapping does not matter.
@@ -41,7 +40,7 @@ fn doctor_and_the_nodes_subcommand_describe_a_sentinel_group() {
 
     group[1].kill9();
     let nodes = run(&["nodes"]);
-    assert!(code(&nodes) == 69 && text(&nodes).contains("unconfirmed"), "{nodes:?}");
+    assert!(code(&nodes) == exit::NO_QUORUM && text(&nodes).contains("unconfirmed"), "{nodes:?}");
     for output in
         [nodes, run(&["run", "--nonblock", "job", "--", "true"]), run(&["doctor", "--clocks", "10ms"])]
     {
@@ -65,7 +64,7 @@ fn run_and_doctor_accept_a_cluster_shard_as_a_node() {
     let urls = [format!("{}?confirm=1", cluster.url())];
 
     let untagged = run_to_end(cli_with(&urls, &["run", "job", "--", "true"]));
-    assert!(code(&untagged) == 64 && text(&untagged).contains("hash tag"), "{untagged:?}");
+    assert!(code(&untagged) == exit::USAGE && text(&untagged).contains("hash tag"), "{untagged:?}");
     // Shorter than the default, for a shorter restart delay, but long enough to keep a lock on a busy machine.
     let args = ["--ttl", "5s", "--prefix", Sharded::PREFIX];
     let first = run_to_end(cli_with(&urls, &[&["run"], &args[..], &["job", "--", "true"]].concat()));
@@ -126,7 +125,7 @@ fn options_in_the_path_are_refused_without_showing_a_password() {
         for args in [&["config"][..], &["nodes"], &["--json", "doctor"], &["run", "job", "--", "true"]] {
             let output = run_to_end(cli_with(&[address.to_owned()], args));
             assert!(!text(&output).contains("Zebra"), "{args:?}: {output:?}");
-            assert!(code(&output) == 78 && text(&output).contains(cause), "{args:?}: {output:?}");
+            assert!(code(&output) == exit::CONFIG && text(&output).contains(cause), "{args:?}: {output:?}");
         }
     }
 }
@@ -137,12 +136,15 @@ fn revoke_does_not_trust_an_unconfirmed_primary() {
     let urls = [format!("{}?confirm=1", group[0].url())];
     let revoke = || run_to_end(cli_with(&urls, &["revoke", "job"]));
     let confirmed = revoke();
-    assert_eq!(code(&confirmed), 76, "{confirmed:?}");
+    assert_eq!(code(&confirmed), exit::LOST, "{confirmed:?}");
 
     group[1].command(&["REPLICAOF", "NO", "ONE"]);
     group[1].command(&["SET", "job", "holder", "PX", "60000"]);
     let replaced = revoke();
-    assert!(code(&replaced) == 69 && text(&replaced).contains("have not confirmed it"), "{replaced:?}");
+    assert!(
+        code(&replaced) == exit::NO_QUORUM && text(&replaced).contains("have not confirmed it"),
+        "{replaced:?}"
+    );
 }
 
 #[test]

@@ -5,8 +5,6 @@ use std::net::TcpStream;
 
 use harness::{Server, ServerSet};
 
-use crate::doctor::{diagnose, good};
-use crate::primitives::{call, holding, json, stop};
 use crate::support::*;
 
 /// The output on one line, since `doctor` wraps it.
@@ -28,10 +26,10 @@ fn an_emptied_node_gets_no_advice_to_skip_the_restart_delay() {
     let cluster = emptied_node();
 
     for words in ["doctor --ttl 10m", "--json doctor --ttl 10m"] {
-        let shown = out(&call(&cluster, words, 2));
+        let shown = out(&call(&cluster, words, exit::DANGER));
         assert!(shown.contains("wait") && !shown.contains("no-restart-delay"), "{shown}");
     }
-    let refused = err(&call(&cluster, "run --ttl 10m --wait 0 job -- true", 69));
+    let refused = err(&call(&cluster, "run --ttl 10m --wait 0 job -- true", exit::NO_QUORUM));
     assert!(refused.contains("try again with --wait ") && !refused.contains("no-restart-delay"), "{refused}");
     assert!(!refused.contains("--ttl"), "{refused}");
 }
@@ -66,7 +64,7 @@ fn list_names_the_permission_that_keeps_a_node_from_voting() {
 
 #[test]
 fn a_forbidden_clock_is_a_danger_only_if_it_costs_a_new_client_the_quorum() {
-    for (forbidding, code) in [(1, 1), (2, 2)] {
+    for (forbidding, code) in [(1, exit::WARNING), (2, exit::DANGER)] {
         let cluster = ServerSet::start_with(3, |_| good());
         for server in cluster.iter().take(forbidding) {
             server.command(&["ACL", "SETUSER", "default", "-time"]);
@@ -81,7 +79,7 @@ fn a_forbidden_clock_is_a_danger_only_if_it_costs_a_new_client_the_quorum() {
 #[test]
 fn advice_to_raise_the_ttl_or_to_restart_names_the_restart_delay() {
     let cluster = ServerSet::start(1);
-    let shown = err(&call(&cluster, "run --ttl 2s --grace 3s job -- true", 64));
+    let shown = err(&call(&cluster, "run --ttl 2s --grace 3s job -- true", exit::USAGE));
     assert!(shown.contains("6s or more") && shown.contains("--restart-delay"), "{shown}");
 
     let holder = holding(&cluster, "job");
@@ -147,7 +145,7 @@ fn a_loss_to_a_hanging_majority_names_all_of_it() {
 
     // On a busy machine, the other two may have been late as well.
     let lost = holder.end();
-    assert!(code(&lost) == 76 && err(&lost).contains(": no reply from n1, n2, n3"), "{lost:?}");
+    assert!(code(&lost) == exit::LOST && err(&lost).contains(": no reply from n1, n2, n3"), "{lost:?}");
 }
 
 #[test]
@@ -168,7 +166,7 @@ fn doctor_says_how_many_more_nodes_may_fail() {
 fn doctor_reports_new_nodes_once() {
     let cluster = ServerSet::start_with(3, |_| good().just_started());
 
-    let shown = out(&call(&cluster, "doctor --clocks 10ms --ttl 10m", 2));
+    let shown = out(&call(&cluster, "doctor --clocks 10ms --ttl 10m", exit::DANGER));
 
     assert!(shown.contains("3 nodes: 1 danger, 0 warnings"), "{shown}");
 }

@@ -5,7 +5,6 @@ use std::process::Command;
 use harness::ServerSet;
 use nix::sys::signal::Signal;
 
-use crate::primitives::{call, holding, json};
 use crate::support::*;
 
 fn client() -> String {
@@ -43,22 +42,23 @@ fn the_owner_of_a_revoked_lock_can_release_it() {
     let parts = scratch.path("parts").display().to_string();
     call(&cluster, &format!("acquire --ttl 30m deploy --parts {parts}"), 0);
     call(&cluster, "revoke deploy", 0);
-    assert!(err(&call(&cluster, &format!("extend --parts {parts}"), 76)).contains("it was revoked"));
-    call(&cluster, "status --free deploy", 75);
+    assert!(err(&call(&cluster, &format!("extend --parts {parts}"), exit::LOST)).contains("it was revoked"));
+    call(&cluster, "status --free deploy", exit::HELD);
 
-    assert!(err(&call(&cluster, &format!("release --parts {parts}"), 76)).contains("it was revoked"));
+    assert!(err(&call(&cluster, &format!("release --parts {parts}"), exit::LOST)).contains("it was revoked"));
     call(&cluster, "status --free deploy", 0);
 
     let running = holding(&cluster, "--ttl 6s job");
     call(&cluster, "revoke job", 0);
-    assert_eq!(code(&running.end()), 76);
+    assert_eq!(code(&running.end()), exit::LOST);
     assert_eq!(cluster.values("job"), [None, None, None]);
 }
 
 #[test]
 fn revoke_prints_commands_that_delete_only_the_dead_holder() {
     let cluster = ServerSet::start(3);
-    for (flags, code, risk) in [("job", 0, "two holders"), ("--shared job", 64, "beside any reader")] {
+    for (flags, code, risk) in [("job", 0, "two holders"), ("--shared job", exit::USAGE, "beside any reader")]
+    {
         holding(&cluster, &format!("--ttl 30m {flags}")).signal(Signal::SIGKILL);
         let printed = out(&call(&cluster, "revoke job", code));
         assert!(printed.contains(risk), "{printed}");
@@ -66,8 +66,8 @@ fn revoke_prints_commands_that_delete_only_the_dead_holder() {
 
         let successor = holding(&cluster, "--nonblock job");
         paste(&printed);
-        call(&cluster, "status --free job", 75);
-        crate::primitives::stop(successor);
+        call(&cluster, "status --free job", exit::HELD);
+        stop(successor);
     }
 }
 
@@ -96,7 +96,8 @@ fn a_semaphore_is_shown_by_its_name() {
     let waiter = spawn(cli(&cluster, &["run", "--permits", "2", "pool", "--", "true"]));
     eventually("one waits", || json(&cluster, "status pool")["waiting"] == 1);
 
-    for (words, code) in [("status --free pool", 75), ("list pool", 0), ("revoke pool", 64)] {
+    for (words, code) in [("status --free pool", exit::HELD), ("list pool", 0), ("revoke pool", exit::USAGE)]
+    {
         let shown = out(&call(&cluster, words, code));
         assert!(holders.iter().all(|holder| shown.contains(&format!("pid {} ", holder.pid()))), "{shown}");
         assert!(shown.contains("pool:slot:1") && !shown.contains("free"), "{shown}");
@@ -109,7 +110,7 @@ fn a_semaphore_is_shown_by_its_name() {
     let revoked =
         json(&cluster, &format!("revoke --holder {} pool", status["permits"][1]["holder"].as_str().unwrap()));
     assert_eq!(revoked["key"], "pool:slot:1");
-    drop(holders.map(crate::primitives::stop));
+    drop(holders.map(stop));
     assert_eq!(code(&waiter.end()), 0);
 }
 
@@ -121,10 +122,10 @@ fn a_permit_seen_on_too_few_nodes_is_shown_as_unknown() {
     }
     cluster[0].kill9();
 
-    let shown = out(&call(&cluster, "status --free pool", 69));
+    let shown = out(&call(&cluster, "status --free pool", exit::NO_QUORUM));
     assert!(shown.contains("not known") && !shown.contains("free"), "{shown}");
-    assert!(out(&call(&cluster, "--json status pool", 69)).contains("\"unknown\""));
-    assert!(err(&call(&cluster, "revoke pool", 69)).contains("not known"));
+    assert!(out(&call(&cluster, "--json status pool", exit::NO_QUORUM)).contains("\"unknown\""));
+    assert!(err(&call(&cluster, "revoke pool", exit::NO_QUORUM)).contains("not known"));
     let listed = out(&call(&cluster, "list pool", 0));
     assert!(listed.contains("pool:slot:0") && listed.contains("no majority"), "{listed}");
     call(&cluster, "status --free other", 0);
@@ -141,8 +142,8 @@ fn permits_are_found_on_nodes_that_forbid_exists() {
             node.command(&["ACL", "SETUSER", "default", "-exists"]);
         }
 
-        assert!(out(&call(&cluster, "status --free pool", 75)).contains("pool:slot:200"));
-        assert!(err(&call(&cluster, "revoke pool", 64)).contains("1 permit in use"));
+        assert!(out(&call(&cluster, "status --free pool", exit::HELD)).contains("pool:slot:200"));
+        assert!(err(&call(&cluster, "revoke pool", exit::USAGE)).contains("1 permit in use"));
         call(&cluster, "status --free other", 0);
     }
 }
@@ -152,8 +153,8 @@ fn unreadable_permits_are_not_reported_as_free() {
     let cluster = ServerSet::start(1);
     cluster.command(&["ACL", "SETUSER", "default", "resetkeys", "~pool", "~{pool}*", "~redquorum:*"]);
 
-    call(&cluster, "status --free pool", 69);
-    assert!(err(&call(&cluster, "revoke pool", 69)).contains("permits"));
+    call(&cluster, "status --free pool", exit::NO_QUORUM);
+    assert!(err(&call(&cluster, "revoke pool", exit::NO_QUORUM)).contains("permits"));
 }
 
 #[test]
@@ -178,7 +179,7 @@ fn sharing_a_name_between_lock_and_semaphore_causes_a_warning() {
     permit.wait_for_stderr("do not exclude each other");
     assert!(warns(call(&cluster, "status k", 0)));
 
-    assert!(!warns(crate::primitives::stop(lock)));
+    assert!(!warns(stop(lock)));
     assert!(!warns(call(&cluster, "status k", 0)));
 }
 
@@ -207,7 +208,7 @@ fn a_partly_acquired_multi_key_lock_is_shown_as_waiting() {
         assert!(shown.contains(&format!("(waiting for another key) pid {} ", both.pid())), "{shown}");
     }
 
-    crate::primitives::stop(holder);
+    stop(holder);
     both.wait_for_stderr("started");
     eventually("it holds a", || json(&cluster, "status a")["holder_is_waiting"] == false);
 }
@@ -218,14 +219,14 @@ fn nested_calls_that_would_deadlock_fail_at_once() {
     let run = |flags: &str| format!("{} run --pass-nodes {flags} --", env!("CARGO_BIN_EXE_redquorum"));
     let nested = |outer: &str, inner: &str, code| {
         let refused = err(&call(&cluster, &format!("run --pass-nodes {outer} -- {inner} true"), code));
-        assert_eq!(refused.contains("wait for itself"), code == 75, "{outer}, {inner}: {refused}");
+        assert_eq!(refused.contains("wait for itself"), code == exit::HELD, "{outer}, {inner}: {refused}");
     };
     for inner in ["--writer k", "k", "--once 1 k", "a --also k"] {
-        nested("--shared k", &run(inner), 75);
+        nested("--shared k", &run(inner), exit::HELD);
     }
-    nested("--writer k", &run("--shared k"), 75);
-    nested("--permits 1 k", &run("--permits 1 k"), 75);
-    nested("--permits 2 k", &[run("--permits 2 k"), run("--permits 2 k")].join(" "), 75);
+    nested("--writer k", &run("--shared k"), exit::HELD);
+    nested("--permits 1 k", &run("--permits 1 k"), exit::HELD);
+    nested("--permits 2 k", &[run("--permits 2 k"), run("--permits 2 k")].join(" "), exit::HELD);
     nested("--permits 2 k", &run("--permits 2 k"), 0);
     nested("--shared k", &run("--shared k"), 0);
     nested("--shared k", &run("--prefix other: k"), 0);
@@ -237,7 +238,7 @@ fn nested_calls_that_would_deadlock_fail_at_once() {
     let behind_a_writer =
         run_to_end(cli(&cluster, &["run", "--pass-nodes", "--shared", "k", "--", "sh", "-c", &script]));
     assert!(
-        code(&behind_a_writer) == 75 && err(&behind_a_writer).contains("wait for itself"),
+        code(&behind_a_writer) == exit::HELD && err(&behind_a_writer).contains("wait for itself"),
         "{behind_a_writer:?}"
     );
 }

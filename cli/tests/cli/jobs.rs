@@ -5,7 +5,6 @@ use std::time::Duration;
 use harness::{Mode, Proxy, ServerSet};
 use nix::sys::signal::Signal;
 
-use crate::primitives::{call, holding, json, stop};
 use crate::schema::assert_events;
 use crate::support::*;
 
@@ -27,7 +26,7 @@ fn a_signalled_job_is_not_marked_done_without_trust_exit_code() {
         let running = graceful(&cluster, &["--once", "1"]);
         running.signal(signal);
         let stopped = running.end();
-        assert_eq!(code(&stopped), 128 + signal as i32, "{stopped:?}");
+        assert_eq!(code(&stopped), exit::SIGNALLED + signal as i32, "{stopped:?}");
         assert_eq!(event(&stopped, "interrupted")["signal"], signal.as_str());
     }
     assert_eq!(json(&cluster, "status job")["history"][0]["reason"], "stopped by SIGHUP");
@@ -67,7 +66,10 @@ fn a_signal_before_the_command_starts_is_reported_despite_an_attempt_limit() {
     waiter.wait_for_stderr("waiting");
     waiter.signal(Signal::SIGTERM);
     let stopped = waiter.end();
-    assert!(code(&stopped) == 143 && err(&stopped).contains("before its command started"), "{stopped:?}");
+    assert!(
+        code(&stopped) == exit::TERMINATED && err(&stopped).contains("before its command started"),
+        "{stopped:?}"
+    );
 }
 
 #[test]
@@ -75,7 +77,7 @@ fn exhausted_attempts_are_an_error_even_while_the_lock_is_held() {
     let cluster = ServerSet::start(1);
     call(&cluster, "run --once 1 --attempts 1 job -- false", 1);
     let _holder = holding(&cluster, "--once 2 job");
-    call(&cluster, "run --once 1 --attempts 1 --nonblock -E 0 job -- true", 79);
+    call(&cluster, "run --once 1 --attempts 1 --nonblock -E 0 job -- true", exit::EXHAUSTED);
 }
 
 #[test]
@@ -95,7 +97,7 @@ fn a_crashed_attempt_counts_until_the_again_flag_is_used() {
     eventually("it is shown", || out(&call(&cluster, "status job", 0)).contains("running"));
     crashing.signal(Signal::SIGKILL);
 
-    let refused = call(&cluster, "run -q -E 0 --once 1 --attempts 1 job -- echo ran", 79);
+    let refused = call(&cluster, "run -q -E 0 --once 1 --attempts 1 job -- echo ran", exit::EXHAUSTED);
     let said = format!("no attempt left: attempt 1 by pid {} on", crashing.pid());
     assert!(err(&refused).contains(&said) && out(&refused).is_empty(), "{refused:?}");
     let stranger = holding(&cluster, "job");
@@ -114,7 +116,7 @@ fn jobs_need_scripts_only_with_an_attempt_limit() {
         return harness::skip_version("needs PEXPIRE GT (Redis 7.0) to lock without PTTL");
     }
     cluster.command(&["ACL", "SETUSER", "default", "-pttl"]);
-    let refused = call(&cluster, "run --once 1 --attempts 1 job -- echo ran", 69);
+    let refused = call(&cluster, "run --once 1 --attempts 1 job -- echo ran", exit::NO_QUORUM);
     assert!(err(&refused).contains("was not started") && out(&refused).is_empty(), "{refused:?}");
     assert_eq!(out(&call(&cluster, "run --once 1 job -- echo ran", 0)), "ran\n");
 }
@@ -124,8 +126,8 @@ fn status_and_skipped_runs_report_when_and_where_a_job_ran() {
     let cluster = ServerSet::start(3);
     call(&cluster, "run --once mon --reason \x1b[2J job -- true", 0);
     call(&cluster, "run --once tue job -- false", 1);
-    call(&cluster, "run --once wed job -- /no/such/program", 127);
-    call(&cluster, "run --once thu --max-hold 100ms job -- sleep 60", 124);
+    call(&cluster, "run --once wed job -- /no/such/program", exit::NOT_FOUND);
+    call(&cluster, "run --once thu --max-hold 100ms job -- sleep 60", exit::TIMED_OUT);
 
     let shown = out(&call(&cluster, "status job", 0));
     let expected =
@@ -149,7 +151,7 @@ fn periods_of_the_every_flag_use_the_local_time_zone() {
         run_to_end(command)
     };
     assert!(out(&run("IST-5:30", "hour")).ends_with("+05:30\n"));
-    assert_eq!(code(&run("Nowhere/Atlantis", "day")), 78);
+    assert_eq!(code(&run("Nowhere/Atlantis", "day")), exit::CONFIG);
 
     let month = out(&run("UTC0", "month"));
     assert_eq!(out(&call(&cluster, &format!("run --once {} month -- echo ran", month.trim()), 0)), "");
@@ -178,7 +180,7 @@ fn flags_that_would_lose_or_repeat_runs_are_refused() {
         (&["--zone", "UTC"], "--schedule"),
     ] {
         let output = run_to_end(cli(&cluster, &[&["run"], flags, &["job", "--", "true"]].concat()));
-        assert!(code(&output) == 64 && err(&output).contains(said), "{output:?}");
+        assert!(code(&output) == exit::USAGE && err(&output).contains(said), "{output:?}");
     }
 }
 
@@ -251,10 +253,11 @@ fn a_failed_attempt_reports_whether_it_will_be_retried() {
     let cluster = durable_node();
     let first = err(&call(&cluster, "run -q --once 1 --attempts 3 job -- false", 1));
     assert!(first.contains("attempt 1 of 3") && first.contains("tries again"), "{first}");
-    let second = call(&cluster, "--json run --once 1 --attempts 3 --max-hold 100ms job -- sleep 60", 124);
+    let second =
+        call(&cluster, "--json run --once 1 --attempts 3 --max-hold 100ms job -- sleep 60", exit::TIMED_OUT);
     assert_events(&second);
     assert_eq!(event(&second, "attempt_failed")["attempt"], 2);
-    let last = err(&call(&cluster, "run --once 1 --attempts 3 job -- /no/such/program", 127));
+    let last = err(&call(&cluster, "run --once 1 --attempts 3 job -- /no/such/program", exit::NOT_FOUND));
     assert!(last.contains("attempt 3 of 3") && last.contains("only with --again"), "{last}");
     assert_eq!(err(&call(&cluster, "run --once 2 --attempts 3 job -- true", 0)), "");
 }
@@ -264,10 +267,10 @@ fn status_reports_whether_the_latest_period_succeeded() {
     let cluster = ServerSet::start(3);
     let check =
         |limit, expected| out(&call(&cluster, &format!("status --succeeded-within {limit} job"), expected));
-    assert!(check("1h", 80).contains("no finished period"));
+    assert!(check("1h", exit::OVERDUE).contains("no finished period"));
     call(&cluster, "run --once 1 job -- true", 0);
     assert!(check("1h", 0).contains("\"1\" succeeded"));
-    assert!(check("0s", 80).contains("not within"));
+    assert!(check("0s", exit::OVERDUE).contains("not within"));
     call(&cluster, "run --once 1 --again job -- false", 1);
     assert!(
         json(&cluster, "status --succeeded-within 1h job")["latest_period"]["succeeded_ago_ms"].is_number()
@@ -277,8 +280,8 @@ fn status_reports_whether_the_latest_period_succeeded() {
     eventually("it is shown", || out(&call(&cluster, "status job", 0)).contains("running"));
     assert!(check("1h", 0).contains("\"1\" succeeded"));
     stop(running);
-    assert!(check("1h", 80).contains("\"2\" has not succeeded"));
+    assert!(check("1h", exit::OVERDUE).contains("\"2\" has not succeeded"));
 
     cluster.iter().take(2).for_each(|node| node.kill9());
-    check("1h", 69);
+    check("1h", exit::NO_QUORUM);
 }

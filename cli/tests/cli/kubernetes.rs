@@ -189,7 +189,7 @@ fn a_server_without_a_password_at_a_nodes_address_does_not_vote() {
 
     let output = in_job_pod(&servers, &["run", "--wait", "3s", "job", "--", "echo", "ran"]);
 
-    assert_eq!((code(&output), out(&output).as_str()), (69, ""), "{output:?}");
+    assert_eq!((code(&output), out(&output).as_str()), (exit::NO_QUORUM, ""), "{output:?}");
     assert!(err(&output).contains("WRONGPASS"), "{output:?}");
     assert_eq!(servers[2].commandstats_of(["eval", "evalsha"]), [0, 0]);
 }

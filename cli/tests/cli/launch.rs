@@ -135,6 +135,6 @@ fn a_command_does_not_start_after_its_lock_has_expired() {
         let status = cli.wait().expect("it ends");
         let began = std::fs::metadata(&trace).and_then(|found| found.modified()).ok();
         assert!(began.is_none_or(|began| began < ended), "run {run}: the command began without the lock");
-        refused += u32::from(began.is_none() && status.code() == Some(76));
+        refused += u32::from(began.is_none() && status.code() == Some(exit::LOST));
     }
 }

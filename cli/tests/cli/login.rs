@@ -1,6 +1,5 @@
 //! Client certificates and password files.
 
-use crate::doctor::{diagnose, good};
 use crate::doctor_fixes::pasted;
 use crate::support::*;
 use harness::Server;
@@ -21,8 +20,8 @@ fn run_and_doctor_present_a_client_certificate() {
         run_to_end(cli_with(urls, &[flags, &["run", "--nonblock", "job", "--", "true"]].concat()))
     };
     let urls = [server.url()];
-    assert_eq!(code(&run(&urls, &flags[..2])), 69);
-    assert_eq!(code(&run(&urls, &flags[..4])), 78);
+    assert_eq!(code(&run(&urls, &flags[..2])), exit::NO_QUORUM);
+    assert_eq!(code(&run(&urls, &flags[..4])), exit::CONFIG);
     assert_eq!(code(&run(&urls, &flags)), 0);
     let (_, _, report) = diagnose(&urls, &[&flags[..], &["--only", "fsync"]].concat());
     pasted("sh", &report["findings"][0]);
@@ -137,7 +136,10 @@ fn pem_files_may_have_byte_order_marks_and_a_damaged_one_is_named() {
     std::fs::write(scratch.path("server.key"), &key[..100]).expect("cut the key short");
     for args in [&["config"][..], &["doctor"], &["run", "job", "--", "true"]] {
         let output = call(args);
-        assert!(code(&output) == 78 && err(&output).contains("the client key is not"), "{output:?}");
+        assert!(
+            code(&output) == exit::CONFIG && err(&output).contains("the client key is not"),
+            "{output:?}"
+        );
         assert!(err(&output).contains("server.key") && !err(&output).contains(&key[40..60]), "{output:?}");
     }
 }

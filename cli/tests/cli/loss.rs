@@ -136,7 +136,7 @@ fn lose(loss: Loss, watchdog_too: bool) -> Duration {
     crate::schema::assert_events(&output);
     match loss {
         Loss::ToolKilled => assert_eq!(event(&output, "tool_killed")["key"], "job", "{message}"),
-        _ => assert_eq!(code(&output), 76, "{message}"),
+        _ => assert_eq!(code(&output), exit::LOST, "{message}"),
     }
     if loss == Loss::ToolHangs {
         // The CLI was paused, so the watchdog killed the command.
@@ -202,7 +202,7 @@ fn the_stop_signal_precedes_sigkill() {
     cluster[0].thaw();
     cluster[1].thaw();
 
-    assert_eq!(code(&output), 76, "{output:?}");
+    assert_eq!(code(&output), exit::LOST, "{output:?}");
     assert!(scratch.read("trace").contains("asked"), "{output:?}");
     assert!(
         event(&output, "gone")["validity_ms"].as_f64() > Some(500.0),

@@ -14,6 +14,7 @@ mod doctor;
 mod doctor_fixes;
 mod documentation;
 mod drills;
+mod exit;
 mod first_connection;
 mod general;
 mod group_doctor;

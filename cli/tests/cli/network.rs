@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::doctor::{diagnose, good};
 use crate::support::*;
 use harness::{Mode, Proxy, ServerSet};
 
@@ -50,7 +49,7 @@ fn a_node_with_180_ms_latency_connects() {
 
     // The near nodes disagree, so `status` has to wait for it.
     cluster[1..].iter().for_each(|server| drop(server.command(&["SET", "job", "somebody"])));
-    assert_eq!(code(&run_to_end(cli_with(&urls, &["status", "--free", "job"]))), 75);
+    assert_eq!(code(&run_to_end(cli_with(&urls, &["status", "--free", "job"]))), exit::HELD);
 }
 
 #[test]

@@ -44,7 +44,10 @@ fn a_lock_passes_from_process_to_process() {
     let mode = std::fs::metadata(steps.file()).expect("the file").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
     assert_eq!(std::fs::read_dir(steps.scratch.dir()).expect("a directory").count(), 1, "no draft is left");
-    assert_eq!(code(&run_to_end(cli(&steps.cluster, &["run", "--wait", "0", "job", "--", "true"]))), 75);
+    assert_eq!(
+        code(&run_to_end(cli(&steps.cluster, &["run", "--wait", "0", "job", "--", "true"]))),
+        exit::HELD
+    );
 
     let extended = steps.step(&["--json", "extend", "--ttl", "10m"]);
     assert_eq!(code(&extended), 0, "{extended:?}");
@@ -55,7 +58,7 @@ fn a_lock_passes_from_process_to_process() {
     assert_eq!(code(&steps.step(&["release"])), 0);
     assert!(!steps.is_held() && !steps.scratch.path("lock").exists());
     let again = steps.step(&["release"]);
-    assert!(code(&again) == 78 && err(&again).contains("acquire"), "{again:?}");
+    assert!(code(&again) == exit::CONFIG && err(&again).contains("acquire"), "{again:?}");
 }
 
 /// Invariant: a lock that expired or was taken over is reported as lost. The new holder's key is not touched.
@@ -66,13 +69,13 @@ fn a_lost_lock_is_reported() {
         assert_eq!(code(&steps.step(&["acquire", "--ttl", "3s", "job"])), 0);
         eventually("the lock expires", || steps.cluster.iter().all(|server| !server.exists("job")));
         let late = steps.step(&[step]);
-        assert!(code(&late) == 76 && err(&late).contains("was lost"), "{late:?}");
+        assert!(code(&late) == exit::LOST && err(&late).contains("was lost"), "{late:?}");
         assert!(!steps.is_held());
 
         assert_eq!(code(&steps.step(&["acquire", "--ttl", "30s", "job"])), 0);
         steps.cluster.command(&["SET", "job", "thief"]);
         let taken = steps.step(&[step]);
-        assert!(code(&taken) == 76 && err(&taken).contains("was lost"), "{taken:?}");
+        assert!(code(&taken) == exit::LOST && err(&taken).contains("was lost"), "{taken:?}");
         assert!(steps.cluster.iter().all(|server| server.get("job").as_deref() == Some("thief")));
         steps.cluster.command(&["DEL", "job"]);
     }
@@ -88,7 +91,7 @@ fn an_outage_keeps_the_parts_file_for_a_retry() {
         steps.cluster.iter().for_each(Server::freeze);
         let unknown = steps.step(&[step]);
         steps.cluster.iter().for_each(Server::thaw);
-        assert_eq!(code(&unknown), 69, "{unknown:?}");
+        assert_eq!(code(&unknown), exit::NO_QUORUM, "{unknown:?}");
         assert!(steps.scratch.path("lock").exists());
         assert_eq!(code(&steps.step(&[step])), 0);
     }
@@ -109,7 +112,7 @@ fn a_full_disk_during_extend_keeps_the_lock_and_its_file() {
     full.env("REDQUORUM_NODES", steps.cluster.urls().join(","));
     let full = run_to_end(full);
 
-    assert!(code(&full) == 71 && err(&full).contains("cannot be written"), "{full:?}");
+    assert!(code(&full) == exit::SYSTEM && err(&full).contains("cannot be written"), "{full:?}");
     assert!(steps.is_held() && steps.scratch.read("lock") == before);
     assert_eq!(code(&steps.step(&["release"])), 0);
     assert!(!steps.is_held());
@@ -128,7 +131,7 @@ fn exceeding_the_file_size_limit_is_an_error_and_leaves_no_lock() {
         run_to_end(shell)
     };
     let acquired = limited(&["acquire", "job", "--parts", &steps.file()]);
-    assert!(code(&acquired) == 71 && err(&acquired).contains("cannot be written"), "{acquired:?}");
+    assert!(code(&acquired) == exit::SYSTEM && err(&acquired).contains("cannot be written"), "{acquired:?}");
     eventually("the lock is released", || !steps.is_held());
 
     let run = limited(&["run", "--metrics", &steps.file(), "job", "--", "true"]);
@@ -142,17 +145,17 @@ fn exceeding_the_file_size_limit_is_an_error_and_leaves_no_lock() {
 fn acquire_releases_the_lock_if_no_parts_file_is_written() {
     let steps = Steps::new();
     let nowhere = run_to_end(cli(&steps.cluster, &["acquire", "job", "--parts", "/nonexistent/lock"]));
-    assert!(code(&nowhere) == 71 && !steps.is_held(), "{nowhere:?}");
+    assert!(code(&nowhere) == exit::SYSTEM && !steps.is_held(), "{nowhere:?}");
 
     std::fs::write(steps.file(), "notes of mine").expect("a file");
     let mine = steps.step(&["acquire", "job"]);
-    assert!(code(&mine) == 78 && !steps.is_held(), "{mine:?}");
+    assert!(code(&mine) == exit::CONFIG && !steps.is_held(), "{mine:?}");
     assert_eq!(steps.scratch.read("lock"), "notes of mine");
     std::fs::remove_file(steps.file()).expect("it is there");
 
     assert_eq!(code(&steps.step(&["acquire", "--ttl", "30s", "other"])), 0);
     let another = steps.step(&["acquire", "job"]);
-    assert!(code(&another) == 64 && err(&another).contains("redquorum release"), "{another:?}");
+    assert!(code(&another) == exit::USAGE && err(&another).contains("redquorum release"), "{another:?}");
     assert_eq!(code(&steps.step(&["release"])), 0);
 
     let holder = spawn(cli(&steps.cluster, &["run", "job", "--", "sleep", "60"]));
@@ -162,7 +165,7 @@ fn acquire_releases_the_lock_if_no_parts_file_is_written() {
     let line = "{job}:redquorum:line";
     eventually("it waits in the queue", || steps.cluster.iter().any(|server| server.exists(line)));
     waiting.signal(Signal::SIGTERM);
-    assert_eq!(code(&waiting.end()), 143);
+    assert_eq!(code(&waiting.end()), exit::TERMINATED);
     eventually("it no longer waits", || !steps.cluster.iter().any(|server| server.exists(line)));
     holder.signal(Signal::SIGTERM);
     holder.end();
@@ -182,7 +185,10 @@ fn a_damaged_parts_file_error_explains_that_the_lock_expires() {
         std::fs::write(&path, &whole[..length]).expect("a file");
         for command in ["extend", "release"] {
             let output = run_to_end(cli(&cluster, &[command, "--parts", file]));
-            assert!(code(&output) == 78 && err(&output).contains("end of its TTL"), "{length}: {output:?}");
+            assert!(
+                code(&output) == exit::CONFIG && err(&output).contains("end of its TTL"),
+                "{length}: {output:?}"
+            );
         }
     }
 }

@@ -1,53 +1,20 @@
 //! The kinds of lock of `run`, holder metadata, `list` and `revoke`.
 
-use std::process::Output;
-
 use harness::ServerSet;
-use nix::sys::signal::Signal;
-use serde_json::Value;
 
-use crate::schema::{assert_as, assert_events};
+use crate::schema::assert_events;
 use crate::support::*;
-
-/// Runs the CLI with these words, and checks its exit code.
-#[track_caller]
-pub fn call(cluster: &ServerSet, words: &str, expected: i32) -> Output {
-    let output = run_to_end(cli(cluster, &words.split(' ').collect::<Vec<_>>()));
-    assert_eq!(code(&output), expected, "{words}: {output:?}");
-    output
-}
-
-#[track_caller]
-pub fn json(cluster: &ServerSet, words: &str) -> Value {
-    let value = serde_json::from_str(&out(&call(cluster, &format!("--json {words}"), 0))).unwrap();
-    assert_as(words.split(' ').next().unwrap(), &value);
-    value
-}
-
-/// A `run` whose command has started.
-pub fn holding(cluster: &ServerSet, flags: &str) -> Running {
-    let command = ["--", "sh", "-c", "echo slot=$REDQUORUM_SLOT started >&2; exec sleep 600", "hunter2"];
-    let mut running =
-        spawn(cli(cluster, &["run"].into_iter().chain(flags.split(' ')).chain(command).collect::<Vec<_>>()));
-    running.wait_for_stderr("started");
-    running
-}
-
-pub fn stop(running: Running) -> Output {
-    running.signal(Signal::SIGTERM);
-    running.end()
-}
 
 #[test]
 fn multiple_keys_are_acquired_and_lost_together() {
     let cluster = ServerSet::start(3);
     let holder = holding(&cluster, "b --also c");
-    assert!(err(&call(&cluster, "run --wait 0 a --also c -- true", 75)).contains("\"c\" is held"));
+    assert!(err(&call(&cluster, "run --wait 0 a --also c -- true", exit::HELD)).contains("\"c\" is held"));
     assert_eq!(cluster.values("a"), [None, None, None]);
     call(&cluster, "revoke c", 0);
     let lost = holder.end();
     assert!(
-        code(&lost) == 76 && err(&lost).contains("lock \"c\" was lost: the lock was revoked"),
+        code(&lost) == exit::LOST && err(&lost).contains("lock \"c\" was lost: the lock was revoked"),
         "{lost:?}"
     );
 
@@ -67,7 +34,10 @@ fn multiple_keys_are_acquired_and_lost_together() {
 fn permits_limit_concurrency_and_assign_slots() {
     let cluster = ServerSet::start(3);
     let holders = [(); 2].map(|()| holding(&cluster, "--permits 2 pool"));
-    assert!(err(&call(&cluster, "run --permits 2 --wait 0 pool -- true", 75)).contains("2 of 2 are in use"));
+    assert!(
+        err(&call(&cluster, "run --permits 2 --wait 0 pool -- true", exit::HELD))
+            .contains("2 of 2 are in use")
+    );
     let said = holders.map(|holder| err(&stop(holder))).concat();
     assert!(said.contains("slot=0") && said.contains("slot=1"), "{said}");
 }
@@ -77,12 +47,12 @@ fn readers_share_until_a_writer_waits() {
     let cluster = ServerSet::start(3);
     let readers = [(); 2].map(|()| holding(&cluster, "--shared data"));
     assert!(out(&call(&cluster, "status data", 0)).contains("held by 2 readers"));
-    call(&cluster, "run --wait 0 data -- true", 75);
-    call(&cluster, "revoke data", 64);
+    call(&cluster, "run --wait 0 data -- true", exit::HELD);
+    call(&cluster, "revoke data", exit::USAGE);
 
     let writer = spawn(cli(&cluster, &["run", "--writer", "data", "--", "true"]));
     eventually("the writer waits", || json(&cluster, "status data")["waiting"] == 1);
-    call(&cluster, "run --shared --wait 0 data -- true", 75);
+    call(&cluster, "run --shared --wait 0 data -- true", exit::HELD);
     drop(readers.map(stop));
     assert_eq!(code(&writer.end()), 0);
 }
@@ -91,7 +61,10 @@ fn readers_share_until_a_writer_waits() {
 fn once_flag_skips_the_command_only_after_a_success() {
     let cluster = ServerSet::start(3);
     let running = holding(&cluster, "--once monday job");
-    assert!(err(&call(&cluster, "run --once monday --wait 0 job -- true", 75)).contains("in progress (pid"));
+    assert!(
+        err(&call(&cluster, "run --once monday --wait 0 job -- true", exit::HELD))
+            .contains("in progress (pid")
+    );
     stop(running);
     call(&cluster, "run --once monday job -- false", 1);
     assert_eq!(out(&call(&cluster, "run --once monday --retention 2d job -- echo ran", 0)), "ran\n");
@@ -106,7 +79,7 @@ fn once_flag_skips_the_command_only_after_a_success() {
 fn hold_at_least_keeps_the_lock_after_the_process_exits() {
     let cluster = ServerSet::start(3);
     call(&cluster, "run --ttl 2m --hold-at-least 1m job -- true", 0);
-    call(&cluster, "run --wait 0 job -- true", 75);
+    call(&cluster, "run --wait 0 job -- true", exit::HELD);
     call(&cluster, "run --hold-at-least 10ms other -- sleep 0.1", 0);
     call(&cluster, "run --wait 0 other -- true", 0);
 }
@@ -115,7 +88,8 @@ fn hold_at_least_keeps_the_lock_after_the_process_exits() {
 fn the_holder_is_shown_escaped_and_without_its_arguments() {
     let cluster = ServerSet::start(3);
     let holder = holding(&cluster, "--prefix app: --reason a\x1b[2J\nb job");
-    for (words, code) in [("status job", 0), ("list", 0), ("run --wait 0 job -- true", 75), ("revoke job", 0)]
+    for (words, code) in
+        [("status job", 0), ("list", 0), ("run --wait 0 job -- true", exit::HELD), ("revoke job", 0)]
     {
         let output = call(&cluster, &format!("--prefix app: {words}"), code);
         let shown = out(&output) + &err(&output);
@@ -144,7 +118,7 @@ fn watch_shows_readers_and_long_metadata() {
 fn list_and_revoke_report_as_json() {
     let cluster = ServerSet::start(3);
     assert_eq!(out(&call(&cluster, "list", 0)), "no locks are held\n");
-    call(&cluster, "revoke job", 76);
+    call(&cluster, "revoke job", exit::LOST);
     // Its first renewal would notice the revocation, and clear it.
     let _holder = holding(&cluster, "--ttl 1h job");
     let stored = || cluster.iter().filter(|node| node.exists("{job}:redquorum:holder")).count();
@@ -156,14 +130,14 @@ fn list_and_revoke_report_as_json() {
     assert!(locks[1]["key"] == "stray" && locks[1]["votes"] == 1 && locks[1]["holder"].is_null(), "{locks}");
     assert_eq!(json(&cluster, "list --limit 1")["truncated"], true);
 
-    call(&cluster, "revoke --holder another job", 75);
+    call(&cluster, "revoke --holder another job", exit::HELD);
     assert_eq!(json(&cluster, "status job")["revoked"], false);
     let revoked = json(&cluster, &format!("revoke --holder {} job", locks[0]["holder"].as_str().unwrap()));
     assert!(revoked["free_in_ms"].as_f64().is_some_and(|left| left > 0.0 && left <= 3_600_000.0));
     assert_eq!(json(&cluster, "list j*")["locks"][0]["revoked"], true);
 
     cluster.command(&["ACL", "SETUSER", "default", "-scan"]);
-    assert!(err(&call(&cluster, "list", 78)).contains("+scan"));
+    assert!(err(&call(&cluster, "list", exit::CONFIG)).contains("+scan"));
 }
 
 #[test]
@@ -182,7 +156,7 @@ fn invalid_flags_are_usage_errors() {
         &long,
         &many.join(" "),
     ] {
-        call(&cluster, &format!("run {flags} job -- true"), 64);
+        call(&cluster, &format!("run {flags} job -- true"), exit::USAGE);
     }
 }
 
@@ -229,6 +203,6 @@ fn a_contention_error_on_kvrocks_says_that_readers_hold_the_lock() {
 
 #[test]
 fn a_zero_probe_interval_is_not_described_as_a_timeout() {
-    let message = err(&call(&ServerSet::start(1), "--probe-interval 0 list", 64));
+    let message = err(&call(&ServerSet::start(1), "--probe-interval 0 list", exit::USAGE));
     assert!(message.contains("interval is zero: it must be a positive duration"), "{message}");
 }

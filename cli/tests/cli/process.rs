@@ -72,7 +72,7 @@ fn the_first_process_ends(runs: u64) {
         kill(pid, Signal::SIGTERM).expect("it is there");
 
         let output = running.end();
-        assert_eq!(code(&output), 143, "run {run}: {output:?}");
+        assert_eq!(code(&output), exit::TERMINATED, "run {run}: {output:?}");
 
         assert!(cluster.iter().all(|server| !server.exists("job")), "run {run}: the lock is left");
     }
@@ -116,7 +116,7 @@ fn an_unrelated_orphan_is_not_killed() {
     cluster.command(&["DEL", "job"]);
     let output = running.end();
 
-    assert_eq!(code(&output), 76, "{output:?}");
+    assert_eq!(code(&output), exit::LOST, "{output:?}");
     let message = err(&output);
     let gone = std::fs::metadata(&stranger).and_then(|found| found.modified()).expect("a time");
     let killed = std::fs::metadata(&trace).and_then(|found| found.modified()).expect("a time");
@@ -205,7 +205,7 @@ fn a_watchdog_that_is_killed_early_is_replaced() {
 
     eventually("it has a successor", || watchdog(running.pid()).is_some_and(|pid| pid != first));
     running.signal(Signal::SIGTERM);
-    assert_eq!(code(&running.end()), 143);
+    assert_eq!(code(&running.end()), exit::TERMINATED);
 }
 
 /// Invariant: running out of file descriptors gives an error and an exit code, without a panic or a leftover
@@ -232,13 +232,16 @@ fn file_descriptor_exhaustion_is_an_error() {
                 continue;
             }
             let code = code(&output);
-            assert!([0, 1, 2, 69, 71].contains(&code), "{files} {args:?}: {output:?}");
+            assert!(
+                [0, exit::WARNING, exit::DANGER, exit::NO_QUORUM, exit::SYSTEM].contains(&code),
+                "{files} {args:?}: {output:?}"
+            );
             assert!(
                 !message.contains("flaw") && !message.contains("panicked"),
                 "{files} {args:?}: {message}"
             );
-            assert!(code != 71 || message.contains("next:"), "{files} {args:?}: {message}");
-            refused += u32::from(code == 71);
+            assert!(code != exit::SYSTEM || message.contains("next:"), "{files} {args:?}: {message}");
+            refused += u32::from(code == exit::SYSTEM);
         }
         assert!(cluster.iter().all(|server| !server.exists("job")), "{files}: the lock is left");
     }
@@ -274,12 +277,15 @@ fn thread_exhaustion_is_an_error() {
             command.args(args).env("REDQUORUM_NODES", nodes.join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
             let output = run_to_end(command);
             let (code, message) = (code(&output), err(&output));
-            assert!([0, 1, 2, 69, 71].contains(&code), "{threads} {args:?}: {output:?}");
+            assert!(
+                [0, exit::WARNING, exit::DANGER, exit::NO_QUORUM, exit::SYSTEM].contains(&code),
+                "{threads} {args:?}: {output:?}"
+            );
             assert!(
                 !message.contains("flaw") && !message.contains("panicked"),
                 "{threads} {args:?}: {message}"
             );
-            refused += u32::from(code == 71);
+            refused += u32::from(code == exit::SYSTEM);
         }
         assert!(cluster.iter().all(|server| !server.exists("job")), "{threads}: the lock is left");
     }

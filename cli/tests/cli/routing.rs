@@ -5,7 +5,6 @@ use std::thread;
 
 use harness::{Certificate, Proxy, Server};
 
-use crate::doctor::{diagnose, good};
 use crate::support::*;
 
 #[test]
@@ -57,7 +56,7 @@ fn doctor_compares_at_least_twelve_connections() {
 
     let (code, found, report) = diagnose(&[balancer(ports)], &["--only", "several-servers"]);
 
-    assert!(code == 2 && found.contains("several-servers"), "{report:#}");
+    assert!(code == exit::DANGER && found.contains("several-servers"), "{report:#}");
 }
 
 #[test]

@@ -48,36 +48,36 @@ fn each_outcome_has_its_exit_code() {
     let run = |args: &[&str]| run_to_end(cli(&cluster, &[&["run"], args].concat()));
 
     assert_eq!(code(&run(&["job", "--", "true"])), 0);
-    assert_eq!(code(&run(&["job", "--", "sh", "-c", "kill -TERM $$"])), 128 + 15);
+    assert_eq!(code(&run(&["job", "--", "sh", "-c", "kill -TERM $$"])), exit::SIGNALLED + 15);
     // A real-time signal has no name.
-    assert_eq!(code(&run(&["job", "--", "sh", "-c", "kill -34 $$"])), 128 + 34);
-    assert_eq!(code(&run(&["job", "--", "redquorum-no-such-command"])), 127);
-    assert_eq!(code(&run(&["job", "--", "/dev/null"])), 126);
+    assert_eq!(code(&run(&["job", "--", "sh", "-c", "kill -34 $$"])), exit::SIGNALLED + 34);
+    assert_eq!(code(&run(&["job", "--", "redquorum-no-such-command"])), exit::NOT_FOUND);
+    assert_eq!(code(&run(&["job", "--", "/dev/null"])), exit::NOT_RUN);
     // Like other wrappers, the CLI runs a script without a shebang line through the shell.
     let scratch = Scratch::new();
     let script = scratch.path("script");
     std::fs::write(&script, "exit $1\n").expect("a script");
     std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).expect("set");
     assert_eq!(code(&run(&["job", "--", script.to_str().expect("a path"), "5"])), 5);
-    assert_eq!(code(&run(&["job"])), 64);
-    assert_eq!(code(&run(&["--ttl", "soon", "job", "--", "true"])), 64);
-    assert_eq!(code(&run(&["--ttl", "1s", "--grace", "900ms", "job", "--", "true"])), 64);
-    assert_eq!(code(&run(&["--signal", "NONE", "job", "--", "true"])), 64);
-    assert_eq!(code(&run(&["", "--", "true"])), 64);
+    assert_eq!(code(&run(&["job"])), exit::USAGE);
+    assert_eq!(code(&run(&["--ttl", "soon", "job", "--", "true"])), exit::USAGE);
+    assert_eq!(code(&run(&["--ttl", "1s", "--grace", "900ms", "job", "--", "true"])), exit::USAGE);
+    assert_eq!(code(&run(&["--signal", "NONE", "job", "--", "true"])), exit::USAGE);
+    assert_eq!(code(&run(&["", "--", "true"])), exit::USAGE);
     let none = run_to_end(cli_without_nodes(&["run", "job", "--", "true"]));
-    assert_eq!(code(&none), 78);
+    assert_eq!(code(&none), exit::CONFIG);
     assert!(err(&none).contains("REDQUORUM_NODES"), "{}", err(&none));
 
     cluster.command(&["SET", "job", "somebody"]);
     let held = run(&["--wait", "0", "job", "--", "true"]);
-    assert_eq!(code(&held), 75);
+    assert_eq!(code(&held), exit::HELD);
     assert!(err(&held).contains("held by"), "{}", err(&held));
     assert_eq!(code(&run(&["--wait", "100ms", "-E", "9", "job", "--", "true"])), 9);
 
     cluster[0].kill9();
     cluster[1].kill9();
     let few = run(&["--wait", "0", "job", "--", "true"]);
-    assert_eq!(code(&few), 69);
+    assert_eq!(code(&few), exit::NO_QUORUM);
     let message = err(&few);
     assert!(message.contains(&cluster[0].port().to_string()) && message.contains("doctor"), "{message}");
 }
@@ -100,7 +100,7 @@ fn nodes_in_their_restart_delay_form_no_quorum() {
     ]);
     command.env("REDQUORUM_NODES", cluster.urls().join(","));
     let output = run_to_end(command);
-    assert_eq!(code(&output), 69);
+    assert_eq!(code(&output), exit::NO_QUORUM);
     assert!(err(&output).contains("try again with --wait "), "{}", err(&output));
 }
 
@@ -137,7 +137,7 @@ fn ctrl_c_while_waiting_ends_the_wait() {
     waiter.signal(Signal::SIGINT);
     let output = waiter.end();
 
-    assert_eq!(code(&output), 130, "{output:?}");
+    assert_eq!(code(&output), exit::INTERRUPTED, "{output:?}");
     eventually("the queue is empty", || !cluster.iter().any(|server| server.exists("{job}:redquorum:line")));
     holder.signal(Signal::SIGINT);
     holder = spawn(cli(&cluster, &["run", "job", "--", "true"]));
@@ -308,7 +308,7 @@ fn inherited_children_are_neither_awaited_nor_killed() {
         command.stdin(Stdio::null());
         let output = spawn(command).end();
 
-        assert_eq!(code(&output), if lost { 124 } else { 0 }, "{output:?}");
+        assert_eq!(code(&output), if lost { exit::TIMED_OUT } else { 0 }, "{output:?}");
         let lives = |name: &str| {
             let pid = scratch.pid(name);
             (pid, is_alive(pid))
@@ -339,7 +339,7 @@ fn a_daemon_that_overwrites_its_environment_is_still_tracked() {
 
     let output = spawn(command).end();
 
-    assert_eq!(code(&output), 124, "{output:?}");
+    assert_eq!(code(&output), exit::TIMED_OUT, "{output:?}");
     let daemon = scratch.pid("pid");
     assert!(!is_alive(daemon), "it is left");
 }
@@ -417,7 +417,7 @@ fn max_hold_stops_the_command() {
             "trap '' TERM; while :; do sleep 0.1; done",
         ],
     ));
-    assert_eq!(code(&output), 124, "{output:?}");
+    assert_eq!(code(&output), exit::TIMED_OUT, "{output:?}");
     let left = event(&output, "gone")["validity_ms"].as_f64().expect("a number");
     assert!(left > 0.0, "{output:?}");
 }
@@ -439,7 +439,7 @@ fn wait_flag_also_waits_for_nodes_that_are_down() {
     let output = run_to_end(cli(&cluster, &["run", "--wait", "5s", "job", "--", "true"]));
     let took = began.elapsed();
     cluster.iter().for_each(Server::thaw);
-    assert_eq!(code(&output), 69, "{output:?}");
+    assert_eq!(code(&output), exit::NO_QUORUM, "{output:?}");
     let message = regex::Regex::new("gave up after ([5-9]|[1-9][0-9])[.]").expect("a pattern");
     assert!(message.is_match(&err(&output)), "it tells the whole time: {output:?}");
     assert!(took > Duration::from_millis(4_900), "{took:?}");
@@ -455,7 +455,7 @@ fn max_hold_is_not_shortened_by_the_grace_period() {
         &["run", "--ttl", "20s", "--max-hold", "1500ms", "job", "--", "sleep", "60"],
     ));
     let took = began.elapsed();
-    assert_eq!(code(&output), 124, "{output:?}");
+    assert_eq!(code(&output), exit::TIMED_OUT, "{output:?}");
     assert!(took >= Duration::from_millis(1_500), "{took:?}");
     assert!(err(&output).contains("--max-hold allows") && !err(&output).contains("lost"), "{output:?}");
     assert!(cluster.iter().all(|server| !server.exists("job")), "it is released at once");
@@ -472,14 +472,14 @@ fn verbosity_controls_how_a_held_lock_is_reported() {
         assert_eq!(code(&output), expected, "{output:?}");
         err(&output)
     };
-    let usual = message(&[], 75);
+    let usual = message(&[], exit::HELD);
     assert_eq!(usual, "redquorum: lock \"job\" is held by another: \"k3q9w1b7y2n8c4v6\"\n");
     assert_eq!(message(&["-q", "-E", "0"], 0), "");
     let port = cluster[0].port().to_string();
-    assert!(message(&["-v"], 75).contains(&port) && !usual.contains(&port));
+    assert!(message(&["-v"], exit::HELD).contains(&port) && !usual.contains(&port));
 
     cluster.command(&["SET", "job", "private data"]);
-    let hinted = message(&[], 75);
+    let hinted = message(&[], exit::HELD);
     assert!(hinted.contains("if the key holds data") && !hinted.contains("private"), "{hinted}");
 }
 
@@ -494,7 +494,7 @@ fn a_key_may_begin_with_a_dash() {
     for args in [&["--", "true"][..], &["--", "key", "--"], &["--", "key", "true", "--"]] {
         let output = run(args);
         assert!(
-            code(&output) == 64 && err(&output).contains("name of the lock is missing"),
+            code(&output) == exit::USAGE && err(&output).contains("name of the lock is missing"),
             "{args:?}: {output:?}"
         );
     }
@@ -541,7 +541,7 @@ fn a_ttl_or_grace_that_leaves_no_time_is_refused() {
     for (flags, number) in [(&["--ttl", "60ms"][..], "60ms"), (&["--ttl", "1s", "--grace", "700ms"], "700ms")]
     {
         let output = run(flags);
-        assert!(code(&output) == 64 && err(&output).contains(number), "{flags:?}: {output:?}");
+        assert!(code(&output) == exit::USAGE && err(&output).contains(number), "{flags:?}: {output:?}");
     }
     assert_eq!(code(&run(&["--grace", "0"])), 0);
 }
@@ -564,7 +564,7 @@ fn a_nested_run_on_the_same_lock_fails_at_once() {
         [&program[..], &acquire].concat(),
     ] {
         let output = nested(&own);
-        assert!(code(&output) == 75 && err(&output).contains("wait for itself"), "{output:?}");
+        assert!(code(&output) == exit::HELD && err(&output).contains("wait for itself"), "{output:?}");
     }
     assert_eq!(code(&nested(&[run("another"), vec!["true"]].concat())), 0);
     let other = others[0].url();
@@ -579,7 +579,7 @@ fn the_full_grace_period_applies_after_max_hold() {
     for (grace, expected) in [("0", 0.0), ("300ms", 300.0), ("500ms", 500.0), ("3s", 3_000.0)] {
         let flags = ["--json", "run", "--ttl", "20s", "--max-hold", "50ms", "--grace", grace];
         let output = run_to_end(cli(&cluster, &[&flags[..], &["job", "--", "sleep", "60"]].concat()));
-        assert_eq!(code(&output), 124, "{output:?}");
+        assert_eq!(code(&output), exit::TIMED_OUT, "{output:?}");
         let stopping = event(&output, "stopping");
         assert_eq!(stopping["kill_in_ms"].as_f64(), Some(expected), "--grace {grace}: {stopping}");
     }
@@ -594,7 +594,7 @@ fn a_restart_delay_error_also_names_failed_nodes() {
     command.env("REDQUORUM_NODES", cluster.urls().join(","));
     let output = run_to_end(command);
     let (message, port) = (err(&output), cluster[0].port().to_string());
-    assert!(code(&output) == 69 && message.contains("restart delay"), "{output:?}");
+    assert!(code(&output) == exit::NO_QUORUM && message.contains("restart delay"), "{output:?}");
     assert!(message.contains(&port) && message.contains("redquorum doctor"), "{output:?}");
 }
 
@@ -608,7 +608,7 @@ fn no_longer_ttl_is_suggested_when_another_client_removes_the_key() {
         cluster.command(spoil);
         let output = run.end();
         cluster.command(&["DEL", "job"]);
-        assert_eq!(code(&output), 76, "{output:?}");
+        assert_eq!(code(&output), exit::LOST, "{output:?}");
         assert!(err(&output).contains(expected) && !err(&output).contains("--ttl"), "{spoil:?}: {output:?}");
     }
 }
@@ -650,7 +650,10 @@ fn the_lock_is_not_released_if_the_command_cannot_be_killed() {
     run.env("REDQUORUM_NODES", cluster.urls().join(",")).env("XDG_CONFIG_HOME", "/nonexistent");
     let run = run_to_end(run);
 
-    assert!(code(&run) == 124 && err(&run).contains("could not be stopped, and is still running"), "{run:?}");
+    assert!(
+        code(&run) == exit::TIMED_OUT && err(&run).contains("could not be stopped, and is still running"),
+        "{run:?}"
+    );
     assert!(cluster[0].exists("job"), "the command still acts");
     eventually("the TTL frees it", || !cluster[0].exists("job"));
 }

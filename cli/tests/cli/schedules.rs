@@ -197,7 +197,7 @@ fn monitoring_is_not_misled_by_a_repeat_of_an_earlier_period() {
         ["v2-report-2020-01-01", "v2-report-2020-01-02"],
         ["2020/01/01", "2020/01/02"],
     ] {
-        for (command, repeat, expected) in [("false", "true", 80), ("true", "false", 0)] {
+        for (command, repeat, expected) in [("false", "true", exit::OVERDUE), ("true", "false", 0)] {
             let job = format!("{latest}-{command}");
             run_once(&cluster, &job, latest, command);
             run_once(&cluster, &job, earlier, repeat);
@@ -213,7 +213,7 @@ fn monitoring_is_not_misled_by_a_repeat_of_an_earlier_period() {
 #[test]
 fn monitoring_is_not_misled_by_a_backfill_longer_than_the_history() {
     let cluster = ServerSet::start(1);
-    for (command, backfill, expected) in [("false", "true", 80), ("true", "false", 0)] {
+    for (command, backfill, expected) in [("false", "true", exit::OVERDUE), ("true", "false", 0)] {
         run_once(&cluster, command, "2999-01-01", "true");
         run_once(&cluster, command, "2020-02-01", command);
         for day in 10..22 {
@@ -240,7 +240,7 @@ fn backfilling_an_old_period_leaves_a_job_overdue() {
 
     run_once(&cluster, "job", &day(5).to_string(), "true");
     let output = monitor();
-    assert!(code(&output) == 80 && out(&output).contains("late"), "{output:?}");
+    assert!(code(&output) == exit::OVERDUE && out(&output).contains("late"), "{output:?}");
 
     run_once(&cluster, "job", &day(0).to_string(), "true");
     assert_eq!(code(&monitor()), 0);
@@ -250,7 +250,7 @@ fn backfilling_an_old_period_leaves_a_job_overdue() {
 fn monitoring_ignores_period_ids_that_are_off_schedule_or_in_the_future() {
     let cluster = ServerSet::start(1);
     let soon = format!("{:.0}", Timestamp::now() + SignedDuration::from_hours(1));
-    for (command, other, expected) in [("false", "true", 80), ("true", "false", 0)] {
+    for (command, other, expected) in [("false", "true", exit::OVERDUE), ("true", "false", 0)] {
         run_to_end(cli(&cluster, &["run", "--schedule", "@daily", "--zone", "UTC", command, "--", command]));
         for id in ["test", "2020-01-01", &soon] {
             run_once(&cluster, command, id, other);
@@ -283,7 +283,7 @@ fn monitoring_of_a_daily_job_ignores_the_next_day() {
     let local = jiff::tz::offset(hours).to_datetime(Timestamp::now());
     run_once(&cluster, "job", &local.date().tomorrow().unwrap().to_string(), "true");
 
-    assert_eq!(code(&monitor(&cluster, "job")), 80);
+    assert_eq!(code(&monitor(&cluster, "job")), exit::OVERDUE);
 }
 
 #[test]
@@ -305,7 +305,7 @@ fn monitoring_keeps_failing_while_a_failed_period_is_retried() {
 
     assert_eq!(check_while_running("b"), 0, "a first attempt is passed over");
     run_once(&cluster, "job", "c", "false");
-    assert_eq!(check_while_running("c"), 80);
+    assert_eq!(check_while_running("c"), exit::OVERDUE);
 }
 
 #[test]
@@ -314,7 +314,7 @@ fn monitoring_uses_the_last_run_if_period_ids_are_not_comparable() {
     for [first, last] in [["b", "a"], ["2020-01-20", "2020-01"], ["2999-01-01", "2020-01-01"]] {
         run_once(&cluster, first, first, "true");
         run_once(&cluster, first, last, "false");
-        assert_eq!(code(&monitor(&cluster, first)), 80, "{first}");
+        assert_eq!(code(&monitor(&cluster, first)), exit::OVERDUE, "{first}");
     }
 }
 
@@ -335,13 +335,13 @@ fn monitoring_detects_an_overdue_job_despite_a_wrong_clock() {
     let Some(hosts) = Hosts::start() else { return };
     hosts.run("UTC", "2099-01-01T00:00Z", &["--once", "ahead"]);
     let output = monitor(&hosts.cluster, "job");
-    assert!(code(&output) == 80 && out(&output).contains("in the future"), "{output:?}");
+    assert!(code(&output) == exit::OVERDUE && out(&output).contains("in the future"), "{output:?}");
 
     // The monitor's clock stands at the time of an old success.
     hosts.run("UTC", "2020-01-01T00:00Z", &["--once", "old"]);
     let mut status = cli(&hosts.cluster, &["status", "--succeeded-within", "1h", "job"]);
     harness::with_clock_in(&mut status, &hosts.faketime, &hosts.scratch.path("clock"));
-    assert_eq!(code(&run_to_end(status)), 80);
+    assert_eq!(code(&run_to_end(status)), exit::OVERDUE);
 }
 
 /// Cron starts the job at nine to five in UTC, but the crontab's `TZ` reaches only the command.
@@ -399,10 +399,10 @@ fn another_schedule_that_is_running_or_has_used_up_the_attempts_causes_a_warning
     first.wait_for_stderr("started");
 
     let in_progress = run_to_end(run(&format!("{past},{future}")));
-    crate::primitives::stop(first);
+    stop(first);
     let exhausted = run_to_end(run(&format!("{past},{future}")));
 
-    for (output, expected) in [(in_progress, 75), (exhausted, 79)] {
+    for (output, expected) in [(in_progress, exit::HELD), (exhausted, exit::EXHAUSTED)] {
         assert!(code(&output) == expected && err(&output).contains("its own name"), "{output:?}");
     }
 }

@@ -126,9 +126,9 @@ fn every_stderr_line_is_json_with_the_json_flag() {
     let cluster = ServerSet::start(3);
     for (args, code_of, event) in [
         (&["-vvv", "run", "job", "--", "true"][..], 0, "log"),
-        (&["run", "--no-such-flag", "job", "--", "true"], 64, "error"),
-        (&["status"], 64, "error"),
-        (&["run", "--", "true"], 64, "error"),
+        (&["run", "--no-such-flag", "job", "--", "true"], exit::USAGE, "error"),
+        (&["status"], exit::USAGE, "error"),
+        (&["run", "--", "true"], exit::USAGE, "error"),
     ] {
         let output = run_to_end(cli(&cluster, &[&["--json"], args].concat()));
         assert_eq!(code(&output), code_of, "{output:?}");

@@ -3,7 +3,6 @@
 use harness::{ApplicationData, Server, ServerSet, server_binary, server_where, skip};
 
 use crate::holders::paste;
-use crate::primitives::{call, json};
 use crate::support::*;
 
 #[test]
@@ -11,7 +10,7 @@ fn revoke_leaves_an_applications_value_alone_unless_it_is_named() {
     let servers = ServerSet::start(3);
     servers.command(&["SET", "quota:42", "17", "EX", "600"]);
 
-    let refused = err(&call(&servers, "revoke quota:42", 64));
+    let refused = err(&call(&servers, "revoke quota:42", exit::USAGE));
     assert!(["\"17\"", "--prefix", "--holder"].iter().all(|text| refused.contains(text)), "{refused}");
     assert_eq!(servers.values("quota:42"), vec![Some("17".to_owned()); 3]);
 
@@ -66,7 +65,10 @@ fn no_command_changes_an_applications_key() {
         let commands =
             runs.iter().chain(&others).map(|words| cli(&servers, &words.split(' ').collect::<Vec<_>>()));
         for output in commands.map(spawn).collect::<Vec<_>>().into_iter().map(Running::end) {
-            assert!([64, 69, 75].contains(&code(&output)), "{name}: {output:?}");
+            assert!(
+                [exit::USAGE, exit::NO_QUORUM, exit::HELD].contains(&code(&output)),
+                "{name}: {output:?}"
+            );
         }
     }
     for (words, code) in
@@ -164,6 +166,6 @@ fn doctor_reads_the_connections_of_a_busy_server() {
     assert!(out(&call(&servers, "doctor --only other-lists", 0)).contains("billing"));
 
     connections.extend((0..24).map(|_| connect(&long)));
-    let shown = out(&call(&servers, "doctor --only other-lists", 1));
+    let shown = out(&call(&servers, "doctor --only other-lists", exit::WARNING));
     assert!(shown.contains("MiB") && !shown.contains("+client|list"), "{shown}");
 }

@@ -11,7 +11,7 @@ use crate::support::*;
 use harness::{Server, ServerSet};
 
 #[track_caller]
-fn json(output: &std::process::Output) -> Value {
+fn parsed(output: &std::process::Output) -> Value {
     serde_json::from_str(&out(output)).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
@@ -32,12 +32,12 @@ fn status_distinguishes_free_from_held() {
 
     let held = run_to_end(cli(&cluster, &["--json", "status", "job"]));
     assert_eq!(code(&held), 0);
-    let value = json(&held);
+    let value = parsed(&held);
     assert_eq!((&value["held"], &value["waiting"]), (&true.into(), &1.into()), "{value}");
     let left = value["remaining_ms"].as_f64().expect("a number");
     assert!(left > 1_000.0 && left <= 10_000.0, "{value}");
     assert_eq!(value["nodes"].as_array().map(Vec::len), Some(3));
-    assert_eq!(code(&run_to_end(cli(&cluster, &["status", "--free", "job"]))), 75);
+    assert_eq!(code(&run_to_end(cli(&cluster, &["status", "--free", "job"]))), exit::HELD);
     let shown = out(&run_to_end(cli(&cluster, &["status", "job"])));
     assert!(shown.contains("held by") && shown.contains("1 waiting"), "{shown}");
 
@@ -83,7 +83,7 @@ fn free_or_held_requires_a_majority_of_eligible_nodes() {
     let cluster = ServerSet::start(5);
     let asked = |flags: &[&str]| {
         let output = run_to_end(cli(&cluster, &[flags, &["--json", "status", "--free", "job"]].concat()));
-        (code(&output), json(&output))
+        (code(&output), parsed(&output))
     };
     let assert_is = |state: &str, held: Value, expected: i32| {
         let (code, value) = asked(&[]);
@@ -95,24 +95,24 @@ fn free_or_held_requires_a_majority_of_eligible_nodes() {
     [(0, "one"), (1, "one"), (2, "other"), (3, "other")]
         .into_iter()
         .for_each(|(node, holder)| put(node, holder));
-    assert_is("unknown", Value::Null, 69);
+    assert_is("unknown", Value::Null, exit::NO_QUORUM);
     put(4, "one");
-    assert_is("held", true.into(), 75);
+    assert_is("held", true.into(), exit::HELD);
     // The node that is down may have been the holder's third.
     cluster[4].kill9();
-    assert_is("unknown", Value::Null, 69);
+    assert_is("unknown", Value::Null, exit::NO_QUORUM);
     cluster.iter().take(4).for_each(|server| drop(server.command(&["DEL", "job"])));
     assert_is("free", false.into(), 0);
     cluster[0].kill9();
     cluster[1].kill9();
-    assert_is("unknown", Value::Null, 69);
+    assert_is("unknown", Value::Null, exit::NO_QUORUM);
 
     // Nodes that may have lost the key do not prove that the lock is free.
     let young = ServerSet::just_started(3);
     let mut command = cli_without_nodes(&["--json", "status", "--free", "job"]);
     command.env("REDQUORUM_NODES", young.urls().join(","));
     let output = run_to_end(command);
-    assert_eq!((code(&output), &json(&output)["held"]), (69, &Value::Null), "{output:?}");
+    assert_eq!((code(&output), &parsed(&output)["held"]), (exit::NO_QUORUM, &Value::Null), "{output:?}");
 }
 
 /// A key without a TTL is reported with a command that deletes it, whether a majority or one node has it.
@@ -169,10 +169,10 @@ fn a_duplicate_server_is_reported() {
             let shown = call(&["nodes"]);
             let text = out(&shown).split_whitespace().collect::<Vec<_>>().join(" ");
             assert!(text.contains("none: same server"), "{text}");
-            assert_eq!(code(&shown), if enough { 0 } else { 69 }, "{shown:?}");
+            assert_eq!(code(&shown), if enough { 0 } else { exit::NO_QUORUM }, "{shown:?}");
             let refused = "n2 is the same server as n1";
             assert!(err(&shown).contains(refused), "{}", err(&shown));
-            let value = json(&call(&["--json", "nodes"]));
+            let value = parsed(&call(&["--json", "nodes"]));
             assert_eq!(value["nodes"][1]["vote"], "same_server", "{value:#}");
         }
     }
@@ -193,7 +193,7 @@ fn unreachable_nodes_are_listed() {
     let cluster = ServerSet::start(3);
     let well = run_to_end(cli(&cluster, &["--json", "nodes"]));
     assert_eq!(code(&well), 0, "{well:?}");
-    let value = json(&well);
+    let value = parsed(&well);
     for node in value["nodes"].as_array().expect("nodes") {
         assert_eq!(
             (&node["state"], &node["vote"], &node["role"]),
@@ -210,11 +210,11 @@ fn unreachable_nodes_are_listed() {
     assert!(shown.lines().any(|line| line == "n3  Connection refused"), "why it is down: {shown}");
     cluster[1].kill9();
     let few = run_to_end(cli(&cluster, &["--json", "nodes"]));
-    assert_eq!(code(&few), 69);
-    assert_eq!(json(&few)["voting"], 1);
+    assert_eq!(code(&few), exit::NO_QUORUM);
+    assert_eq!(parsed(&few)["voting"], 1);
     let failure: Value = serde_json::from_str(&err(&few)).expect("an error for machines");
     assert_eq!((&failure["error"], &failure["code"]), (&"no_quorum".into(), &69.into()));
-    assert_eq!(code(&run_to_end(cli(&cluster, &["status", "job"]))), 69);
+    assert_eq!(code(&run_to_end(cli(&cluster, &["status", "job"]))), exit::NO_QUORUM);
 }
 
 /// An IPv6 address is bracketed as in a URL, to separate it from its port.
@@ -227,8 +227,7 @@ fn ipv6_addresses_are_shown_in_brackets() {
 /// A service with a longer restart delay than the CLI's gets no locks from a node that the CLI finds healthy.
 #[test]
 fn nodes_status_and_doctor_show_the_age_of_the_data_and_the_assumed_restart_delay() {
-    use crate::primitives::call;
-    let servers = ServerSet::start_with(3, |_| crate::doctor::good());
+    let servers = ServerSet::start_with(3, |_| good());
     let five_minutes_ago = jiff::Timestamp::now().as_microsecond() - 300_000_000;
     servers[1].command(&["SET", "redquorum:node", &format!("abc:{five_minutes_ago}")]);
 
@@ -236,7 +235,7 @@ fn nodes_status_and_doctor_show_the_age_of_the_data_and_the_assumed_restart_dela
         let shown = out(&call(&servers, &format!("{words} -v"), 0));
         assert!(shown.contains("n1 24 h, n2 5 min, n3 24 h") && shown.contains("delay: 10.0 s"), "{shown}");
 
-        let value = crate::primitives::json(&servers, &format!("{words} --restart-delay 1m"));
+        let value = json(&servers, &format!("{words} --restart-delay 1m"));
         let age = &value[ages][1];
         let age = age.get("data_age_ms").unwrap_or(age).as_f64().expect("an age");
         assert!((300_000.0..360_000.0).contains(&age) && value["restart_delay_ms"] == 60_000.0, "{value}");
@@ -245,15 +244,14 @@ fn nodes_status_and_doctor_show_the_age_of_the_data_and_the_assumed_restart_dela
 
 #[test]
 fn a_full_node_still_shows_its_locks_and_doctor_counts_its_fencing_counters() {
-    use crate::primitives::{call, holding};
     let servers = ServerSet::start(1);
     let _holder = holding(&servers, "--fenced held");
     call(&servers, "run --fenced other -- true", 0);
     servers.command(&["CONFIG", "SET", "maxmemory", "512kb"]);
 
-    call(&servers, "status --free held", 75);
+    call(&servers, "status --free held", exit::HELD);
     call(&servers, "status --free other", 0);
-    let (_, _, value) = crate::doctor::diagnose(&servers.urls(), &["--only", "memory-full"]);
+    let (_, _, value) = diagnose(&servers.urls(), &["--only", "memory-full"]);
     let advice = value["findings"][0]["mend"].as_str().expect("advice");
     assert!(advice.contains("2 fencing counters") && advice.contains("fencing_retention"), "{advice}");
 }

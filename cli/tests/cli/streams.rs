@@ -112,7 +112,7 @@ fn a_broken_stderr_does_not_change_exit_codes() {
             &["-vv", "--json", "nodes"],
             &["-v", "acquire", "job", "--parts", "/nonexistent/file"],
         ] {
-            let expected = if args.contains(&"acquire") { 71 } else { 0 };
+            let expected = if args.contains(&"acquire") { exit::SYSTEM } else { 0 };
             let code = with([State::Well, State::Well, state], &cli(&cluster, args));
             assert_eq!(code, expected, "{state:?} {args:?}");
         }

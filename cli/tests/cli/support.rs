@@ -1,18 +1,28 @@
 //! Helpers that run the CLI and wait for its effects.
 
+use std::collections::BTreeSet;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use harness::{Poller, ServerSet};
+use harness::{Poller, Server, ServerBuilder, ServerSet};
+
+pub(crate) use crate::exit;
+use crate::schema::assert_as;
 
 /// The timeout for conditions that only have to hold eventually.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a process may take to print a text or to end. It may have to wait for a failover first,
+/// but the test must show its output before nextest kills the test.
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// The CLI with these nodes and none of the user's configuration.
 pub fn cli(cluster: &ServerSet, args: &[&str]) -> Command {
@@ -64,7 +74,8 @@ pub fn code(output: &Output) -> i32 {
     use std::os::unix::process::ExitStatusExt as _;
 
     let typed = [Signal::SIGINT, Signal::SIGQUIT].map(|signal| signal as i32);
-    let by_signal = output.status.signal().filter(|signal| typed.contains(signal)).map(|signal| 128 + signal);
+    let by_signal =
+        output.status.signal().filter(|signal| typed.contains(signal)).map(|signal| exit::SIGNALLED + signal);
     output.status.code().or(by_signal).unwrap_or_else(|| panic!("ended by a signal: {output:?}"))
 }
 
@@ -84,21 +95,62 @@ pub fn run_to_end(mut command: Command) -> Output {
 
 /// Spawns it with its output captured.
 pub fn spawn(mut command: Command) -> Running {
-    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the tool runs");
-    Running { child: Some(child), stderr: Vec::new() }
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the tool runs");
+    let stdout = Capture::start(child.stdout.take().expect("a pipe"));
+    let stderr = Capture::start(child.stderr.take().expect("a pipe"));
+    Running { child, stdout, stderr }
+}
+
+/// A pipe that a thread reads, so that waiting for it can have a deadline.
+struct Capture {
+    chunks: Receiver<Vec<u8>>,
+    bytes: Vec<u8>,
+}
+
+impl Capture {
+    fn start(mut pipe: impl Read + Send + 'static) -> Self {
+        let (sender, chunks) = mpsc::channel();
+        std::thread::spawn(move || {
+            let mut buffer = [0; 4096];
+            while let Ok(length @ 1..) = pipe.read(&mut buffer) {
+                if sender.send(buffer[..length].to_vec()).is_err() {
+                    break;
+                }
+            }
+        });
+        Self { chunks, bytes: Vec::new() }
+    }
+
+    fn read_more(&mut self, deadline: Instant) -> Result<(), RecvTimeoutError> {
+        let left = deadline.saturating_duration_since(Instant::now());
+        self.bytes.extend(self.chunks.recv_timeout(left)?);
+        Ok(())
+    }
+
+    /// Returns false if the pipe is still open at the deadline.
+    fn read_to_end(&mut self, deadline: Instant) -> bool {
+        loop {
+            if let Err(error) = self.read_more(deadline) {
+                return error == RecvTimeoutError::Disconnected;
+            }
+        }
+    }
+
+    fn text(&self) -> String {
+        String::from_utf8_lossy(&self.bytes).into_owned()
+    }
 }
 
 /// A running CLI process, killed if the test ends first.
 pub struct Running {
-    child: Option<Child>,
-    /// What has been read of standard error.
-    stderr: Vec<u8>,
+    child: Child,
+    stdout: Capture,
+    stderr: Capture,
 }
 
 impl Running {
     pub fn pid(&self) -> Pid {
-        let id = self.child.as_ref().expect("it runs").id();
-        Pid::from_raw(i32::try_from(id).expect("a process id"))
+        Pid::from_raw(i32::try_from(self.child.id()).expect("a process id"))
     }
 
     pub fn signal(&self, signal: Signal) {
@@ -107,35 +159,52 @@ impl Running {
 
     /// Whether it ends within this time.
     pub fn ends_within(&mut self, time: Duration) -> bool {
-        let child = self.child.as_mut().expect("it runs");
-        Poller::new(time).block_until(|| !matches!(child.try_wait(), Ok(None)))
+        Poller::new(time).block_until(|| !matches!(self.child.try_wait(), Ok(None)))
     }
 
     /// Reads standard error until it has this text.
     #[track_caller]
     pub fn wait_for_stderr(&mut self, text: &str) {
-        let pipe = self.child.as_mut().and_then(|child| child.stderr.as_mut()).expect("a pipe");
-        while !String::from_utf8_lossy(&self.stderr).contains(text) {
-            let mut bytes = [0; 1024];
-            let length = std::io::Read::read(pipe, &mut bytes).expect("standard error");
-            assert!(length > 0, "it ended without {text:?}: {}", String::from_utf8_lossy(&self.stderr));
-            self.stderr.extend(&bytes[..length]);
+        let deadline = Instant::now() + PROCESS_TIMEOUT;
+        while !self.stderr.text().contains(text) {
+            match self.stderr.read_more(deadline) {
+                Ok(()) => {}
+                Err(RecvTimeoutError::Disconnected) => {
+                    panic!("it ended without {text:?}: {}", self.stderr.text())
+                }
+                Err(RecvTimeoutError::Timeout) => {
+                    panic!("no {text:?} within {PROCESS_TIMEOUT:?}: {}", self.stderr.text())
+                }
+            }
         }
     }
 
-    /// Its output, when it has ended.
+    /// Its output, when it has ended and its descendants have closed its pipes.
+    #[track_caller]
     pub fn end(mut self) -> Output {
-        let output = self.child.take().expect("it runs").wait_with_output().expect("wait for the tool");
-        Output { stderr: [&self.stderr[..], &output.stderr].concat(), ..output }
+        drop(self.child.stdin.take());
+        let deadline = Instant::now() + PROCESS_TIMEOUT;
+        let stdout_closed = self.stdout.read_to_end(deadline);
+        let stderr_closed = self.stderr.read_to_end(deadline);
+        assert!(
+            stdout_closed && stderr_closed && self.ends_within(TIMEOUT),
+            "it does not end\nstdout: {}\nstderr: {}",
+            self.stdout.text(),
+            self.stderr.text()
+        );
+
+        Output {
+            status: self.child.wait().expect("it has ended"),
+            stdout: std::mem::take(&mut self.stdout.bytes),
+            stderr: std::mem::take(&mut self.stderr.bytes),
+        }
     }
 }
 
 impl Drop for Running {
     fn drop(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 
@@ -205,5 +274,100 @@ impl Scratch {
 
 /// One node with an append-only file, about which a job has nothing to warn.
 pub fn durable_node() -> ServerSet {
-    ServerSet::start_with(1, |_| harness::Server::builder().aof())
+    ServerSet::start_with(1, |_| Server::builder().aof())
+}
+
+/// A server configured as `docs/operations.md` recommends.
+pub fn good() -> ServerBuilder {
+    Server::builder().aof().args(["--aof-load-truncated", "no"])
+}
+
+/// Runs the CLI with these words, and checks its exit code.
+#[track_caller]
+pub fn call(cluster: &ServerSet, words: &str, expected: i32) -> Output {
+    let output = run_to_end(cli(cluster, &words.split(' ').collect::<Vec<_>>()));
+    assert_eq!(code(&output), expected, "{words}: {output:?}");
+    output
+}
+
+/// The output of a successful call with `--json`, checked against the schema.
+#[track_caller]
+pub fn json(cluster: &ServerSet, words: &str) -> Value {
+    let value = serde_json::from_str(&out(&call(cluster, &format!("--json {words}"), 0))).unwrap();
+    assert_as(words.split(' ').next().unwrap(), &value);
+    value
+}
+
+/// A `run` whose command has started.
+pub fn holding(cluster: &ServerSet, flags: &str) -> Running {
+    let command = ["--", "sh", "-c", "echo slot=$REDQUORUM_SLOT started >&2; exec sleep 600", "hunter2"];
+    let mut running =
+        spawn(cli(cluster, &["run"].into_iter().chain(flags.split(' ')).chain(command).collect::<Vec<_>>()));
+    running.wait_for_stderr("started");
+    running
+}
+
+/// Ends it with SIGTERM.
+pub fn stop(running: Running) -> Output {
+    running.signal(Signal::SIGTERM);
+    running.end()
+}
+
+/// Runs `doctor`, and returns its exit code, the names of its findings, and its JSON output.
+pub fn diagnose(urls: &[String], args: &[&str]) -> (i32, BTreeSet<String>, Value) {
+    let mut command = cli_without_nodes(&["--json", "doctor"]);
+    if !args.contains(&"--clocks") {
+        command.args(["--clocks", "100ms"]);
+    }
+    command.args(args).env("REDQUORUM_NODES", urls.join(","));
+    let output = run_to_end(command);
+    let value: Value =
+        serde_json::from_str(&out(&output)).unwrap_or_else(|error| panic!("{error}: {output:?}"));
+    let findings = value["findings"].as_array().expect("findings").clone();
+    for finding in &findings {
+        for field in ["what", "why"] {
+            assert!(finding[field].as_str().is_some_and(|text| !text.is_empty()), "{finding}");
+        }
+        let commands = finding["commands"].as_array().expect("commands");
+        assert!(finding["mend"] != "" || !commands.is_empty(), "{finding}");
+    }
+    let names = findings.iter().filter_map(|finding| Some(finding["fault"].as_str()?.to_owned()));
+    let names: BTreeSet<_> = names.collect();
+    assert_agrees(urls, args, code(&output), &value);
+    (code(&output), names, value)
+}
+
+/// Invariant: `doctor` and `nodes` agree. If `nodes` finds no quorum, `doctor` reports a danger.
+///
+/// Skipped during a restart delay: servers report their uptime in whole seconds, so two clients may see it
+/// end a second apart.
+#[track_caller]
+fn assert_agrees(urls: &[String], args: &[&str], ended: i32, value: &Value) {
+    let mut command = cli_without_nodes(&["--json", "nodes"]);
+    // Nodes in their restart delay may have become eligible since `doctor` ran.
+    if value["findings"]
+        .as_array()
+        .is_some_and(|findings| findings.iter().any(|it| it["fault"] == "too-young"))
+    {
+        return;
+    }
+    let mut args = args.iter();
+    while let Some(arg) = args.next() {
+        match *arg {
+            "--only" | "--ignore" => return,
+            "--clocks" | "--ttl" => drop(args.next()),
+            "--no-restart-delay" => drop(command.arg(arg)),
+            _ => drop(command.arg(arg).arg(args.next().expect("a value"))),
+        }
+    }
+    let output = run_to_end({
+        command.env("REDQUORUM_NODES", urls.join(","));
+        command
+    });
+    // The same address twice is refused by the library.
+    match code(&output) {
+        exit::NO_QUORUM => assert_eq!(ended, exit::DANGER, "{output:?}: {value:#}"),
+        exit::CONFIG => {}
+        code => assert_eq!(code, 0, "{output:?}"),
+    }
 }

@@ -36,7 +36,11 @@ fn a_wait_that_runs_out_names_its_flag() {
 
         for (wait, names_flag) in [("200ms", true), ("0", false)] {
             let output = run_to_end(run(&["--wait", wait, "--", "true"]));
-            assert_eq!((code(&output), err(&output).contains("--wait")), (75, names_flag), "{output:?}");
+            assert_eq!(
+                (code(&output), err(&output).contains("--wait")),
+                (exit::HELD, names_flag),
+                "{output:?}"
+            );
         }
     }
 }

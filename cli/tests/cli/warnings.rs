@@ -35,7 +35,7 @@ fn the_error_names_eviction_as_the_cause_after_the_marker_is_evicted() {
     server.command(&["CONFIG", "SET", "maxmemory", "100mb"]);
 
     let output = run(&["--nonblock"]);
-    assert!(code(&output) == 69 && err(&output).contains("evict"), "{output:?}");
+    assert!(code(&output) == exit::NO_QUORUM && err(&output).contains("evict"), "{output:?}");
 }
 
 /// Runs a command that ends once the warning has appeared, and so outlasts the connection to every node.
@@ -96,7 +96,10 @@ fn an_outdated_node_list_is_refused_in_a_fleet_of_short_jobs() {
         stop.store(true, Ordering::Relaxed);
         output
     });
-    assert!(code(&outdated) == 78 && err(&outdated).contains("--allow-other-lists"), "{outdated:?}");
+    assert!(
+        code(&outdated) == exit::CONFIG && err(&outdated).contains("--allow-other-lists"),
+        "{outdated:?}"
+    );
 }
 
 /// `nodes` takes a lock on each node alone. If that were recorded, other clients would warn about it.

@@ -26,7 +26,7 @@ fn watch_shows_changes_and_restores_the_terminal() {
     drop(holder);
 
     let piped = run_to_end(cli(&cluster, &["watch", "job"]));
-    assert_eq!(code(&piped), 64);
+    assert_eq!(code(&piped), exit::USAGE);
     assert!(err(&piped).contains("status"), "{}", err(&piped));
 }
 

@@ -3,7 +3,7 @@
 use harness::{Group, Server, Sharded};
 
 use super::Drill;
-use crate::support::{Running, cli, cli_with, code, err, eventually, run_to_end, spawn};
+use crate::support::{Running, cli, cli_with, code, err, eventually, exit, run_to_end, spawn};
 
 impl Drill {
     #[track_caller]
@@ -11,11 +11,15 @@ impl Drill {
         let Self { job, service, nodes, flags, .. } = self;
         let job = job.end();
         let stopped = err(&job).lines().find(|line| line.contains("was lost")).map(str::to_owned);
-        assert!(code(&job) == 76 && stopped.is_some_and(|line| line.contains(cause)), "{}", err(&job));
+        assert!(
+            code(&job) == exit::LOST && stopped.is_some_and(|line| line.contains(cause)),
+            "{}",
+            err(&job)
+        );
         let refusal = service.take_refusals().pop().expect("a refusal");
         assert!(refusal.contains(cause), "{refusal}");
         let cron = super::cron(&nodes, &flags, &["--wait", "1s"]);
-        assert!(code(&cron) == 69 && err(&cron).contains(cause_for_cron), "{}", err(&cron));
+        assert!(code(&cron) == exit::NO_QUORUM && err(&cron).contains(cause_for_cron), "{}", err(&cron));
         [err(&job), refusal, err(&cron)].concat()
     }
 }
@@ -32,7 +36,7 @@ fn run_kills_its_command_within_the_restart_delay_after_data_loss() {
 
     let job = job.end();
     let told = ["n1 has lost the key in a restart", "SIGKILL in 8.0 s"].map(|part| err(&job).contains(part));
-    assert!(code(&job) == 76 && told == [true; 2], "{}", err(&job));
+    assert!(code(&job) == exit::LOST && told == [true; 2], "{}", err(&job));
 }
 
 #[test]
@@ -68,7 +72,7 @@ fn a_job_that_ended_during_a_failover_is_not_named_as_the_holder() {
     let nodes = [format!("{}?confirm=1", successor.url())];
     let next = run_to_end(cli_with(&nodes, &["run", "--nonblock", "-E", "0", "job", "--", "true"]));
 
-    assert!(code(&next) == 69 && !err(&next).contains("held by"), "{}", err(&next));
+    assert!(code(&next) == exit::NO_QUORUM && !err(&next).contains("held by"), "{}", err(&next));
 }
 
 /// The successor lacks the key of one job, and has an earlier holder's key in place of the other's.
@@ -94,7 +98,7 @@ fn jobs_whose_locks_a_failover_has_lost_learn_of_the_failover() {
     for job in jobs.map(Running::end) {
         let told = ["n1 has failed over, and its new primary lacks", "writes are paused"]
             .map(|it| err(&job).contains(it));
-        assert!(code(&job) == 76 && told == [true; 2], "{}", err(&job));
+        assert!(code(&job) == exit::LOST && told == [true; 2], "{}", err(&job));
     }
 }
 

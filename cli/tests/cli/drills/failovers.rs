@@ -6,7 +6,7 @@ use std::time::Duration;
 use harness::{Group, Network, Server};
 
 use super::Drill;
-use crate::support::{code, err, eventually, run_to_end, spawn};
+use crate::support::{code, err, eventually, exit, run_to_end, spawn};
 
 fn start_with_long_ttl(group: &Group) -> Drill {
     Drill::start_with(vec![group.url()], &["--ttl", "30s"], |builder| builder.ttl(Duration::from_secs(30)))
@@ -177,7 +177,7 @@ fn a_deletion_after_a_failover_is_blamed_on_neither_it_nor_a_flush() {
     successor.command(&["DEL", "job"]);
 
     let job = drill.job.end();
-    assert!(code(&job) == 76 && err(&job).contains("n1 no longer has the key"), "{}", err(&job));
+    assert!(code(&job) == exit::LOST && err(&job).contains("n1 no longer has the key"), "{}", err(&job));
 }
 
 #[test]

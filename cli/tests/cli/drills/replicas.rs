@@ -6,7 +6,7 @@ use std::time::Duration;
 use harness::{Group, Network, Sharded};
 
 use super::Drill;
-use crate::support::{code, err};
+use crate::support::{code, err, exit};
 
 const SURPLUS_WARNING: &str = "more replicas than confirm provides for";
 
@@ -107,7 +107,7 @@ fn a_full_primary_refuses_locks_until_memory_is_free() {
     thread::sleep(OVER_A_TTL);
 
     let refused = drill.cron(&["--nonblock"]);
-    assert!(code(&refused) == 69 && err(&refused).contains("n1 is full"), "{}", err(&refused));
+    assert!(code(&refused) == exit::NO_QUORUM && err(&refused).contains("n1 is full"), "{}", err(&refused));
     assert!(drill.service.take_refusals().last().is_some_and(|error| error.contains("n1 is full")));
     group[0].command(&["CONFIG", "SET", "maxmemory", "0"]);
     drill.service.until_granted();

@@ -7,7 +7,7 @@ use redquorum::{Redlock, RedlockBuilder};
 
 use super::alerts::{RuleTest, SCRAPE_INTERVALS, SCRAPE_SECONDS, Scrape};
 use super::service::Service;
-use crate::doctor::diagnose;
+use crate::support::{diagnose, exit};
 
 /// A service with one request and one scrape a second. Time is counted in scrapes, so a pause of the machine adds none.
 struct Recording {
@@ -63,7 +63,7 @@ fn a_start_on_new_servers_is_not_critical() {
     recording.assert_nothing_critical();
 
     let (code, _, report) = diagnose(&servers.urls(), &["--only", "availability", "--ttl", "1h"]);
-    assert_eq!(code, 1, "a restart delay is only a warning: {report}");
+    assert_eq!(code, exit::WARNING, "a restart delay is only a warning: {report}");
 }
 
 #[test]

@@ -8,7 +8,6 @@ use redquorum::{AcquireError, Redlock};
 
 use super::alerts::{RuleTest, SCRAPE_INTERVALS, SCRAPE_SECONDS, Scrape};
 use super::service::Service;
-use crate::doctor::diagnose;
 use crate::support::*;
 
 /// For how long an outage is recorded, on the clock of the alerts.
@@ -160,12 +159,12 @@ impl Deployment {
         }
 
         let check = run_to_end(cli_with(urls, &["--prefix", Sharded::PREFIX, "nodes", "--check"]));
-        assert_eq!(code(&check), if has_quorum { 0 } else { 69 }, "{check:?}");
+        assert_eq!(code(&check), if has_quorum { 0 } else { exit::NO_QUORUM }, "{check:?}");
         let (code, report) = self.doctor();
         let (fault, words) = outage.finding;
         let first = &report["findings"][0];
         let text = format!("{} {}", first["what"], first["mend"]);
-        assert!(code == 2 && first["fault"] == fault && text.contains(words), "{report}");
+        assert!(code == exit::DANGER && first["fault"] == fault && text.contains(words), "{report}");
         scrapes
     }
 }
