@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | Start | [concepts], [guide], [service_tests], [migrating] |
 //! | Tasks | [time_limits], [jobs], [primitives], [fencing], [failover], [operations], [troubleshooting] |
-//! | Reference | [cli], [addresses], [defaults], [errors], [limits], [safety], [security], [servers], [acl], [keys], [metrics], [clients], [benchmarks], [changelog], [further details](crate::docs::reference) |
+//! | Reference | [cli], [addresses], [defaults], [errors], [limits], [safety], [security], [servers], [acl], [keys], [metrics], [benchmarks], [changelog], [further details](crate::docs::reference) |
 //! | Contributing | [design], [testing] |
 //!
 //! These modules exist only in the documentation. Diagrams appear as their source text, and plots only as their captions;
@@ -32,12 +32,12 @@ macro_rules! document {
         /// [cli.md#run]: crate::docs::cli#run
         /// [cli.md#scheduled-jobs]: crate::docs::cli#scheduled-jobs
         /// [cli.md#when-the-lock-is-lost]: crate::docs::cli#when-the-lock-is-lost
-        /// [clients.md]: crate::docs::clients
-        /// [clients.md#sharing-locks]: crate::docs::clients#sharing-locks
         /// [concepts.md]: crate::docs::concepts
+        /// [concepts.md#locks-with-different-ttls]: crate::docs::concepts#locks-with-different-ttls
         /// [concepts.md#the-restart-delay]: crate::docs::concepts#the-restart-delay
         /// [concepts.md#which-ttl]: crate::docs::concepts#which-ttl
         /// [defaults.md]: crate::docs::defaults
+        /// [defaults.md#settings-from-your-configuration]: crate::docs::defaults#settings-from-your-configuration
         /// [defaults.md#timeouts]: crate::docs::defaults#timeouts
         /// [design.md]: crate::docs::design
         /// [design.md#2-rules]: crate::docs::design#2-rules
@@ -75,6 +75,7 @@ macro_rules! document {
         /// [failover.md#how-long-locking-pauses]: crate::docs::failover#how-long-locking-pauses
         /// [failover.md#limits]: crate::docs::failover#limits
         /// [failover.md#restart-a-sentinel-primary]: crate::docs::failover#restart-a-sentinel-primary
+        /// [failover.md#slow-replicas]: crate::docs::failover#slow-replicas
         /// [failover.md#why-confirmation-is-needed]: crate::docs::failover#why-confirmation-is-needed
         /// [fencing.md]: crate::docs::fencing
         /// [fencing.md#a-damaged-counter]: crate::docs::fencing#a-damaged-counter
@@ -99,20 +100,18 @@ macro_rules! document {
         /// [jobs.md#limits]: crate::docs::jobs#limits
         /// [jobs.md#monitoring]: crate::docs::jobs#monitoring
         /// [jobs.md#remote-work]: crate::docs::jobs#remote-work
-        /// [keys.md]: crate::docs::keys
         /// [limits.md]: crate::docs::limits
         /// [limits.md#a-client-without-a-quorum]: crate::docs::limits#a-client-without-a-quorum
-        /// [limits.md#a-node-that-keeps-stalling]: crate::docs::limits#a-node-that-keeps-stalling
         /// [limits.md#a-shared-server]: crate::docs::limits#a-shared-server
         /// [limits.md#changing-nodes]: crate::docs::limits#changing-nodes
+        /// [limits.md#close-takes-long-and-returns-false]: crate::docs::limits#close-takes-long-and-returns-false
+        /// [limits.md#large-deployments]: crate::docs::limits#large-deployments
         /// [limits.md#supported-conditions]: crate::docs::limits#supported-conditions
         /// [limits.md#threads-and-exit]: crate::docs::limits#threads-and-exit
         /// [limits.md#waiting]: crate::docs::limits#waiting
         /// [metrics.md]: crate::docs::metrics
         /// [metrics.md#logs-and-traces]: crate::docs::metrics#logs-and-traces
-        /// [migrating.md]: crate::docs::migrating
-        /// [migrating.md#behaviour-that-differs]: crate::docs::migrating#behaviour-that-differs
-        /// [migrating.md#deploy-it]: crate::docs::migrating#deploy-it
+        /// [migrating.md#sharing-locks]: crate::docs::migrating#sharing-locks
         /// [operations.md#alerts]: crate::docs::operations#alerts
         /// [operations.md#change-permissions]: crate::docs::operations#change-permissions
         /// [operations.md#change-the-nodes]: crate::docs::operations#change-the-nodes
@@ -138,6 +137,7 @@ macro_rules! document {
         /// [reference/rare-limits.md]: crate::docs::reference::rare_limits
         /// [reference/rare-limits.md#a-new-password-at-maxclients]: crate::docs::reference::rare_limits#a-new-password-at-maxclients
         /// [reference/rare-limits.md#a-servers-memory]: crate::docs::reference::rare_limits#a-servers-memory
+        /// [reference/rare-limits.md#systems-that-hide-a-dns-outage]: crate::docs::reference::rare_limits#systems-that-hide-a-dns-outage
         /// [reference/run.md]: crate::docs::reference::run
         /// [reference/run.md#cron-syntax]: crate::docs::reference::run#cron-syntax
         /// [reference/run.md#nested-calls]: crate::docs::reference::run#nested-calls
@@ -160,6 +160,7 @@ macro_rules! document {
         /// [servers.md#idle-traffic]: crate::docs::servers#idle-traffic
         /// [servers.md#which-version]: crate::docs::servers#which-version
         /// [service-tests.md]: crate::docs::service_tests
+        /// [service-tests.md#without-servers]: crate::docs::service_tests#without-servers
         /// [testing.md]: crate::docs::testing
         /// [testing.md#hosted-services]: crate::docs::testing#hosted-services
         /// [time-limits.md]: crate::docs::time_limits
@@ -167,7 +168,7 @@ macro_rules! document {
         /// [troubleshooting.md]: crate::docs::troubleshooting
         /// [troubleshooting.md#a-lock-was-lost]: crate::docs::troubleshooting#a-lock-was-lost
         /// [troubleshooting.md#a-node-does-not-start]: crate::docs::troubleshooting#a-node-does-not-start
-        /// [troubleshooting.md#one-client-delays-the-others]: crate::docs::troubleshooting#one-client-delays-the-others
+        /// [troubleshooting.md#a-node-is-erratic-or-waits-are-long]: crate::docs::troubleshooting#a-node-is-erratic-or-waits-are-long
         ///
         #[doc = include_str!($file)]
         pub mod $name {
@@ -188,8 +189,6 @@ document! {
     changelog "../CHANGELOG.md"
     /// The command line.
     cli "../docs/cli.md"
-    /// Sharing locks with other clients.
-    clients "../docs/clients.md"
     /// One lock on a timeline, and which TTL to choose.
     concepts "../docs/concepts.md"
     /// Settings and fixed limits.
@@ -231,13 +230,11 @@ document! {
     guide "../docs/guide.md"
     /// Running a job once per period.
     jobs "../docs/jobs.md"
-    /// The keys that clients write on the nodes.
-    keys "../docs/keys.md"
     /// The supported conditions, and the limits that an ordinary service can meet.
     limits "../docs/limits.md"
     /// Metrics and logs.
     metrics "../docs/metrics.md"
-    /// Moving from rslock.
+    /// Moving from rslock, and sharing locks with other clients.
     migrating "../docs/migrating.md"
     /// Server settings, restarts, reconfiguration and alerts.
     operations "../docs/operations.md"
@@ -258,6 +255,10 @@ document! {
     /// Causes and fixes, by symptom.
     troubleshooting "../docs/troubleshooting.md"
 }
+
+// Releases have published these pages under these names, and links to them must keep working.
+#[doc(inline)]
+pub use self::{migrating as clients, reference::keys};
 
 /// Details and tables for look-up.
 pub mod reference {

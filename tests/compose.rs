@@ -3,14 +3,19 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use redquorum::{Error, Once, Redlock};
+use redquorum::{Error, Once, Redlock, RedlockBuilder};
+
+fn test_builder(nodes: &str, prefix: &str) -> RedlockBuilder {
+    let builder = Redlock::builder().node_list(nodes).prefix(prefix);
+    builder.without_restart_delay().max_ttl(Duration::from_secs(10))
+}
 
 /// Two clients that share their locks with each other, and with no other test or run.
 async fn two_instances() -> (Redlock, Redlock) {
     let nodes = std::env::var("REDQUORUM_NODES").expect("set REDQUORUM_NODES");
     let random_number = RandomState::new().hash_one(0);
     let prefix = format!("test-{random_number}:");
-    let build = || Redlock::builder().node_list(&nodes).prefix(&prefix).without_restart_delay().build();
+    let build = || test_builder(&nodes, &prefix).build();
     (build().await.unwrap(), build().await.unwrap())
 }
 

@@ -10,7 +10,7 @@ async fn lead_or_stand_by(redlock: Redlock, host: String, shutdown: Cancellation
         let request = redlock.election("outbox").campaign(&host);
         let leading = request.run_to_completion(async move |leadership| lead(&leadership, &stop).await);
 
-        // At shutdown, a standby stops waiting. A leader finishes its step, and `close` waits for that.
+        // Shutdown ends only this wait. If `lead` has started, it goes on in its own task.
         if let Some(Err(error)) = shutdown.run_until_cancelled(leading).await {
             eprintln!("not leading: {error:#}");
             sleep(Duration::from_secs(1)).await;

@@ -10,6 +10,8 @@ mod hints;
 mod layers;
 mod leader;
 mod reference;
+mod service_tests;
+mod settings;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -296,7 +298,8 @@ fn documented_test_names_exist() {
     let url = regex(r"https://\S+");
     let without_urls = |page: &Page| url.replace_all(&page.prose(), "").into_owned();
     let mut named = found(r"(?:^|[^a-zA-Z0-9_.:])([a-z][a-z0-9]*(?:_[a-z0-9]+){2,})\b", without_urls);
-    // These pages name identifiers of other clients and of earlier releases.
-    named.retain(|(path, _)| !path.ends_with("clients.md") && !path.ends_with("CHANGELOG.md"));
-    all(named, |name| known.contains(name));
+    // The changelog names identifiers of earlier releases.
+    named.retain(|(path, _)| !path.ends_with("CHANGELOG.md"));
+    let of_docker_compose = "stop_grace_period";
+    all(named, |name| known.contains(name) || name == of_docker_compose);
 }
