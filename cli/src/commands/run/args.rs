@@ -19,26 +19,32 @@ use crate::exit::Failure;
 
 /// Runs a command while holding a lock.
 ///
-/// The lock is renewed for as long as the command runs, and released afterwards. Signals are forwarded to its
-/// process group. After a stop signal, such as TERM, the lock is held until everything that the command started
-/// has ended. So it is if the command is killed or crashes; the rest of its group then gets TERM. Once the group
-/// is empty, processes outside it, such as ssh-agent, get TERM.
+/// The lock is renewed for as long as the command runs, and released afterwards. Signals are
+/// forwarded to the command's process group.
 ///
-/// Your shell runs pipes, redirections and && outside the lock, even if the command is skipped. So put them into
-/// the command: -- bash -o pipefail -c './dump | gzip > db.gz'. With pipefail, a failure of ./dump fails the command.
-/// To count another exit code as a success, test for it there: -- sh -c 'rsync -a src/ dst/ || exit $(($? == 24 ? 0 : $?))'.
+/// If the command is stopped or crashes, its workers must not go on without the lock. So the lock
+/// is held until they have ended, and `run` names any process that it stops. In a script, start the
+/// server that needs the lock with `exec`, and a service that must outlive the script with `setsid`.
+///
+/// Your shell runs pipes, redirections and && outside the lock, even if the command is skipped. So
+/// put them into the command: -- bash -o pipefail -c './dump | gzip > db.tmp && mv db.tmp db.gz'.
+/// With pipefail, a failure of ./dump fails the command, and db.gz keeps the last backup.
+///
+/// To count another exit code as a success, such as rsync's 24, test for it inside the command:
+/// -- sh -c 'rsync -a src/ dst/; code=$?; [ $code = 24 ] || exit $code'.
 ///
 /// If the lock cannot be renewed, the command gets --signal, and is killed before the next holder can begin. On
 /// Linux this includes processes that left the group. Remote work, as of psql or ssh, can go on.
 ///
 /// The command finds the key in REDQUORUM_KEY, the TTL in milliseconds in REDQUORUM_TTL_MS, and with --fenced
-/// the fencing token in REDQUORUM_FENCING_TOKEN. Let the resource store the token with each write, and with a
-/// read on which a write depends, so that it can refuse a late write.
+/// the fencing token in REDQUORUM_FENCING_TOKEN. Send the token with each write, so that the
+/// resource can store it and refuse older ones. If the command reads before it writes, the resource
+/// must store the token at that read too.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = MORE, after_long_help = RUN_EXAMPLES, override_usage = "redquorum run [OPTIONS] <KEY> -- <COMMAND>...")]
 pub struct Args {
-    /// How long the lock stays held after a crash. The restart delay of every client of this lock must cover it: see
-    /// --restart-delay [default: 10s]
+    /// How long the lock stays held after a crash. Every client of this lock needs a
+    /// --restart-delay of at least this time [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub ttl: Option<Duration>,
 
@@ -70,7 +76,8 @@ pub struct Args {
 
     /// Keeps the lock until everything that the command started has ended, even without a stop signal
     ///
-    /// The end of the command's own process then stops no other process, unless `run` was asked to stop.
+    /// Use it for a command that leaves its work to background processes. They go on even if the
+    /// command crashes. To end them, send TERM to `run`.
     #[arg(long)]
     pub wait_for_all: bool,
 
@@ -101,7 +108,7 @@ pub struct Args {
 
     /// If the command ends sooner than this, the lock is left to expire with its TTL, which must be longer
     ///
-    /// With --nonblock, this limits how often the command runs.
+    /// With --nonblock, such a quick command runs at most once in each TTL.
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub hold_at_least: Option<Duration>,
 

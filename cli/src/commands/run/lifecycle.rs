@@ -15,11 +15,12 @@ use super::job::Job;
 use super::lock::Lock;
 use super::messages::metrics::write_metrics;
 use super::process::deadlines::Deadlines;
+use super::process::exit_status::Ended;
 use super::process::group::ProcessGroup;
 use super::process::signals::Signals;
 use super::process::terminal::Terminal;
 use super::process::watchdog::{Target, Watchdog, no_watchdog_message};
-use super::process::{group, launch, signals, watchdog};
+use super::process::{launch, signals, watchdog};
 use super::supervisor;
 use crate::client::nested::{READERS_MARKER, enclosing_locks, readers_marker, refuse_nested};
 use crate::config::args::GlobalArgs;
@@ -231,7 +232,7 @@ impl Job<'_> {
             supervisor::Supervisor::new(self, &guard, target, &mut group, &mut watchdog, &mut terminal);
         let outcome = supervisor.run(&launch, signals).await;
         drop(terminal);
-        let ended = group.ended.map_or(exit::SYSTEM, group::Ended::code);
+        let ended = group.ended.map_or(exit::SYSTEM, Ended::code);
         match outcome {
             supervisor::End::Finished => match launch.failure() {
                 Some(failure) => Err(not_run(guard, failure).await),

@@ -58,7 +58,9 @@ pub enum Event {
     /// A killed process has not ended.
     Hanging,
     /// The command has ended after a signal, or under --signal-main-only. The lock is held until the processes that it started have ended too.
-    Draining,
+    Draining { processes: Vec<Process> },
+    /// Processes that the command has left behind are asked to stop.
+    StoppingLeftovers { signal: &'static str, processes: Vec<Process> },
     /// Processes that the command started are still running, and are no longer protected by the lock.
     Left,
     /// The command has ended. `released` says whether a quorum confirmed the release.
@@ -93,6 +95,15 @@ pub enum Event {
         next: Option<String>,
         nodes: Option<Vec<Reply>>,
     },
+}
+
+/// A process that the command has started. Processes are listed only on Linux.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "process")]
+pub struct Process {
+    pub pid: i32,
+    /// The program's name, without its arguments.
+    pub name: String,
 }
 
 /// The fields of every event.

@@ -8,6 +8,6 @@ mod results;
 mod schema;
 
 pub use bench::*;
-pub use events::Event;
+pub use events::*;
 pub use results::*;
 pub use schema::schema;

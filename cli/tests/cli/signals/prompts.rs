@@ -3,7 +3,7 @@
 use harness::ServerSet;
 use nix::sys::signal::{Signal, kill, killpg};
 
-use super::support::{State, interactive_shell, state};
+use super::support::{State, interactive_shell, is_idle, state};
 use crate::support::*;
 use crate::terminal::Terminal;
 
@@ -217,11 +217,11 @@ fn a_background_job_that_needs_the_terminal_is_suspended_until_fg() {
     }
 }
 
-#[test]
-fn ctrl_z_suspends_a_prompt_until_fg() {
+#[track_caller]
+fn assert_ctrl_z_suspends_the_prompt_of(command: &str) {
     for pipe in ["", "| cat"] {
         let Some(console) = Console::open() else { return };
-        console.terminal.enter(&format!("$RUN job -- sh ask {pipe}"));
+        console.terminal.enter(&format!("$RUN job -- {command} {pipe}"));
         console.terminal.shows("Password:");
 
         console.terminal.type_in("C-z");
@@ -232,6 +232,11 @@ fn ctrl_z_suspends_a_prompt_until_fg() {
         console.terminal.shows("got [secret]");
         console.assert_ends_well();
     }
+}
+
+#[test]
+fn ctrl_z_suspends_a_prompt_until_fg() {
+    assert_ctrl_z_suspends_the_prompt_of("sh ask");
 }
 
 /// The script is suspended along with the pager, and its shell may notice that before `run` resumes both.
@@ -306,19 +311,32 @@ fn a_prompt_and_ctrl_z_work_under_runuser() {
     if !works.is_ok_and(|output| output.status.success()) {
         return harness::skip("needs root and runuser");
     }
-    for pipe in ["", "| cat"] {
-        let Some(console) = Console::open() else { return };
-        console.terminal.enter(&format!("$RUN job -- runuser -u root -- sh ask {pipe}"));
-        console.terminal.shows("Password:");
+    assert_ctrl_z_suspends_the_prompt_of("runuser -u root -- sh ask");
+}
 
-        console.terminal.type_in("C-z");
-        console.answer("Stopped", "fg; echo ended $?");
-        eventually("it is resumed", || state(console.scratch.pid("run.pid")) == State::Running);
-        console.terminal.enter("secret");
+/// As under `ssh -t`, the script is in the session's first process group, which never had a shell.
+#[test]
+fn parallel_calls_without_a_shell_take_turns_at_the_terminal() {
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
+    let script = r#"cd "$(dirname "$0")"
+        $RQ run one -- sh -c 'stty sane; : > up; read -r line; echo "one got $line"' < /dev/tty &
+        until [ -e up ]; do sleep 0.02; done
+        $RQ run two -- sh -c 'echo $PPID > run; echo $$ > two; read -r line; echo "two got $line"'
+        second=$?; wait $!; echo "codes $? $second""#;
+    std::fs::write(scratch.path("script"), script).expect("write a file");
+    let mut shell = cli_at("sh", &[&scratch.path("script").to_string_lossy()]);
+    shell.env("REDQUORUM_NODES", cluster.urls().join(",")).env("RQ", env!("CARGO_BIN_EXE_redquorum"));
+    let Some(terminal) = Terminal::open(shell) else { return harness::skip("needs tmux") };
 
-        console.terminal.shows("got [secret]");
-        console.assert_ends_well();
-    }
+    eventually("the second command is up", || scratch.read("two").ends_with('\n'));
+    eventually("it needs the terminal", || state(scratch.pid("two")) != State::Running);
+    eventually("run has seen that", || is_idle(scratch.pid("run")));
+    terminal.enter("first");
+    terminal.enter("second");
+
+    terminal.shows("codes ");
+    let screen = terminal.screen();
+    assert!(screen.contains("two got second") && screen.contains("codes 0 0"), "{screen}");
 }
 
 /// No `fg` can give such a job the terminal. The command exits with 0 on the signal, which must not count as a success.

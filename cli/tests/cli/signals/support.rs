@@ -56,7 +56,7 @@ fn status(path: &str, field: &str) -> String {
 
 /// Whether the process has dealt with the signals that it was sent. A signal wakes a thread before `kill` returns, and
 /// each thread wakes the next before it sleeps again. `/proc` lists the main thread first, which acts last.
-fn is_idle(pid: Pid) -> bool {
+pub fn is_idle(pid: Pid) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let mut paths = threads.map(|thread| format!("{}/status", thread.path().display()));
     let sleeps = |path: &str| !status(path, "State:").starts_with(['R', 'D']);

@@ -17,58 +17,16 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid};
 use rustix::process::{WaitOptions, wait};
 
+use super::exit_status::Ended;
 use super::launch::Launch;
-use super::policy::asks_for_terminal;
+use super::policy::{asks_for_terminal, demands_exit};
+use super::procfs::{self, children, is_pid_reused, parent, processes, start_time};
 use crate::config::RUN_MARKER;
 use crate::exit::Failure;
-use crate::signals::startup::{TERMINATION_SIGNALS, signal_set};
+use crate::signals::startup::signal_set;
 
 /// How long to wait for killed processes to exit. A process in uninterruptible sleep can outlast SIGKILL.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Whether the signal can only mean "stop". Many programs reload on SIGHUP instead.
-pub fn demands_exit(signal: Signal) -> bool {
-    matches!(signal, Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM)
-}
-
-/// The command's exit status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
-    Code(i32),
-    /// Terminated by the signal with this number.
-    Signal(i32),
-}
-
-impl Ended {
-    /// The terminating signal, unless it is a real-time signal, which [`Signal`] cannot represent.
-    pub fn signal(self) -> Option<Signal> {
-        match self {
-            Self::Code(_) => None,
-            Self::Signal(signal) => Signal::try_from(signal).ok(),
-        }
-    }
-
-    /// Whether the command has died of a signal that was no request to stop. A shell that ran it shows that only in its exit
-    /// code. Programs choose some of those codes themselves, so only those of a kill or a fault count.
-    pub fn is_crash(self) -> bool {
-        use Signal::{SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGKILL, SIGSEGV};
-        match self {
-            Self::Code(_) => [SIGABRT, SIGBUS, SIGFPE, SIGILL, SIGKILL, SIGSEGV]
-                .iter()
-                .any(|signal| Self::Signal(*signal as i32).code() == self.code()),
-            Self::Signal(_) => !self.signal().is_some_and(|signal| TERMINATION_SIGNALS.contains(&signal)),
-        }
-    }
-
-    /// The exit code as a shell reports it: 128 + n for signal n.
-    pub fn code(self) -> u8 {
-        let code = match self {
-            Self::Code(code) => code & 0xff,
-            Self::Signal(signal) => signal + i32::from(crate::exit::SIGNALLED),
-        };
-        u8::try_from(code).unwrap_or(u8::MAX)
-    }
-}
 
 /// A state change of the group leader, as reported by `wait`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,8 +138,13 @@ impl ProcessGroup {
         self.is_empty.get()
     }
 
+    /// The processes in the group, as far as the system shows them.
+    pub fn members(&self) -> Vec<Pid> {
+        if self.is_empty() { Vec::new() } else { procfs::group_members(self.leader) }
+    }
+
     /// The adopted processes that have left the group.
-    fn daemons(&self) -> Vec<Pid> {
+    pub fn daemons(&self) -> Vec<Pid> {
         self.adopted().into_iter().filter(|pid| getpgid(Some(*pid)) != Ok(self.leader)).collect()
     }
 
@@ -201,21 +164,18 @@ impl ProcessGroup {
         self.signal(Signal::SIGCONT);
     }
 
-    /// Like [`Self::stop_members`], for the daemons too.
-    pub fn request_stop(&mut self, signal: Signal) {
-        self.stop_members(signal);
-        self.stopping_daemons.clear();
-        self.stop_new_daemons(signal);
+    /// The daemons that were not asked to stop yet. The exit of one can orphan more, and many
+    /// programs abort their cleanup on a second signal.
+    pub fn new_daemons(&self) -> Vec<Pid> {
+        self.daemons().into_iter().filter(|pid| !self.stopping_daemons.contains(pid)).collect()
     }
 
-    /// Like [`Self::request_stop`], for the daemons that were not asked yet. The exit of one can orphan more, and many
-    /// programs abort their cleanup on a second signal.
-    pub fn stop_new_daemons(&mut self, signal: Signal) {
-        for pid in self.daemons() {
-            if self.stopping_daemons.insert(pid) {
-                let _ = kill(pid, signal);
-                let _ = kill(pid, Signal::SIGCONT);
-            }
+    /// Like [`Self::stop_members`], for daemons that were found since the last [`Self::reap`].
+    pub fn stop_daemons(&mut self, daemons: &[Pid], signal: Signal) {
+        for pid in daemons {
+            self.stopping_daemons.insert(*pid);
+            let _ = kill(*pid, signal);
+            let _ = kill(*pid, Signal::SIGCONT);
         }
     }
 
@@ -260,7 +220,7 @@ impl ProcessGroup {
     /// Whether a member of the group has a suspended child in another group, as a nested `run` has.
     pub fn has_suspended_job(&self) -> bool {
         let is_member = |pid| getpgid(Some(pid)) == Ok(self.leader);
-        let mut suspended = processes().filter(|pid| stat(*pid, 0).as_deref() == Some("T"));
+        let mut suspended = processes().filter(|pid| procfs::is_suspended(*pid));
         suspended.any(|pid| !is_member(pid) && parent(pid).is_some_and(is_member))
     }
 
@@ -381,7 +341,7 @@ impl Marked {
         let handle = |pid: Pid| {
             let handle = ProcessHandle::new(pid);
             // Check again after opening the handle, since the PID may have been reused in between.
-            (has_mark(pid, mark) || ancestors(pid).any(|it| marked.contains(&it))).then_some(handle)
+            (has_mark(pid, mark) || procfs::ancestors(pid).any(|it| marked.contains(&it))).then_some(handle)
         };
         Self(parents.keys().copied().filter(has_left).filter_map(handle).collect())
     }
@@ -439,45 +399,6 @@ impl Marked {
     }
 }
 
-/// Whether `pid` has been reused by an unrelated process. `started` is the original process's start time, or `None` if
-/// that process has been reaped. The kernel does not reuse a PID while a process group with that ID exists.
-pub fn is_pid_reused(pid: Pid, started: Option<u64>) -> bool {
-    let now = start_time(pid);
-    now.is_some() && now != started
-}
-
-/// The start time of a process in clock ticks since boot. `None` if the process or `/proc` does not exist.
-pub fn start_time(pid: Pid) -> Option<u64> {
-    stat(pid, 19)?.parse().ok()
-}
-
-fn children(of: Pid) -> Vec<Pid> {
-    processes().filter(|pid| parent(*pid) == Some(of)).collect()
-}
-
-/// All PIDs listed in `/proc`.
-pub fn processes() -> impl Iterator<Item = Pid> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw)
-}
-
-pub fn parent(pid: Pid) -> Option<Pid> {
-    stat(pid, 1)?.parse().ok().map(Pid::from_raw)
-}
-
-/// The parent of a process, its parent, and so on.
-pub fn ancestors(pid: Pid) -> impl Iterator<Item = Pid> {
-    std::iter::successors(parent(pid), |pid| parent(*pid))
-}
-
-/// Returns a field of `/proc/<pid>/stat`, counting from the one after the process name. The name may itself
-/// contain spaces and parentheses, so parsing starts at the last `)`.
-fn stat(pid: Pid, index: usize) -> Option<String> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let (_, rest) = stat.rsplit_once(')')?;
-    rest.split_whitespace().nth(index).map(str::to_owned)
-}
-
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use std::os::unix::process::CommandExt;
@@ -518,7 +439,7 @@ mod tests {
         };
         assert!(is_pid_reused(leader, group.leader_start) && !is_pid_reused(leader, start_time(leader)));
         assert!(!group.has_survivors());
-        group.request_stop(Signal::SIGTERM);
+        group.stop_members(Signal::SIGTERM);
         group.signal(Signal::SIGKILL);
         std::thread::sleep(Duration::from_millis(50));
         assert!(matches!(unrelated.try_wait(), Ok(None)), "it was killed");

@@ -5,7 +5,7 @@
 
 use nix::sys::signal::Signal;
 
-use super::group::{Ended, demands_exit};
+use super::exit_status::Ended;
 use crate::signals::startup::TERMINATION_SIGNALS;
 
 /// How far the command has come.
@@ -100,6 +100,37 @@ impl MainExit {
             Recipients::Group => self.ended.is_crash() && !self.is_demanded && !self.waits_for_all,
         }
     }
+
+    /// Which of the remaining processes are unfinished work, unless `run` was asked to stop. A
+    /// signal that `run` did not receive, such as Ctrl-C, shows only in the exit status.
+    pub fn unfinished_work(self) -> Drain {
+        if self.recipients == Recipients::Main {
+            return Drain::All;
+        }
+        match self.ended {
+            // A script has reported a step's crash, or lost its reader. Its daemons are services.
+            Ended::Code(_) if self.ended.is_crash() => Drain::Group,
+            Ended::Signal(_) if self.ended.signal() == Some(Signal::SIGPIPE) => Drain::Group,
+            Ended::Signal(_) => Drain::All,
+            Ended::Code(_) => Drain::Nothing,
+        }
+    }
+}
+
+/// The processes that are expected to stop after the command's own, and keep the lock until then.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Drain {
+    #[default]
+    Nothing,
+    /// The command's process group.
+    Group,
+    /// That group, and the daemons that have left it.
+    All,
+}
+
+/// Whether the signal can only mean "stop". Many programs reload on SIGHUP instead.
+pub fn demands_exit(signal: Signal) -> bool {
+    matches!(signal, Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM)
 }
 
 /// Whether the terminal sends this signal to a process group that uses it from the background.

@@ -12,8 +12,8 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpgrp, getsid};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
 
-use super::group::{ancestors, parent, processes};
 use super::policy::{Place, Setting};
+use super::procfs::{ancestors, group_members, name, parent};
 use crate::signals::{sigttou, startup};
 
 /// The controlling terminal.
@@ -125,7 +125,7 @@ pub fn setting(terminal: Option<&Terminal>) -> Setting {
     let members = members();
     Setting {
         has_peers: has_peers(&members),
-        is_orphaned: is_orphaned(&members),
+        is_orphaned: is_orphaned(&members) && !may_get_terminal_from_peer(&members),
         ..standby_setting(terminal)
     }
 }
@@ -159,7 +159,7 @@ pub fn suspend_self(whole_job: bool) {
 
 /// The members of this process group. Empty without `/proc`.
 fn members() -> Vec<Pid> {
-    processes().filter(|pid| is_in_own_group(*pid)).collect()
+    group_members(getpgrp())
 }
 
 /// Whether this process group has other members. Without `/proc`, that must be assumed.
@@ -173,6 +173,14 @@ fn is_orphaned(members: &[Pid]) -> bool {
     // A parent outside the PID namespace appears as 0.
     let may_be_shell = |pid: Pid| pid.as_raw() == 0 || is_in_own_session(pid) && !is_in_own_group(pid);
     !members.is_empty() && !members.iter().filter_map(|pid| parent(*pid)).any(may_be_shell)
+}
+
+/// Whether another `run` in this process group may have lent the terminal, and will take it back.
+/// A session's first group, such as a script under `ssh -t`, has the terminal without any shell.
+fn may_get_terminal_from_peer(members: &[Pid]) -> bool {
+    let own_name = name(Pid::this());
+    let is_other_run = |pid: &Pid| *pid != Pid::this() && name(*pid) == own_name;
+    getsid(None) == Ok(getpgrp()) && members.iter().any(is_other_run)
 }
 
 /// Whether a process group is known to be the shell's, or that of another job.

@@ -18,8 +18,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::deadlines::{Moment, now};
-use super::group::{Marked, is_pid_reused};
+use super::group::Marked;
 use super::launch::{self_command, spawn_in_new_group};
+use super::procfs::is_pid_reused;
 use crate::exit;
 use crate::output::format::escape_controls;
 use crate::output::stderr;

@@ -3,22 +3,24 @@
 //! The stop signal and SIGKILL are scheduled from the last known validity on the local clock, so they do not
 //! depend on reaching any node. That validity is a lower bound: a later extension can only lengthen it.
 
+mod leftovers;
 mod signals;
 
 use crate::output::json::Event;
 use std::pin::pin;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use redquorum::Lost;
 
+use self::leftovers::Leftovers;
 use self::signals::JobControl;
 use super::job::Job;
 use super::lock::Lock;
 use super::process::deadlines::{Moment, now};
-use super::process::group::{Change, Ended, ProcessGroup, demands_exit};
+use super::process::exit_status::Ended;
+use super::process::group::{Change, ProcessGroup};
 use super::process::launch::Launch;
-use super::process::policy::MainExit;
+use super::process::policy::{Drain, demands_exit};
 use super::process::signals::Signals;
 use super::process::terminal::Terminal;
 use super::process::watchdog::{Target, Watchdog, no_watchdog_message};
@@ -30,10 +32,7 @@ use crate::signals::ctrl_c;
 /// Minimum interval between watchdog starts, so that one that keeps dying does not cause a busy loop.
 const WATCHDOG_RESTART_DELAY: Duration = Duration::from_millis(100);
 
-/// How long the command's descendants may take to follow a stop signal before the wait for them is reported.
-const ANNOUNCE_DRAINING_AFTER: Duration = Duration::from_secs(1);
-
-/// How often the command's descendants are checked on systems where their exit causes no SIGCHLD.
+/// How often the command's descendants are checked if their end may cause no SIGCHLD.
 const SURVIVOR_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The upper limit of the default grace period after the nodes have lost the key. Another client with the default
@@ -88,10 +87,7 @@ pub struct Supervisor<'a> {
     watchdog_started_at: Moment,
     job_control: JobControl,
     stopping: Option<Stopping>,
-    /// Whether the command has exited, and its descendants are expected to stop. A shell dies of a termination signal at
-    /// once, and a server can crash, while the programs that it started are still at work.
-    is_draining: bool,
-    announce_draining_at: Option<Moment>,
+    leftovers: Leftovers,
     /// Whether the command got a signal that cannot mean a reload. With `--wait-for-all` a daemon may be the job itself,
     /// and only such a signal stops it.
     is_exit_demanded: bool,
@@ -163,8 +159,7 @@ impl<'a> Supervisor<'a> {
             watchdog_started_at: began,
             job_control: JobControl::default(),
             stopping: None,
-            is_draining: false,
-            announce_draining_at: None,
+            leftovers: Leftovers::default(),
             is_exit_demanded: false,
         };
         supervisor.refresh_validity();
@@ -188,9 +183,7 @@ impl<'a> Supervisor<'a> {
         let mut lost = pin!(lost);
         let mut loss_handled = false;
         loop {
-            if !self.awaits_descendants() && self.must_drain(signals) {
-                self.start_draining();
-            }
+            self.drain_if_due(signals);
             self.stop_daemons_if_due();
             if self.has_exited() {
                 return self.handle_exit();
@@ -242,66 +235,16 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Whether the command has exited, along with its descendants if those must be waited for.
-    fn has_exited(&self) -> bool {
-        self.group.ended.is_some() && !(self.awaits_descendants() && self.group.has_survivors())
-    }
-
-    fn awaits_descendants(&self) -> bool {
-        self.job.args.wait_for_all || self.stopping.is_some() || self.is_draining
-    }
-
-    /// Whether the command has exited, and any processes that it has left are unfinished work. A signal that `run` did not
-    /// receive, such as Ctrl-C, shows only in the exit status.
-    fn must_drain(&self, signals: &Signals) -> bool {
-        let Some(ended) = self.group.ended else { return false };
-        signals.stop_requested().is_some()
-            || ended.signal().is_some()
-            || ended.is_crash()
-            || self.job.args.signal_main_only
-    }
-
-    /// Passes a stop on to the processes that missed it outside the group. They come last, because the group may need
-    /// them to finish its work, as ssh needs its agent.
-    fn stop_daemons_if_due(&mut self) {
-        if self.group.ended.is_none() || !self.group.is_empty() {
-            return;
-        }
-        if self.stopping.is_some() {
-            self.group.stop_new_daemons(self.job.signal);
-        } else if self.is_draining || self.is_exit_demanded {
-            self.group.stop_new_daemons(Signal::SIGTERM);
-        }
-    }
-
-    fn start_draining(&mut self) {
-        self.is_draining = true;
-        self.announce_draining_at = Some(now() + ANNOUNCE_DRAINING_AFTER);
-        // The next Ctrl-C must reach this process.
-        self.take_terminal_back();
-    }
-
-    fn announce_draining(&self) {
-        let last_resort = match std::process::id() {
-            // Process 1 ignores a SIGKILL from inside its container.
-            1 => "killing the container kills them".to_owned(),
-            pid => format!("`kill -KILL {pid}` makes the watchdog kill them"),
-        };
-        let text = format!(
-            "keeping the lock until the command's remaining processes have ended; Ctrl-C or SIGTERM sends them SIGTERM, \
-             and {last_resort}"
-        );
-        self.job.event(Event::Draining, &text);
-    }
-
     fn next_deadline(&self) -> Moment {
         let next = match &self.stopping {
             Some(stopping) => stopping.kill_at,
             None => self.job.deadlines.stop_at(self.valid_until).min(self.max_hold_at),
         };
-        let must_poll = self.group.ended.is_some() && !self.group.is_subreaper;
+        // The group also becomes empty if its last member leaves it, or is reaped by a daemon.
+        let may_miss_end = !self.group.is_subreaper || self.leftovers.drain == Drain::Group;
+        let must_poll = self.group.ended.is_some() && may_miss_end;
         let poll_at = must_poll.then(|| now() + SURVIVOR_POLL_INTERVAL);
-        [self.restart_watchdog_at, self.announce_draining_at, poll_at]
+        [self.restart_watchdog_at, self.leftovers.announce_at, poll_at]
             .into_iter()
             .flatten()
             .fold(next, Ord::min)
@@ -317,7 +260,7 @@ impl<'a> Supervisor<'a> {
         if self.restart_watchdog_at.is_some_and(|at| at <= now) {
             self.restart_watchdog();
         }
-        if self.announce_draining_at.take_if(|at| *at <= now).is_some() {
+        if self.leftovers.announce_at.take_if(|at| *at <= now).is_some() {
             self.announce_draining();
         }
         if let Some(stopping) = &self.stopping {
@@ -566,15 +509,8 @@ impl<'a> Supervisor<'a> {
     /// group is empty.
     fn handle_leader_exit(&mut self, ended: Ended) {
         self.is_exit_demanded |= ended.signal().is_some_and(demands_exit);
-        let exit = MainExit {
-            ended,
-            recipients: self.recipients(),
-            is_demanded: self.is_exit_demanded,
-            waits_for_all: self.job.args.wait_for_all,
-        };
-        if self.stopping.is_none() && exit.abandons_group() {
-            self.group.stop_members(Signal::SIGTERM);
-        }
+        self.stop_abandoned_group(ended);
+
         self.target.leader_start = None;
         self.target.signals_leader_only = false;
         if let Some(watchdog) = self.watchdog {

@@ -6,8 +6,7 @@ use nix::sys::signal::Signal;
 
 use super::{StopReason, Supervisor};
 use crate::commands::run::process::deadlines::{Moment, now};
-use crate::commands::run::process::group::demands_exit;
-use crate::commands::run::process::policy::{self, Action, Reaction, Recipients, Stage};
+use crate::commands::run::process::policy::{self, Action, Drain, Reaction, Recipients, Stage, demands_exit};
 use crate::commands::run::process::terminal::{Terminal, resume_peers, setting, suspend_self};
 use crate::signals::startup::TERMINATION_SIGNALS;
 
@@ -33,7 +32,7 @@ impl Supervisor<'_> {
         }
         match policy::on_signal(signal, self.stage(), setting(self.terminal.as_ref())) {
             Action::Forward(recipients) => self.forward(signal, recipients),
-            Action::StopRemaining => self.group.request_stop(Signal::SIGTERM),
+            Action::StopRemaining => self.stop_all(Signal::SIGTERM),
             Action::ShareTerminal => {
                 if let Some(terminal) = self.terminal {
                     terminal.share();
@@ -50,12 +49,12 @@ impl Supervisor<'_> {
             self.group.signal_leader(self.job.signal);
             self.group.signal(Signal::SIGCONT);
         } else {
-            self.group.request_stop(self.job.signal);
+            self.stop_all(self.job.signal);
         }
     }
 
     fn stage(&self) -> Stage {
-        if self.is_draining {
+        if self.leftovers.drain != Drain::Nothing {
             Stage::Draining
         } else if self.group.ended.is_some() {
             Stage::Outlived

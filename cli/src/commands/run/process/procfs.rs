@@ -1,0 +1,56 @@
+//! What `/proc` shows of any process. Other systems than Linux show nothing.
+
+use nix::unistd::{Pid, getpgid};
+
+/// Whether `pid` has been reused by an unrelated process. `started` is the original process's start time, or `None` if
+/// that process has been reaped. The kernel does not reuse a PID while a process group with that ID exists.
+pub fn is_pid_reused(pid: Pid, started: Option<u64>) -> bool {
+    let now = start_time(pid);
+    now.is_some() && now != started
+}
+
+/// The start time of a process in clock ticks since boot. `None` if the process or `/proc` does not exist.
+pub fn start_time(pid: Pid) -> Option<u64> {
+    stat(pid, 19)?.parse().ok()
+}
+
+/// The name of a process's program. Unlike its arguments, that holds no password.
+pub fn name(pid: Pid) -> Option<String> {
+    let name = std::fs::read(format!("/proc/{pid}/comm")).ok()?;
+    Some(String::from_utf8_lossy(&name).trim_end_matches('\n').to_owned())
+}
+
+pub fn group_members(group: Pid) -> Vec<Pid> {
+    processes().filter(|pid| getpgid(Some(*pid)) == Ok(group)).collect()
+}
+
+pub fn is_suspended(pid: Pid) -> bool {
+    stat(pid, 0).as_deref() == Some("T")
+}
+
+pub fn children(of: Pid) -> Vec<Pid> {
+    processes().filter(|pid| parent(*pid) == Some(of)).collect()
+}
+
+/// All PIDs listed in `/proc`.
+pub fn processes() -> impl Iterator<Item = Pid> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw)
+}
+
+pub fn parent(pid: Pid) -> Option<Pid> {
+    stat(pid, 1)?.parse().ok().map(Pid::from_raw)
+}
+
+/// The parent of a process, its parent, and so on.
+pub fn ancestors(pid: Pid) -> impl Iterator<Item = Pid> {
+    std::iter::successors(parent(pid), |pid| parent(*pid))
+}
+
+/// Returns a field of `/proc/<pid>/stat`, counting from the one after the process name. The name may itself
+/// contain spaces and parentheses, so parsing starts at the last `)`.
+fn stat(pid: Pid, index: usize) -> Option<String> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let (_, rest) = stat.rsplit_once(')')?;
+    rest.split_whitespace().nth(index).map(str::to_owned)
+}

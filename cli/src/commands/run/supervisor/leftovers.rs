@@ -1,0 +1,180 @@
+//! Stops and awaits the processes that the command has left behind, and says which they are.
+//!
+//! A shell dies of a termination signal at once, and a server can crash, while the programs that
+//! they started are still at work. One of those may be a service that was meant to go on, so even
+//! `--quiet` shows a stop.
+
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+
+use super::Supervisor;
+use crate::commands::run::process::deadlines::{Moment, now};
+use crate::commands::run::process::exit_status::Ended;
+use crate::commands::run::process::policy::{Drain, MainExit};
+use crate::commands::run::process::procfs;
+use crate::commands::run::process::signals::Signals;
+use crate::output::json::{Event, Process};
+
+/// How long the processes may take to follow a stop signal before the wait for them is reported.
+const ANNOUNCE_DRAINING_AFTER: Duration = Duration::from_secs(1);
+
+/// The most processes that a message names. Its JSON event has all of them.
+const MAX_NAMED_PROCESSES: usize = 8;
+
+const USE_SETSID: &str = ". Start a service that must go on with `setsid`";
+const START_ELSEWHERE: &str = ". A service that must go on has to be started outside `run`";
+
+/// What the supervisor remembers of the processes that outlive the command's own.
+#[derive(Default)]
+pub(super) struct Leftovers {
+    pub drain: Drain,
+    /// When to name those that still keep the lock held.
+    pub announce_at: Option<Moment>,
+    /// Whether `run` has itself asked any of them to stop.
+    were_signalled: bool,
+}
+
+impl Supervisor<'_> {
+    /// Whether the command has exited, along with the descendants that must be waited for.
+    pub(super) fn has_exited(&self) -> bool {
+        if self.group.ended.is_none() {
+            return false;
+        }
+        if self.awaits_all() {
+            return !self.group.has_survivors();
+        }
+        self.leftovers.drain == Drain::Nothing || self.group.is_empty()
+    }
+
+    fn awaits_all(&self) -> bool {
+        self.job.args.wait_for_all || self.stopping.is_some() || self.leftovers.drain == Drain::All
+    }
+
+    fn main_exit(&self, ended: Ended) -> MainExit {
+        MainExit {
+            ended,
+            recipients: self.recipients(),
+            is_demanded: self.is_exit_demanded,
+            waits_for_all: self.job.args.wait_for_all,
+        }
+    }
+
+    /// Begins to wait for unfinished work once the command has exited. A later stop signal extends
+    /// that wait to the daemons.
+    pub(super) fn drain_if_due(&mut self, signals: &Signals) {
+        let Some(ended) = self.group.ended else { return };
+        let drain = match signals.stop_requested() {
+            Some(_) => Drain::All,
+            None => self.main_exit(ended).unfinished_work(),
+        };
+        if self.awaits_all() || drain == self.leftovers.drain {
+            return;
+        }
+
+        self.leftovers.drain = drain;
+        self.leftovers.announce_at = Some(now() + ANNOUNCE_DRAINING_AFTER);
+        // The next Ctrl-C must reach this process.
+        self.take_terminal_back();
+    }
+
+    /// Stops the rest of the group after the command's exit, if nobody else will.
+    pub(super) fn stop_abandoned_group(&mut self, ended: Ended) {
+        let exit = self.main_exit(ended);
+        if self.stopping.is_none() && exit.abandons_group() {
+            let spares_daemons = exit.unfinished_work() == Drain::Group;
+            self.stop_members(Signal::SIGTERM, if spares_daemons { USE_SETSID } else { "" });
+        }
+    }
+
+    /// Passes a stop on to the processes that missed it outside the group. They come last, because
+    /// the group may need them to finish its work, as ssh needs its agent.
+    pub(super) fn stop_daemons_if_due(&mut self) {
+        if self.group.ended.is_none() || !self.group.is_empty() {
+            return;
+        }
+        if self.stopping.is_some() {
+            self.stop_daemons(&self.group.new_daemons(), self.job.signal);
+        } else if self.leftovers.drain == Drain::All || self.is_exit_demanded {
+            self.stop_daemons(&self.group.new_daemons(), Signal::SIGTERM);
+        }
+    }
+
+    /// Asks the group and every daemon to stop, even those that were asked before.
+    pub(super) fn stop_all(&mut self, signal: Signal) {
+        self.stop_members(signal, "");
+        self.stop_daemons(&self.group.daemons(), signal);
+    }
+
+    fn stop_members(&mut self, signal: Signal, advice: &str) {
+        if self.group.ended.is_some() && !self.group.is_empty() {
+            self.report_stop(&self.group.members(), signal, advice);
+        }
+        self.group.stop_members(signal);
+    }
+
+    fn stop_daemons(&mut self, daemons: &[Pid], signal: Signal) {
+        if !daemons.is_empty() {
+            self.report_stop(daemons, signal, START_ELSEWHERE);
+            self.group.stop_daemons(daemons, signal);
+        }
+    }
+
+    /// Call it before the signal is sent, while the processes still have names.
+    fn report_stop(&mut self, pids: &[Pid], signal: Signal, advice: &str) {
+        let processes = identify(pids);
+        let names = list(&processes);
+        let text = format!("sending {signal} to what the command has left behind{names}{advice}");
+        self.job.alert(Event::StoppingLeftovers { signal: signal.as_str(), processes }, &text);
+
+        self.leftovers.were_signalled = true;
+        // A command that is being stopped is killed after its grace period, so that wait is short.
+        if self.stopping.is_none() {
+            self.leftovers.announce_at.get_or_insert(now() + ANNOUNCE_DRAINING_AFTER);
+        }
+    }
+
+    pub(super) fn announce_draining(&self) {
+        if self.has_exited() {
+            return;
+        }
+        let mut awaited = self.group.members();
+        if self.awaits_all() {
+            awaited.extend(self.group.daemons());
+        }
+        let processes = identify(&awaited);
+
+        let last_resort = match std::process::id() {
+            // Process 1 ignores a SIGKILL from inside its container.
+            1 => "killing the container kills them".to_owned(),
+            pid => format!("`kill -KILL {pid}` makes the watchdog kill them"),
+        };
+        let text = format!(
+            "keeping the lock until the command's remaining processes have ended{}; Ctrl-C or \
+             SIGTERM sends them SIGTERM, and {last_resort}",
+            list(&processes)
+        );
+
+        if self.leftovers.were_signalled {
+            self.job.alert(Event::Draining { processes }, &text);
+        } else {
+            self.job.event(Event::Draining { processes }, &text);
+        }
+    }
+}
+
+fn identify(pids: &[Pid]) -> Vec<Process> {
+    let process = |pid: &Pid| Some(Process { pid: pid.as_raw(), name: procfs::name(*pid)? });
+    pids.iter().filter_map(process).collect()
+}
+
+/// A colon and the names, to end a sentence. Empty if the system shows no processes.
+fn list(processes: &[Process]) -> String {
+    let named = processes.iter().take(MAX_NAMED_PROCESSES);
+    let mut names: Vec<_> = named.map(|Process { pid, name }| format!("{name} (pid {pid})")).collect();
+    if processes.len() > names.len() {
+        names.push(format!("and {} more", processes.len() - names.len()));
+    }
+    if names.is_empty() { String::new() } else { format!(": {}", names.join(", ")) }
+}
