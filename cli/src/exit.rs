@@ -55,7 +55,7 @@ pub const CODES: [(&str, &str); 16] = [
 ];
 
 /// An error that ends the CLI, with its exit code and message.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Failure {
     pub code: u8,
     /// The `error` field of the JSON event.

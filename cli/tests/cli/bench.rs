@@ -41,6 +41,7 @@ fn bench_measures_every_phase_and_leaves_no_keys() {
     assert_eq!(code(&output), 0, "{output:?}");
     let value: Value = serde_json::from_str(&out(&output)).expect("JSON");
 
+    assert!(value["partial"].is_null() && !scratch.read("bench.html").contains("Partial"), "{value:#}");
     let one = &value["one_client"];
     assert_eq!((&one["failed"], &one["quorum"]["count"]), (&0.into(), &40.into()), "{value:#}");
     assert!(
@@ -89,7 +90,6 @@ fn bench_shows_that_waiters_without_a_queue_are_overtaken() {
     assert!(number(&contended["max_overtakes"]) >= 10.0, "{contended:#}");
     let page = scratch.read("h");
     assert!(page.contains(&format!("overtaken by at most {} others.", contended["max_overtakes"])), "{page}");
-    assert!(!page.contains("Waiters are served in turn"));
 }
 
 /// If every lock needs the slow node, that phase stops after a few seconds and reports how many locks it
@@ -107,6 +107,30 @@ fn bench_limits_the_time_it_spends_measuring_a_slow_node() {
     let shown = out(&output);
     let count = message.captures(&shown).and_then(|found| found[1].parse::<u32>().ok());
     assert!(count.is_some_and(|count| (1..300).contains(&count)), "{shown}");
+}
+
+/// At two round trips for each lock, a thousand cannot fit into a part's time.
+#[test]
+fn a_default_run_takes_fewer_locks_on_a_distant_node_and_says_how_many() {
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
+    let proxy = Proxy::start(&cluster[0]);
+    proxy.replies(Mode::Delay(Duration::from_millis(40)));
+    let mut command = cli_with(&[proxy.url()], &words("bench --csv c --html h"));
+    command.current_dir(scratch.dir());
+
+    let output = run_to_end(command);
+
+    assert!(code(&output) == 0 && !out(&output).contains("Partial"), "{output:?}");
+    let csv = scratch.read("c");
+    let granted = |part| csv.lines().filter(|row| row.starts_with(part) && row.contains("granted")).count();
+    let [alone, contended] = ["one_client,", "contended,"].map(granted);
+    assert!((1..400).contains(&alone) && (1..400).contains(&contended), "{alone}, {contended}");
+    let counts = if alone == contended {
+        format!("{alone} locks in each part")
+    } else {
+        format!("{alone} locks with one client, {contended} with contenders")
+    };
+    assert!(out(&output).contains(&counts) && scratch.read("h").contains(&counts), "{output:?}");
 }
 
 /// A node that replies after the round has ended still gets latency figures. One that is down is reported as

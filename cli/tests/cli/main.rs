@@ -5,6 +5,7 @@
 
 mod advice;
 mod bench;
+mod bench_partial;
 mod causes;
 mod config;
 mod defaults;

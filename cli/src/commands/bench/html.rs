@@ -24,6 +24,8 @@ main { max-width: 1000px; margin: 0 auto; padding: 40px 20px 64px; }
 h1 { font-size: 30px; line-height: 1.2; letter-spacing: -0.02em; margin: 0 0 6px; }
 h2 { font-size: 19px; letter-spacing: -0.01em; margin: 0 0 4px; }
 p { margin: 0 0 16px; color: var(--faint); max-width: 70ch; }
+.partial { max-width: none; padding: 12px 16px; border: 1px solid var(--accent); border-radius: 12px;
+  background: var(--accent-soft); color: var(--ink); overflow-wrap: anywhere; }
 .cards { display: grid; grid-template-columns: repeat(auto-fit, minmax(150px, 1fr)); gap: 12px; margin: 24px 0; }
 .card, section { background: var(--card); border: 1px solid var(--line); border-radius: 12px; }
 .card { padding: 14px 16px; }
@@ -66,39 +68,22 @@ footer { color: var(--faint); font-size: 14px; margin-top: 24px; }
 
 /// The report of a closed-loop run.
 pub fn page(measured: &Measured) -> String {
-    let Measured {
-        nodes,
-        count: asked,
-        uncontended,
-        what_if,
-        slowed,
-        slowed_node,
-        slowed_by,
-        contended,
-        contenders,
-    } = measured;
+    let Measured { nodes, uncontended, what_if, slowed, slowed_node, slowed_by, contended, .. } = measured;
     let count = nodes.len();
     let needed = count / 2 + 1;
     let mut body = format!(
-        "<h1>Locks on {}</h1><p>The quorum is {needed}. Each part has {asked} locks, measured on {}.</p>",
+        "<h1>Locks on {}</h1><p>The quorum is {needed}. Measured on {}: {}.</p>",
         format::count(count, "node"),
-        timestamp().split('T').next().unwrap_or_default()
+        timestamp().split('T').next().unwrap_or_default(),
+        measured.locks_per_part()
     );
+    if let Some(partial) = &measured.partial {
+        add_partial_notice(&mut body, &partial.notice());
+    }
     for text in shortfalls(measured) {
         let _ = write!(body, "<p>{}</p>", escaped(&text));
     }
-    let mut cards = vec![
-        (time(uncontended.quorum.percentile(50.0)), "median time to acquire"),
-        (time(uncontended.quorum.percentile(99.0)), "99th percentile"),
-        (format!("{:.0}/s", contended.rate()), "locks handed on under contention"),
-        (time(contended.gaps.percentile(50.0)), "from one holder to the next"),
-    ];
-    if let Some(slowed) = slowed {
-        cards.push((time(slowed.quorum.percentile(50.0)), "median with one slow node"));
-    }
-    let failed = uncontended.failed + contended.failed + slowed.as_ref().map_or(0, |slowed| slowed.failed);
-    cards.push((failed.to_string(), "failed requests"));
-    add_cards(&mut body, cards);
+    add_cards(&mut body, headline_figures(measured));
 
     section(
         &mut body,
@@ -121,25 +106,57 @@ pub fn page(measured: &Measured) -> String {
         );
         section(&mut body, "With one slow node", &text, &spread(slowed));
     }
+
     let mut series = vec![(&uncontended.quorum, "accent")];
     let mut legend = legend_entry("accent", "one client alone");
     if let Some(slowed) = slowed {
         series.push((&slowed.quorum, ""));
         legend += &legend_entry("", "with one slow node");
     }
-    series.push((&contended.gaps, "good"));
-    legend += &legend_entry("good", "hand-over under contention");
+    if contended.has_grants() {
+        series.push((&contended.gaps, "good"));
+        legend += &legend_entry("good", "hand-over under contention");
+    }
     section(
         &mut body,
         "Latency over time",
         &format!("Each dot is one lock, at its moment from the start of its part. {legend}"),
         &both(|size| timeline(&series, size)),
     );
+
+    if contended.has_grants() {
+        add_contention(&mut body, measured);
+    }
+    section(&mut body, "In numbers", "", &numbers(measured));
+    document(body, nodes)
+}
+
+fn headline_figures(measured: &Measured) -> Vec<(String, &'static str)> {
+    let Measured { uncontended: Uncontended { quorum, .. }, contended, slowed, .. } = measured;
+    let mut cards = vec![(format_percentile(quorum, 50.0), "median time to acquire")];
+    if quorum.has(99.0) {
+        cards.push((format_percentile(quorum, 99.0), "99th percentile"));
+    } else {
+        cards.push((format_percentile(quorum, 100.0), "slowest acquire"));
+    }
+
+    if contended.has_grants() {
+        cards.push((format!("{:.0}/s", contended.rate()), "locks handed on under contention"));
+        cards.push((format_percentile(&contended.gaps, 50.0), "from one holder to the next"));
+    }
+    if let Some(slowed) = slowed {
+        cards.push((format_percentile(&slowed.quorum, 50.0), "median with one slow node"));
+    }
+    cards.push((measured.failed().to_string(), "failed requests"));
+    cards
+}
+
+fn add_contention(body: &mut String, Measured { contended, contenders, .. }: &Measured) {
     section(
-        &mut body,
+        body,
         &format!("{contenders} contenders for one lock"),
         &format!(
-            "Each held the lock for {}. A hand-over is the time from the call that releases it to the next holder; a wait, from the \
+            "Each held the lock for at least {}. A hand-over is the time from the call that releases it to the next holder; a wait, from the \
              call to the lock. {:.0} locks a second, fairness {:.3}, where 1 is even.",
             time(HOLD),
             contended.rate(),
@@ -149,7 +166,7 @@ pub fn page(measured: &Measured) -> String {
     );
     if contended.shares.len() <= 16 {
         section(
-            &mut body,
+            body,
             "Acquisitions per contender",
             &format!(
                 "The shares are even if waiters are served in turn. A request was overtaken by at most {}.",
@@ -158,8 +175,10 @@ pub fn page(measured: &Measured) -> String {
             &both(|size| shares(&contended.shares, size)),
         );
     }
-    section(&mut body, "In numbers", "", &numbers(measured));
-    document(body, nodes)
+}
+
+fn add_partial_notice(body: &mut String, notice: &str) {
+    let _ = write!(body, "<p class=\"partial\">{}</p>", escaped(notice));
 }
 
 /// The report of an open-loop run.
@@ -173,6 +192,10 @@ pub fn load_page(load: &Load) -> String {
         time(*duration),
         timestamp().split('T').next().unwrap_or_default()
     );
+    if let Some(notice) = load.partial_notice() {
+        add_partial_notice(&mut body, notice);
+    }
+
     let highest = load.highest().map_or("none".to_owned(), |step| format!("{}/s", step.rate()));
     let mut cards = vec![(highest, "highest sustained rate".to_owned())];
     if let Some(step) = load.highest().or(steps.first()) {

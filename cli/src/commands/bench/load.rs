@@ -9,7 +9,7 @@ use redquorum::{NodeStatus, Redlock};
 use super::open_loop::{self, Schedule};
 use super::step::Step;
 use super::what_if::{ONE_NODE, WhatIf};
-use super::{bar, show_what_if, show_wrapped};
+use super::{CLOSE_TIMEOUT, UNCONFIRMED_RELEASES, bar, show_what_if, show_wrapped};
 use crate::client::nodes::{NodeProbe, until_connected_nodes_vote};
 use crate::config::duration::{Wait, parse_duration, parse_wait};
 use crate::exit::Failure;
@@ -28,9 +28,6 @@ const MAX_REQUESTS: u64 = 2_000_000;
 
 /// How often progress is printed if standard error is no terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-
-/// How long to wait at the end of a run for pending releases.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 // The flags of `bench --rate`. This is not a doc comment, because clap would use that as the command's description.
 #[derive(clap::Args, Clone, Debug)]
@@ -93,7 +90,7 @@ pub struct Load {
     pub nodes: Vec<NodeStatus>,
     pub duration: Duration,
     pub steps: Vec<Step>,
-    interrupted: bool,
+    pub interrupted: bool,
     /// Whether every release was confirmed before the client was closed.
     is_clean: bool,
 }
@@ -153,12 +150,19 @@ impl Load {
     }
 
     pub fn notes(&self) -> Vec<String> {
-        let left = (!self.is_clean)
-            .then(|| "some nodes did not confirm every release: those keys end with their TTL".to_owned());
+        let left = (!self.is_clean).then(|| UNCONFIRMED_RELEASES.to_owned());
         self.steps.iter().flat_map(Step::notes).chain(left).collect()
     }
 
+    /// The line that marks the results of an interrupted run.
+    pub fn partial_notice(&self) -> Option<&'static str> {
+        self.interrupted.then_some("Partial results: a signal ended the run.")
+    }
+
     pub fn show(&self, output: &Output) -> Result<(), Failure> {
+        if let Some(notice) = self.partial_notice() {
+            show_wrapped(output, Tone::Bad, notice)?;
+        }
         let nodes = count(self.nodes.len(), "node");
         let needed = self.nodes.len() / 2 + 1;
         output.line(format!(

@@ -6,12 +6,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use redquorum::{LockGuard, Redlock, RedlockBuilder};
+use redquorum::{LockGuard, Redlock};
 
-use super::sample::{GRANTED, Sample, failure_kind, is_complete, votes};
+use super::monitor::Monitor;
+use super::sample::{GRANTED, INTERRUPTED, Sample, failure_kind, is_complete, votes};
 use super::series::Series;
-use crate::client::nodes::until_connected_nodes_vote;
-use crate::exit::Failure;
 
 /// After a lock is acquired, how long to wait for the slower nodes' replies so that they are measured too. Any injected
 /// delay is added to this.
@@ -49,6 +48,22 @@ pub struct Contended {
 }
 
 impl Contended {
+    /// The results of a part that has not begun.
+    pub fn empty() -> Self {
+        Self {
+            wait: Series::new("wait"),
+            gaps: Series::new("hand-over"),
+            shares: Vec::new(),
+            max_overtakes: 0,
+            took: Duration::ZERO,
+            failed: 0,
+        }
+    }
+
+    pub fn has_grants(&self) -> bool {
+        self.wait.len() > 0
+    }
+
     /// Acquisitions per second.
     pub fn rate(&self) -> f64 {
         self.wait.len() as f64 / self.took.as_secs_f64().max(1e-9)
@@ -62,13 +77,13 @@ impl Contended {
     }
 }
 
-/// The parameters of an uncontended measurement.
+/// The parameters of a measurement.
 #[derive(Clone, Copy)]
 pub struct Pace {
     /// The number of locks to acquire.
     pub count: u32,
     /// The measurement ends early after this time.
-    pub limit: Option<Duration>,
+    pub limit: Duration,
     /// The delay injected into one node's replies.
     pub slowed_by: Duration,
 }
@@ -85,7 +100,13 @@ struct OpenLock {
 /// Replies that arrive after the quorum are measured too, which needs the guard to stay alive. Waiting for
 /// them before each next acquire would take too long with a slow node, so several locks with different keys
 /// are held at once.
-pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &ProgressBar) -> Uncontended {
+pub async fn uncontended(
+    redlock: &Redlock,
+    key: &str,
+    pace: Pace,
+    bar: &ProgressBar,
+    monitor: &Monitor,
+) -> Uncontended {
     let names = redlock.nodes().into_iter().enumerate();
     let nodes = names.map(|(index, node)| Series::new(format!("n{} {}", index + 1, node.address))).collect();
     let mut measured = Uncontended {
@@ -97,18 +118,20 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
         last_error: None,
         took: Duration::ZERO,
     };
-    until_connected_nodes_vote(redlock).await;
+
     let began = Instant::now();
     let mut open = VecDeque::with_capacity(MAX_OPEN_LOCKS + 1);
     for number in 0..pace.count {
-        if pace.limit.is_some_and(|limit| began.elapsed() >= limit) {
+        if began.elapsed() >= pace.limit || monitor.is_stopped() {
             break;
         }
         let key = format!("{key}:{number}");
         let at = began.elapsed();
-        match redlock.try_acquire(&key).await {
-            Ok(guard) => {
+        match monitor.until_stopped(redlock.try_acquire(&key)).await {
+            None => measured.samples.push(Sample::new(at, began.elapsed(), INTERRUPTED)),
+            Some(Ok(guard)) => {
                 let sample = Sample::new(at, began.elapsed(), GRANTED);
+                monitor.record_grant();
                 measured.quorum.add(at, sample.latency());
                 open.push_back(OpenLock {
                     guard,
@@ -116,7 +139,7 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
                     until: Instant::now() + STRAGGLER_TIMEOUT + pace.slowed_by,
                 });
             }
-            Err(error) => {
+            Some(Err(error)) => {
                 measured.failed += 1;
                 measured.samples.push(Sample::new(at, began.elapsed(), failure_kind(&error)));
                 measured.last_error = Some(error.to_string());
@@ -125,12 +148,13 @@ pub async fn uncontended(redlock: &Redlock, key: &str, pace: Pace, bar: &Progres
         }
         while open.len() > MAX_OPEN_LOCKS || open.front().is_some_and(OpenLock::has_all_replies) {
             let Some(first) = open.pop_front() else { break };
-            measured.end(first, began).await;
+            measured.end(first, began, monitor).await;
         }
         bar.inc(1);
     }
+
     for left in open {
-        measured.end(left, began).await;
+        measured.end(left, began, monitor).await;
     }
     measured.took = began.elapsed();
     measured.samples.sort_by_key(|sample| sample.started);
@@ -150,10 +174,15 @@ impl Uncontended {
     }
 
     /// Waits for the remaining replies, records each node's latency, and releases the lock.
-    async fn end(&mut self, open: OpenLock, began: Instant) {
+    async fn end(&mut self, open: OpenLock, began: Instant, monitor: &Monitor) {
         while !open.has_all_replies() && Instant::now() < open.until {
+            if monitor.is_stopped() {
+                // The slower nodes have not missed their time, so this round gives no node a figure.
+                return self.samples.push(open.sample);
+            }
             tokio::time::sleep(Duration::from_micros(500)).await;
         }
+
         let sample = Sample { votes: votes(&open.guard.report()), ..open.sample };
         for (vote, series) in sample.votes.iter().zip(&mut self.nodes) {
             match vote {
@@ -162,8 +191,9 @@ impl Uncontended {
             }
         }
         self.samples.push(sample);
+
         let requested = began.elapsed();
-        if open.guard.release().await.is_ok() {
+        if let Some(Ok(())) = monitor.until_stopped(open.guard.release()).await {
             self.release.add(requested, began.elapsed() - requested);
         }
     }
@@ -177,39 +207,39 @@ struct Hold {
     released: Duration,
 }
 
-/// Measures contention between clients that each have their own connections.
+/// Measures contention between `clients`.
 pub async fn contended(
-    builder: &RedlockBuilder,
+    clients: &[Redlock],
     key: &str,
-    count: u32,
-    contenders: u32,
+    pace: Pace,
     bar: &ProgressBar,
-) -> Result<Contended, Failure> {
-    let mut clients = Vec::new();
-    for _ in 0..contenders {
-        clients.push(builder.clone().build().await?);
-    }
-    futures::future::join_all(clients.iter().map(until_connected_nodes_vote)).await;
+    monitor: &Arc<Monitor>,
+) -> Contended {
     let began = Instant::now();
+    let contenders = clients.len() as u32;
     // All draw from one total, which they can share evenly. With a quota for each, the shares would be even in any order.
-    let total = (count / contenders).max(1) * contenders;
+    let total = (pace.count / contenders).max(1) * contenders;
     let drawn = Arc::new(AtomicU32::new(0));
+
     let contending = clients.iter().map(|client| {
         let client = client.clone();
         let key = key.to_owned();
         let bar = bar.clone();
         let drawn = drawn.clone();
+        let monitor = monitor.clone();
         tokio::spawn(async move {
             let mut holds = Vec::new();
             let mut failed = 0;
-            while drawn.fetch_add(1, Ordering::Relaxed) < total {
+            while drawn.fetch_add(1, Ordering::Relaxed) < total && began.elapsed() < pace.limit {
                 let requested = began.elapsed();
-                match client.acquire(&key).await {
+                let Some(acquired) = monitor.until_stopped(client.acquire(&key)).await else { break };
+                match acquired {
                     Ok(guard) => {
                         let held = began.elapsed();
+                        monitor.record_grant();
                         tokio::time::sleep(HOLD).await;
                         let released = began.elapsed();
-                        let _ = guard.release().await;
+                        monitor.until_stopped(guard.release()).await;
                         holds.push(Hold { requested, held, released });
                     }
                     Err(_) => failed += 1,
@@ -220,29 +250,32 @@ pub async fn contended(
         })
     });
     let ended = futures::future::join_all(contending.collect::<Vec<_>>()).await;
-    let took = began.elapsed();
-    for client in clients {
-        client.close(Duration::from_secs(1)).await;
-    }
+    let elapsed = began.elapsed();
+
     let ended: Vec<_> = ended.into_iter().flatten().collect();
     let mut all: Vec<_> = ended.iter().flat_map(|(holds, _)| holds.iter().copied()).collect();
     all.sort_by_key(|hold| hold.held);
-    let mut wait = Series::new("wait");
-    let mut gaps = Series::new("hand-over");
+    // The time for which an outage has lasted is no part of the rate.
+    let took = match all.last() {
+        Some(last) if monitor.is_stopped() => last.released,
+        _ => elapsed,
+    };
+
+    let Contended { mut wait, mut gaps, .. } = Contended::empty();
     for hold in &all {
         wait.add(hold.held, hold.held - hold.requested);
     }
     for (before, next) in all.iter().zip(all.iter().skip(1)) {
         gaps.add(next.held, next.held.saturating_sub(before.released));
     }
-    Ok(Contended {
+    Contended {
         wait,
         gaps,
         shares: ended.iter().map(|(holds, _)| holds.len() as u64).collect(),
         max_overtakes: max_overtakes(&all),
         took,
         failed: ended.iter().map(|(_, failed)| failed).sum(),
-    })
+    }
 }
 
 /// See [`Contended::max_overtakes`]. `holds` must be in the order of their grants.

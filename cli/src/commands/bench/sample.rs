@@ -9,7 +9,7 @@ use redquorum::{AcquireError, Outcome, Report};
 pub const GRANTED: &str = "granted";
 /// The outcome of a request that the in-flight limit held back until the schedule had ended.
 pub const NOT_STARTED: &str = "not_started";
-/// The outcome of a request that a signal ended.
+/// The outcome of a request that was pending when the run ended early.
 pub const INTERRUPTED: &str = "interrupted";
 
 /// One acquire. Times count from the start of its phase.
@@ -60,10 +60,20 @@ pub fn failure_kind(error: &AcquireError) -> &'static str {
 }
 
 /// Formats a header and one row per sample of each named phase. Times are in milliseconds.
-pub fn csv<'a>(nodes: usize, parts: impl IntoIterator<Item = (String, &'a [Sample])>) -> String {
+///
+/// `partial` is the reason why the run has ended early. It gets a column, since CSV has no comments.
+pub fn csv<'a>(
+    nodes: usize,
+    parts: impl IntoIterator<Item = (String, &'a [Sample])>,
+    partial: Option<&str>,
+) -> String {
     let millis = |time: Duration| format!("{:.3}", time.as_secs_f64() * 1e3);
     let mut text = "part,scheduled_ms,started_ms,latency_ms,outcome".to_owned();
     (1..=nodes).for_each(|node| _ = write!(text, ",n{node}_ms"));
+    if partial.is_some() {
+        text += ",partial";
+    }
+
     for (part, samples) in parts {
         for sample in samples {
             let [scheduled, started, latency] =
@@ -75,6 +85,9 @@ pub fn csv<'a>(nodes: usize, parts: impl IntoIterator<Item = (String, &'a [Sampl
                     ",{}",
                     sample.votes.get(node).copied().flatten().map(millis).unwrap_or_default()
                 );
+            }
+            if let Some(reason) = partial {
+                let _ = write!(text, ",{reason}");
             }
         }
     }

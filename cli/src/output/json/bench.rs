@@ -21,6 +21,23 @@ pub struct Bench {
     pub contended: Contended,
     /// The predicted latency without some nodes, computed from the rounds of `one_client`.
     pub what_if: Option<WhatIf>,
+    /// Why the run has ended early. Null if it is complete.
+    pub partial: Option<Partial>,
+    /// Every node confirmed that no key is left.
+    pub cleaned_up: bool,
+}
+
+/// The early end of a run. The figures of a part that has granted no lock are zero or null.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "partial")]
+pub struct Partial {
+    /// A signal has interrupted the run, or it has failed, as in an outage.
+    #[schemars(extend("enum" = ["interrupted", "failed"]))]
+    pub reason: &'static str,
+    /// The part in which the run has ended. The parts run in the order of these values.
+    #[schemars(extend("enum" = ["one_client", "contended", "one_node_slowed"]))]
+    pub part: &'static str,
+    pub message: String,
 }
 
 /// One client without contention.
