@@ -16,11 +16,16 @@ use crate::output::{Output, json};
 
 /// Stops a lock's holder from extending it.
 ///
-/// The lock is free when its current TTL ends, or when that holder releases it. No key is deleted or shortened, so there is never a second holder. A
-/// `redquorum run` that holds the lock stops its command at its next extension.
+/// The lock is free when its current TTL ends, or when that holder releases it. So revoking alone
+/// never gives the lock a second holder. A `redquorum run` that holds the lock stops its command at
+/// its next extension.
 ///
-/// A value that looks like no lock's owner, such as a counter, is left alone unless --holder names it, and the exit code is 64.
-/// Other random text, such as a session token, is overwritten. For such a value, commands that restore it are printed.
+/// It also prints redis-cli commands that delete the lock at once. Run those only if the holder is
+/// dead, or the lock gets a second holder.
+///
+/// Check the name: a mistyped one can overwrite your application's data. Any random value looks like
+/// a lock, even a session token. If the value was not redquorum's, commands that restore it are
+/// printed. Other values, such as a counter, are refused with exit code 64 unless --holder names them.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = "Exit codes: 0 revoked   75 another holder   76 not held   69 unconfirmed   64 no revocable lock"

@@ -70,7 +70,10 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "FILE", help_heading = "Nodes")]
     pub password_file: Option<PathBuf>,
 
-    /// How often an idle client probes each node. It cannot detect the loss of what others wrote since its last probe [default: 5s]
+    /// How often an idle client checks each node for lost data [default: 5s]
+    ///
+    /// A longer interval saves commands, but weakens safety. If a node goes back to a backup that is
+    /// newer than the last check, the client does not notice, and a lock can get a second holder.
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
     pub probe_interval: Option<Duration>,
 
