@@ -5,6 +5,7 @@ use std::time::Duration;
 use redquorum::{Inspection, LockState, NodeInspection, NodeState, NodeStatus, NodeVote, Redlock};
 
 use super::nodes::lists;
+use super::waiters::Waiters;
 use crate::exit::Failure;
 use crate::output::format::{count, millis, time};
 use crate::output::json::HolderDetails;
@@ -92,8 +93,8 @@ impl LockView {
         self.nodes().iter().filter(|node| node.state.is_ok()).count()
     }
 
-    pub fn waiting(&self) -> u32 {
-        self.inspection.waiting()
+    pub fn waiters(&self) -> Waiters {
+        Waiters { seen: self.inspection.waiting(), may_be_more: self.answered() < self.nodes().len() }
     }
 
     pub fn is_writer_waiting(&self) -> bool {
@@ -197,17 +198,19 @@ impl LockView {
 
     /// Who holds the lock and who waits, or else what keeps the nodes from telling.
     pub fn situation(&self) -> String {
-        let waiting = match self.waiting() {
-            0 => "none waiting".to_owned(),
-            many if self.is_writer_waiting() => format!("{many} waiting; a writer holds back new readers"),
-            many => format!("{many} waiting"),
-        };
+        let mut waiting = self.waiters().to_string();
+        if self.waiters().seen > 0 && self.is_writer_waiting() {
+            waiting += "; a writer holds back new readers";
+        }
+
         let answered = self.answered();
         let needed = self.needed();
         let nodes = self.nodes().len();
-        let young = self.votes.iter().filter(|vote| matches!(vote, NodeVote::TooYoung { .. })).count();
+        let replying = self.nodes().iter().zip(&self.votes).filter(|(node, _)| node.state.is_ok());
+        let young = replying.filter(|(_, vote)| matches!(vote, NodeVote::TooYoung { .. })).count();
         let unconfirmed = (1..).zip(&self.votes).filter(|(_, vote)| **vote == NodeVote::Unconfirmed);
         let unconfirmed: Vec<_> = unconfirmed.map(|(number, _)| format!("n{number}")).collect();
+
         match (self.state(), self.holder().zip(self.remaining())) {
             (_, Some((holder, Expiry::In(left)))) => {
                 format!("held by {holder} for another {}, {waiting}", time(left))

@@ -11,3 +11,4 @@ pub mod nodes;
 pub mod parts_file;
 pub mod period_id;
 pub mod permits;
+pub mod waiters;

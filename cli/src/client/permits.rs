@@ -3,6 +3,7 @@
 use redquorum::{QueryError, Redlock};
 
 use super::lock_view::{Expiry, LockView, State};
+use super::waiters::Waiters;
 use crate::exit::Failure;
 use crate::output::format::count;
 use crate::output::json;
@@ -50,7 +51,7 @@ impl Permits {
     pub fn state_with(&self, lock: &LockView) -> State {
         match lock.state() {
             _ if !self.is_empty() => State::Held,
-            State::Free if !self.unknown.is_empty() || self.error.is_some() => State::Unknown,
+            State::Free if self.may_be_more() => State::Unknown,
             state => state,
         }
     }
@@ -62,19 +63,30 @@ impl Permits {
 
     /// The number of waiters for the semaphore. Every slot reports that same number, so this is a maximum and not a
     /// sum.
-    pub fn waiting(&self) -> u32 {
-        self.held.iter().map(|permit| permit.lock.waiting()).max().unwrap_or_default()
+    pub fn waiters(&self) -> Waiters {
+        let reports = || self.held.iter().map(|permit| permit.lock.waiters());
+        Waiters {
+            seen: reports().map(|waiters| waiters.seen).max().unwrap_or_default(),
+            // This also holds if no permit is in use, since the queue was then not read.
+            may_be_more: reports().all(|waiters| waiters.may_be_more),
+        }
+    }
+
+    /// Whether permits may be in use beyond those that are known to be.
+    pub fn may_be_more(&self) -> bool {
+        !self.unknown.is_empty() || self.error.is_some()
     }
 
     pub fn in_use(&self) -> String {
-        format!("{} in use", count(self.held.len(), "permit"))
+        match self.held.len() {
+            0 if self.may_be_more() => "permits not known".to_owned(),
+            held if self.may_be_more() => format!("at least {} in use", count(held, "permit")),
+            held => format!("{} in use", count(held, "permit")),
+        }
     }
 
     pub fn summary(&self) -> String {
-        match self.waiting() {
-            0 => format!("{}, none waiting", self.in_use()),
-            waiting => format!("{}, {waiting} waiting", self.in_use()),
-        }
+        format!("{}, {}", self.in_use(), self.waiters())
     }
 
     pub fn table(&self) -> Table {

@@ -143,11 +143,12 @@ fn table(locks: Vec<(String, LockView)>) -> Table {
         table.row([
             plain(name),
             plain(lock.remaining().map_or("-".to_owned(), Expiry::describe)),
-            plain(lock.waiting().to_string()),
+            plain(lock.waiters().cell()),
             plain(format!("{}/{}", lock.votes(), lock.nodes().len())),
             match lock.who() {
                 Some(who) => plain(who),
                 None if lock.is_writer_waiting() => plain("none; a writer is waiting"),
+                None if lock.answered() < lock.nodes().len() => cell(Tone::Warning, "no majority seen"),
                 None => cell(Tone::Warning, "no majority"),
             },
         ]);
@@ -161,7 +162,8 @@ fn entry((key, lock): (String, LockView)) -> json::ListedLock {
         holder: lock.value().map(str::to_owned),
         details: lock.details(),
         remaining_ms: lock.remaining().and_then(Expiry::millis),
-        waiting: lock.waiting(),
+        waiting: lock.waiters().seen,
+        may_miss_waiters: lock.waiters().may_be_more,
         votes: lock.votes(),
         answered: lock.answered(),
     }

@@ -67,6 +67,11 @@ impl Named {
         self.permits.state_with(&self.lock)
     }
 
+    fn may_miss_waiters(&self) -> bool {
+        let may_be_semaphore = !self.permits.is_empty() || self.permits.may_be_more();
+        self.lock.waiters().may_be_more || (may_be_semaphore && self.permits.waiters().may_be_more)
+    }
+
     /// The message that explains why the lock's state is unknown.
     fn doubt(&self) -> String {
         match &self.permits.error {
@@ -236,7 +241,8 @@ fn value(
         details: found.details(),
         remaining_ms: found.remaining().and_then(Expiry::millis),
         never_expires: found.remaining() == Some(Expiry::Never),
-        waiting: found.waiting().saturating_add(permits.waiting()),
+        waiting: found.waiters().seen.saturating_add(permits.waiters().seen),
+        may_miss_waiters: named.may_miss_waiters(),
         answered: found.answered(),
         needed: found.needed(),
         nodes: (1..).zip(found.nodes()).map(node).collect(),

@@ -42,6 +42,7 @@ mod status;
 mod streams;
 mod support;
 mod terminal;
+mod unknowns;
 mod waiting;
 mod warnings;
 mod watch;

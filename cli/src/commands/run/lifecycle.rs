@@ -280,17 +280,26 @@ impl Job<'_> {
         };
         let released = tokio::select! {
             biased;
-            released = finished => released,
+            released = finished => Some(released),
             // A termination signal ends the wait for the release's replies. The command has already exited, so its exit
             // code is kept.
-            _ = signals.next_termination() => Ok(()),
+            _ = signals.next_termination() => None,
         };
-        let fate = if self.args.hold_at_least.is_some() { "is free within its TTL" } else { "is released" };
+
+        let is_confirmed = matches!(released, Some(Ok(())));
+        let fate = if !is_confirmed {
+            "has no confirmed release"
+        } else if self.args.hold_at_least.is_some() {
+            "is free within its TTL"
+        } else {
+            "is released"
+        };
         self.progress(
-            Event::Released { code: ended, released: released.is_ok() },
+            Event::Released { code: ended, released: is_confirmed },
             &format!("the command ended with {ended}; lock \"{}\" {fate}", self.args.key),
         );
-        let Err(error) = released else { return Ok(code) };
+
+        let Some(Err(error)) = released else { return Ok(code) };
         use redquorum::ReleaseError::{Expired, TakenOver};
         match error {
             Expired { .. } | TakenOver { .. } => {

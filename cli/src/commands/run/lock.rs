@@ -99,8 +99,9 @@ impl Lock {
         match (acquired, args.permits) {
             (Ok(lock), _) => Ok(Some(lock)),
             (Err(error), Some(permits)) if error.is_contention() => {
-                let what =
-                    format!("no permit of \"{key}\" is free: {permits} of {permits} are in use{wait_hint}");
+                let what = format!(
+                    "no permit of \"{key}\" is free: {permits} of {permits} are in use or reserved for earlier waiters{wait_hint}"
+                );
                 Err(Failure { what, ..Failure::from(error) }
                     .next("wait longer with --wait; `redquorum list` shows the holders"))
             }

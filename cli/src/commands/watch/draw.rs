@@ -194,12 +194,12 @@ fn locks(frame: &mut Frame, model: &Model, at: Rect, is_framed: bool, is_narrow:
             (_, Some(holder)) => (holder.clone(), Tone::Good),
             (_, None) => ("free".to_owned(), Tone::Faint),
         };
-        let waiting = if lock.waiting > 0 { Tone::Warning } else { Tone::Faint };
+        let waiting = if lock.waiting.seen > 0 { Tone::Warning } else { Tone::Faint };
         let cells = [
             (Tone::Strong, lock.key.clone()),
             (tone, holder),
             (Tone::Plain, lock.remaining.map_or("-".to_owned(), Expiry::describe)),
-            (waiting, lock.waiting.to_string()),
+            (waiting, lock.waiting.cell()),
         ];
         cells.into_iter().take(if is_narrow { 3 } else { 4 }).collect()
     };
@@ -254,6 +254,7 @@ mod tests {
     use ratatui::backend::TestBackend;
 
     use super::*;
+    use crate::client::waiters::Waiters;
     use crate::commands::watch::model::{Event, Subject};
 
     /// Renders fifteen locks and no nodes at the given size and scroll offset.
@@ -264,7 +265,7 @@ mod tests {
             holder: Some("4C4CBB5B1F893CD1…".to_owned()),
             who: Some("4C4CBB5B1F893CD1…".to_owned()),
             remaining: Some(Expiry::In(Duration::from_secs(9))),
-            waiting: 0,
+            waiting: Waiters::NONE,
             answered: 3,
             nodes: 3,
         };

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use crate::client::lock_view::{LockView, State};
 use crate::client::nodes::{connect_observer, current};
 use crate::client::permits::Permits;
+use crate::client::waiters::Waiters;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
@@ -103,14 +104,14 @@ async fn rows(redlock: &redquorum::Redlock, key: &str) -> Result<Vec<Lock>, Fail
     let mut first = Lock::of(key, &lock);
     if !permits.is_empty() && first.state != State::Held {
         let holder = Some(permits.in_use());
-        first = Lock { who: holder.clone(), holder, waiting: permits.waiting(), ..first };
+        first = Lock { who: holder.clone(), holder, waiting: permits.waiters(), ..first };
     }
     first.state = permits.state_with(&lock);
     let slots = permits
         .held
         .iter()
         .chain(&permits.unknown)
-        .map(|permit| Lock { waiting: 0, ..Lock::of(&permit.name, &permit.lock) });
+        .map(|permit| Lock { waiting: Waiters::NONE, ..Lock::of(&permit.name, &permit.lock) });
     Ok([first].into_iter().chain(slots).collect())
 }
 

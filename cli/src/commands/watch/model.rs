@@ -7,6 +7,7 @@ use redquorum::NodeStatus;
 
 use crate::client::lock_view::{Expiry, LockView, State};
 use crate::client::nodes::{state, vote};
+use crate::client::waiters::Waiters;
 use crate::output::format::{sanitize, time, timestamp};
 use crate::output::json;
 use crate::output::style::Tone;
@@ -33,7 +34,7 @@ pub struct Lock {
     /// `holder`.
     pub who: Option<String>,
     pub remaining: Option<Expiry>,
-    pub waiting: u32,
+    pub waiting: Waiters,
     pub answered: usize,
     pub nodes: usize,
 }
@@ -83,7 +84,7 @@ impl Lock {
             holder: found.holder(),
             who: found.who(),
             remaining: found.remaining(),
-            waiting: found.waiting(),
+            waiting: found.waiters(),
             answered: found.answered(),
             nodes: found.nodes().len(),
         }
@@ -111,7 +112,7 @@ impl Model {
                 events.push((tone, of(), format!("vote {text}")));
             }
             if before.run_id != after.run_id && before.run_id.is_some() && after.run_id.is_some() {
-                events.push((Tone::Warning, of(), "was restarted".to_owned()));
+                events.push((Tone::Warning, of(), "was restarted or replaced".to_owned()));
             }
         }
         for after in &locks {
@@ -160,8 +161,13 @@ fn changes(before: &Lock, after: &Lock) -> impl Iterator<Item = (Tone, String)> 
     let extended = ttls
         .filter(|pair| both && before.holder == after.holder && longer(*pair))
         .map(|(_, left)| (Tone::Faint, format!("was extended, {} left", time(left))));
-    let waiting = (both && before.waiting != after.waiting)
-        .then(|| (Tone::Plain, format!("has {} waiting", after.waiting)));
+    let waiting = (both && before.waiting.seen != after.waiting.seen).then(|| match after.waiting {
+        Waiters::NONE => (Tone::Plain, "has 0 waiting".to_owned()),
+        Waiters { seen: 0, .. } => {
+            (Tone::Warning, "may have waiters on a node that does not answer".to_owned())
+        }
+        waiters => (Tone::Plain, format!("has {waiters}")),
+    });
     known.into_iter().chain(holder).chain(extended).chain(waiting)
 }
 
@@ -177,11 +183,22 @@ mod tests {
             None => State::Free,
         };
         let holder = holder.map(str::to_owned);
+        let waiting = Waiters { seen: waiting, may_be_more: answered < 3 };
         Lock { key: "job".into(), state, who: holder.clone(), holder, remaining, waiting, answered, nodes: 3 }
     }
 
     fn texts(before: &Lock, after: &Lock) -> Vec<String> {
         changes(before, after).map(|(_, text)| text).collect()
+    }
+
+    #[test]
+    fn a_queue_that_cannot_be_read_is_not_called_empty() {
+        let after = |waiting, answered| {
+            texts(&lock(Some("a"), 5_000, 2, 3), &lock(Some("a"), 5_000, waiting, answered))
+        };
+        assert_eq!(after(0, 3), ["has 0 waiting"]);
+        assert_eq!(after(0, 2), ["may have waiters on a node that does not answer"]);
+        assert_eq!(after(1, 2), ["has at least 1 waiting"]);
     }
 
     /// Changes of holder, queue and availability are events, but a TTL that counts down is not.

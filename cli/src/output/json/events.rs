@@ -18,6 +18,8 @@ pub enum Event {
         state: &'static str,
         holder: Option<String>,
         waiting: u32,
+        /// Not every queue could be read, so `waiting` is a lower bound.
+        may_miss_waiters: bool,
     },
     /// `run` holds the lock and starts the command.
     Acquired { fencing_token: Option<u64>, slot: Option<usize>, validity_ms: f64, after_ms: f64 },

@@ -20,6 +20,8 @@ pub struct Status {
     pub remaining_ms: Option<f64>,
     pub never_expires: bool,
     pub waiting: u32,
+    /// Not every queue could be read, so `waiting` is a lower bound.
+    pub may_miss_waiters: bool,
     pub answered: usize,
     pub needed: usize,
     pub nodes: Vec<StatusNode>,
@@ -111,6 +113,8 @@ pub struct ListedLock {
     pub details: HolderDetails,
     pub remaining_ms: Option<f64>,
     pub waiting: u32,
+    /// Not every queue could be read, so `waiting` is a lower bound.
+    pub may_miss_waiters: bool,
     /// How many nodes store the most frequent value.
     pub votes: usize,
     pub answered: usize,

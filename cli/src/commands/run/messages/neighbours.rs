@@ -6,6 +6,7 @@ use redquorum::Redlock;
 use crate::client::lock_view::{LockView, State};
 use crate::client::nodes::remaining_restart_delay;
 use crate::client::permits::{Permits, namesake_warning};
+use crate::client::waiters::Waiters;
 use crate::commands::run::job::Job;
 use crate::output::format::time;
 use crate::output::json::Event;
@@ -21,14 +22,14 @@ impl Job<'_> {
             let holder = first.and_then(LockView::value).map(str::to_owned);
             let text =
                 format!("waiting for a permit of \"{}\": {}{obstacle}", self.args.key, permits.summary());
-            return self.event(Event::Waiting { state, holder, waiting: permits.waiting() }, &text);
+            return self.event(waiting_event(state, holder, permits.waiters()), &text);
         }
         let views = join_all(self.args.keys().map(|key| LockView::fetch(redlock, key))).await;
         // With several keys, this process may already hold some of them. The key that it is waiting for is the one with
         // a non-empty queue.
         let views = self.args.keys().zip(views).filter_map(|(key, view)| Some((key, view.ok()?)));
         let Some((key, found)) =
-            views.max_by_key(|(_, view)| (view.waiting() > 0, view.state() != State::Free))
+            views.max_by_key(|(_, view)| (view.waiters().seen > 0, view.state() != State::Free))
         else {
             return;
         };
@@ -42,7 +43,7 @@ impl Job<'_> {
             }
             _ => format!("waiting for lock \"{key}\": {}{obstacle}", found.situation()),
         };
-        self.event(Event::Waiting { state, holder, waiting: found.waiting() }, &text);
+        self.event(waiting_event(state, holder, found.waiters()), &text);
     }
 
     /// Warns the holder of a permit if its name is also held as a plain lock. The reverse check is left to `status`,
@@ -56,6 +57,10 @@ impl Job<'_> {
             self.event(Event::Warning, &namesake_warning(key));
         }
     }
+}
+
+fn waiting_event(state: &'static str, holder: Option<String>, waiters: Waiters) -> Event {
+    Event::Waiting { state, holder, waiting: waiters.seen, may_miss_waiters: waiters.may_be_more }
 }
 
 /// A clause on why running nodes grant nothing, which the lock's own state does not show. Empty if there is no such cause.

@@ -390,7 +390,9 @@ impl<'a> Supervisor<'a> {
         }
         let text = match self.group.is_owned_by_other_user() {
             true => "the command runs as another user, and this one may not stop it",
-            false => "a killed process hangs in the kernel, and may act when it wakes up",
+            false => {
+                "a process has outlasted SIGKILL: perhaps it hangs in the kernel, or belongs to another user"
+            }
         };
         self.job.event(Event::Hanging, text);
         self.still_running()
@@ -478,7 +480,7 @@ impl<'a> Supervisor<'a> {
                 let next = match late.is_zero() {
                     true => "find out who stopped this process, or suspended the machine",
                     false => {
-                        "the whole machine was paused: another client may have held the lock meanwhile; use --fenced"
+                        "nothing stopped the command in time, as when the whole machine is paused: another client may have held the lock meanwhile; use --fenced"
                     }
                 };
                 Failure::new(exit::LOST, "lost", what).next(next)
