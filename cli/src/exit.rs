@@ -54,12 +54,94 @@ pub const CODES: [(&str, &str); 16] = [
     ("128+n", "signal n ended the command, or redquorum"),
 ];
 
+/// The kind of a failure, which determines its exit code and its name in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Usage,
+    NotRevocable,
+    NoQuorum,
+    TooYoung,
+    TooSlow,
+    TokensExhausted,
+    /// No majority of the nodes agrees on an answer.
+    Unknown,
+    Internal,
+    System,
+    NoTerminal,
+    Held,
+    HeldByOuterRun,
+    HolderChanged,
+    Lost,
+    NotHeld,
+    Config,
+    Forbidden,
+    AttemptsExhausted,
+    MaxHold,
+    BrokenPipe,
+    /// The command could not be started. The code tells why, as a shell's does.
+    NotRun {
+        code: u8,
+    },
+    /// The command could not be stopped. The code tells why it had to stop.
+    StillRunning {
+        code: u8,
+    },
+}
+
+impl Kind {
+    pub fn code(self) -> u8 {
+        match self {
+            Self::Usage | Self::NotRevocable => USAGE,
+            Self::NoQuorum | Self::TooYoung | Self::TooSlow | Self::TokensExhausted | Self::Unknown => {
+                NO_QUORUM
+            }
+            Self::Internal => INTERNAL,
+            Self::System | Self::NoTerminal => SYSTEM,
+            Self::Held | Self::HeldByOuterRun | Self::HolderChanged => HELD,
+            Self::Lost | Self::NotHeld => LOST,
+            Self::Config | Self::Forbidden => CONFIG,
+            Self::AttemptsExhausted => EXHAUSTED,
+            Self::MaxHold => TIMED_OUT,
+            Self::BrokenPipe => BROKEN_PIPE,
+            Self::NotRun { code } | Self::StillRunning { code } => code,
+        }
+    }
+
+    /// The `error` field of the JSON event.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Usage => "usage",
+            Self::NotRevocable => "not_revocable",
+            Self::NoQuorum => "no_quorum",
+            Self::TooYoung => "too_young",
+            Self::TooSlow => "too_late",
+            Self::TokensExhausted => "tokens_exhausted",
+            Self::Unknown => "unknown",
+            Self::Internal => "flaw",
+            Self::System => "system",
+            Self::NoTerminal => "no_terminal",
+            Self::Held => "held",
+            Self::HeldByOuterRun => "held_around",
+            Self::HolderChanged => "holder_changed",
+            Self::Lost => "lost",
+            Self::NotHeld => "not_held",
+            Self::Config => "config",
+            Self::Forbidden => "forbidden",
+            Self::AttemptsExhausted => "attempts_exhausted",
+            Self::MaxHold => "max_hold",
+            Self::BrokenPipe => "broken_pipe",
+            Self::NotRun { .. } => "not_run",
+            Self::StillRunning { .. } => "goes_on",
+        }
+    }
+}
+
 /// An error that ends the CLI, with its exit code and message.
 #[derive(Clone, Debug)]
 pub struct Failure {
+    pub kind: Kind,
+    /// The kind's exit code, unless `--held-code` has replaced it.
     pub code: u8,
-    /// The `error` field of the JSON event.
-    pub kind: &'static str,
     pub what: String,
     /// Advice on how to fix the error.
     pub next: Option<String>,
@@ -68,20 +150,20 @@ pub struct Failure {
 }
 
 impl Failure {
-    pub fn new(code: u8, kind: &'static str, what: impl Into<String>) -> Self {
-        Self { code, kind, what: what.into(), next: None, nodes: None }
+    pub fn new(kind: Kind, what: impl Into<String>) -> Self {
+        Self { kind, code: kind.code(), what: what.into(), next: None, nodes: None }
     }
 
     pub fn usage(what: impl Into<String>) -> Self {
-        Self::new(USAGE, "usage", what)
+        Self::new(Kind::Usage, what)
     }
 
     pub fn config(what: impl Into<String>) -> Self {
-        Self::new(CONFIG, "config", what)
+        Self::new(Kind::Config, what)
     }
 
     pub fn system(what: impl Into<String>) -> Self {
-        Self::new(SYSTEM, "system", what)
+        Self::new(Kind::System, what)
     }
 
     /// Sets the advice.
@@ -94,7 +176,7 @@ impl Failure {
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::BrokenPipe => Self::new(BROKEN_PIPE, "broken_pipe", ""),
+            io::ErrorKind::BrokenPipe => Self::new(Kind::BrokenPipe, ""),
             _ => Self::system(error.to_string()),
         }
     }

@@ -21,7 +21,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use crate::commands::{Command, dispatch};
-use crate::exit::Failure;
+use crate::exit::{Failure, Kind};
 use crate::output::{Output, Verbosity, stderr};
 
 /// How long to wait at exit for queued messages to reach stderr. No lock is held by then.
@@ -40,7 +40,7 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|panic| {
         let text = format!("internal error, please report it: {panic}");
         match usage::has_argument("--json") {
-            true => output::print_json_error(&Failure::new(exit::INTERNAL, "flaw", text), None),
+            true => output::print_json_error(&Failure::new(Kind::Internal, text), None),
             false => stderr::enqueue(format!("redquorum: {text}\n").as_bytes()),
         }
     }));

@@ -8,7 +8,7 @@ use redquorum::{
 
 use super::lock_view::LockView;
 use crate::config::is_login_refused;
-use crate::exit::{CONFIG, EXHAUSTED, Failure, HELD, LOST, NO_QUORUM, SYSTEM, USAGE};
+use crate::exit::{Failure, Kind};
 use crate::output::advice::RAISE_TTL;
 use crate::output::format::{strip_errno, time, with_flag_names};
 
@@ -22,7 +22,7 @@ impl From<BuildError> for Failure {
         let what = with_flag_names(&strip_errno(&format!("{error:#}")));
         match error {
             BuildError::NotConnected { .. } => {
-                Self::new(NO_QUORUM, "no_quorum", what).next(match is_login_refused(&error) {
+                Self::new(Kind::NoQuorum, what).next(match is_login_refused(&error) {
                     true => "correct the login in the addresses, or in the password file",
                     false => CHECK_NODES,
                 })
@@ -83,10 +83,10 @@ impl From<AcquireError> for Failure {
 }
 
 fn acquire_failure(error: &AcquireError, has_readers: bool) -> Failure {
-    let (code, kind, next) = classify(error);
+    let (kind, next) = classify(error);
     let what = with_flag_names(&strip_errno(&summarize(error, has_readers)));
     let nodes = error.report().cloned().map(Box::new);
-    Failure { nodes, ..Failure::new(code, kind, what).next(next) }
+    Failure { nodes, ..Failure::new(kind, what).next(next) }
 }
 
 /// Describes the cause in one line: the holder of the lock, or the nodes that failed.
@@ -122,46 +122,42 @@ fn node_errors(report: &Report, is_delay_reported: bool) -> Vec<String> {
     node_errors.map(|(number, node)| format!("n{number} {} {}", node.address, node.outcome)).collect()
 }
 
-/// Returns the exit code, JSON error kind and advice for an error. A timeout is classified by its last cause.
-fn classify(error: &AcquireError) -> (u8, &'static str, String) {
-    let (code, kind, next) = match error {
+/// Returns the kind and the advice for an error. A timeout is classified by its last cause.
+fn classify(error: &AcquireError) -> (Kind, String) {
+    let (kind, next) = match error {
         AcquireError::TimedOut { last, .. } => return classify(last),
         AcquireError::Held { .. } => {
-            (HELD, "held", "wait longer with --wait; `redquorum status` shows the holder and who waits")
+            (Kind::Held, "wait longer with --wait; `redquorum status` shows the holder and who waits")
         }
-        AcquireError::NoQuorum { .. } | AcquireError::PeriodUnknown { .. } => {
-            (NO_QUORUM, "no_quorum", CHECK_NODES)
-        }
+        AcquireError::NoQuorum { .. } | AcquireError::PeriodUnknown { .. } => (Kind::NoQuorum, CHECK_NODES),
         AcquireError::StartUnrecorded { .. } => (
-            NO_QUORUM,
-            "no_quorum",
+            Kind::NoQuorum,
             "run `redquorum doctor`, then start the job again; if this attempt counted, that needs --again",
         ),
         AcquireError::AttemptsExhausted { .. } => (
-            EXHAUSTED,
-            "attempts_exhausted",
+            Kind::AttemptsExhausted,
             "check what that attempt did; --again runs the job once more (name a past period with --once)",
         ),
         AcquireError::NodesTooYoung { report, remaining, .. } => {
-            return (NO_QUORUM, "too_young", restart_delay_advice(report, *remaining));
+            return (Kind::TooYoung, restart_delay_advice(report, *remaining));
         }
         AcquireError::TooSlow { .. } => {
             let next =
                 format!("use a longer --ttl, for which `redquorum bench` measures these nodes; {RAISE_TTL}");
-            return (NO_QUORUM, "too_late", next);
+            return (Kind::TooSlow, next);
         }
         AcquireError::TokensExhausted { .. } => {
-            (NO_QUORUM, "tokens_exhausted", "`redquorum doctor` checks the counter {KEY}:redquorum:fence")
+            (Kind::TokensExhausted, "`redquorum doctor` checks the counter {KEY}:redquorum:fence")
         }
         AcquireError::Invalid(InvalidRequest::MinHoldTooLong { .. }) => {
             let next =
                 format!("raise --ttl, or use --schedule or --once, which need no long TTL; {RAISE_TTL}");
-            return (USAGE, "usage", next);
+            return (Kind::Usage, next);
         }
-        AcquireError::Invalid(_) => (USAGE, "usage", "see `redquorum help run`"),
-        _ => (SYSTEM, "system", "try again"),
+        AcquireError::Invalid(_) => (Kind::Usage, "see `redquorum help run`"),
+        _ => (Kind::System, "try again"),
     };
-    (code, kind, next.to_owned())
+    (kind, next.to_owned())
 }
 
 fn restart_delay_advice(report: &Report, remaining: Option<Duration>) -> String {
@@ -179,7 +175,7 @@ fn restart_delay_advice(report: &Report, remaining: Option<Duration>) -> String 
 
 impl From<ReleaseError> for Failure {
     fn from(error: ReleaseError) -> Self {
-        Self::new(LOST, "lost", error.to_string())
+        Self::new(Kind::Lost, error.to_string())
     }
 }
 
@@ -189,9 +185,9 @@ impl From<ListError> for Failure {
         match error {
             ListError::Invalid(_) => Self::usage(what),
             ListError::Forbidden { .. } => {
-                Self::new(CONFIG, "forbidden", what).next("use an ACL user with +scan")
+                Self::new(Kind::Forbidden, what).next("use an ACL user with +scan")
             }
-            _ => Self::new(NO_QUORUM, "no_quorum", what).next(CHECK_NODES),
+            _ => Self::new(Kind::NoQuorum, what).next(CHECK_NODES),
         }
     }
 }
@@ -199,15 +195,15 @@ impl From<ListError> for Failure {
 impl From<RevokeError> for Failure {
     fn from(error: RevokeError) -> Self {
         let what = with_source(&error);
-        let (code, kind) = match error {
-            RevokeError::NotHeld { .. } => (LOST, "not_held"),
-            RevokeError::HolderChanged { .. } => (HELD, "holder_changed"),
-            RevokeError::NotRevocable { .. } => (USAGE, "not_revocable"),
+        let kind = match error {
+            RevokeError::NotHeld { .. } => Kind::NotHeld,
+            RevokeError::HolderChanged { .. } => Kind::HolderChanged,
+            RevokeError::NotRevocable { .. } => Kind::NotRevocable,
             RevokeError::Invalid(_) => return Self::usage(what),
-            RevokeError::Forbidden { .. } => return Self::new(CONFIG, "forbidden", what).next(CHECK_NODES),
-            _ => return Self::new(NO_QUORUM, "no_quorum", what).next(CHECK_NODES),
+            RevokeError::Forbidden { .. } => return Self::new(Kind::Forbidden, what).next(CHECK_NODES),
+            _ => return Self::new(Kind::NoQuorum, what).next(CHECK_NODES),
         };
-        Self::new(code, kind, what).next("`redquorum status` shows the lock on each node")
+        Self::new(kind, what).next("`redquorum status` shows the lock on each node")
     }
 }
 

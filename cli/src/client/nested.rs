@@ -7,7 +7,7 @@ use redquorum::Redlock;
 use super::lock_view::LockView;
 use super::permits::Permits;
 use crate::config::RUN_MARKER;
-use crate::exit::{self, Failure};
+use crate::exit::{Failure, Kind};
 use crate::output::format::sanitize;
 
 /// The environment variable that lists the enclosing read locks. It is needed because, unlike an exclusive
@@ -89,6 +89,5 @@ pub async fn refuse_nested(redlock: &Redlock, key: &str, access: Access) -> Resu
         "lock \"{}\" {obstacle} a `redquorum run` around this command: it would wait for itself",
         sanitize(key)
     );
-    Err(Failure::new(exit::HELD, "held_around", what)
-        .next("leave out the inner call, or give it another key"))
+    Err(Failure::new(Kind::HeldByOuterRun, what).next("leave out the inner call, or give it another key"))
 }

@@ -10,7 +10,7 @@ use redquorum::{LockGuard, LockParts, ResumeError};
 use serde::{Deserialize, Serialize};
 
 use crate::config::input::{read_text, unusable};
-use crate::exit::{self, Failure};
+use crate::exit::{Failure, Kind};
 use crate::output::Output;
 use crate::output::advice::RAISE_TTL;
 use crate::output::file::AtomicFile;
@@ -82,7 +82,7 @@ pub fn print_result(
 }
 
 pub fn lost_error(key: &str, why: &str) -> Failure {
-    Failure::new(exit::LOST, "lost", format!("lock \"{}\" was lost: {why}", sanitize(key)))
+    Failure::new(Kind::Lost, format!("lock \"{}\" was lost: {why}", sanitize(key)))
         .next(format!(
         "the work since the last `extend` may not have been under the lock; extend more often, or use a longer --ttl; \
          {RAISE_TTL}"
@@ -91,7 +91,7 @@ pub fn lost_error(key: &str, why: &str) -> Failure {
 
 pub fn unconfirmed_error(key: &str) -> Failure {
     let what = format!("too few nodes confirmed lock \"{}\"; it may still be held", sanitize(key));
-    Failure::new(exit::NO_QUORUM, "no_quorum", what).next("try again; `redquorum doctor` checks each node")
+    Failure::new(Kind::NoQuorum, what).next("try again; `redquorum doctor` checks each node")
 }
 
 pub fn resume_error(key: &str, error: ResumeError) -> Failure {

@@ -13,7 +13,7 @@ use crate::client::nodes::{
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::endpoint::shown_address;
-use crate::exit::{self, Failure};
+use crate::exit::{self, Failure, Kind};
 use crate::output::Output;
 use crate::output::advice::CHANGE_NODES;
 use crate::output::file::{AtomicFile, MODE_PUBLIC};
@@ -142,7 +142,7 @@ fn require_quorum(nodes: &[NodeProbe]) -> Result<(), Failure> {
         let needed = list.len() / 2 + 1;
         if voting < needed {
             let what = format!("{voting} of {}{label} nodes can vote, need {needed}", list.len());
-            return Err(Failure::new(exit::NO_QUORUM, "no_quorum", what)
+            return Err(Failure::new(Kind::NoQuorum, what)
                 .next("`redquorum doctor` shows what is wrong and how to fix it"));
         }
     }

@@ -10,7 +10,7 @@ use crate::client::permits::Permits;
 use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::endpoint::{Endpoint, pasteable};
-use crate::exit::{self, Failure};
+use crate::exit::{self, Failure, Kind};
 use crate::output::format::{escape_controls, millis, shell_quote, time};
 use crate::output::{Output, json};
 
@@ -109,7 +109,7 @@ fn holder_to_revoke<'a>(args: &'a Args, stored_key: &str, found: &'a LockView) -
         {
             let what =
                 format!("\"{stored_key}\" was left alone: its value {value} looks like no lock's owner");
-            Err(Failure::new(exit::USAGE, "not_revocable", what).next(format!(
+            Err(Failure::new(Kind::NotRevocable, what).next(format!(
                 "check --prefix and the name; if it is a lock, add --holder {}",
                 shell_quote(value)
             )))
@@ -153,9 +153,7 @@ async fn choose(redlock: &Redlock, args: &Args, output: &Output) -> Result<(Stri
         .filter(|_| lock.state() == State::Free)
         .map(|error| format!("its permits are not known: {error:#}"));
     if let Some(what) = unknown.or(unread).filter(|_| is_undecided) {
-        return Err(
-            Failure::new(exit::NO_QUORUM, "unknown", what).next("`redquorum doctor` checks each node")
-        );
+        return Err(Failure::new(Kind::Unknown, what).next("`redquorum doctor` checks each node"));
     }
     let Some(first) = permits.held.first().filter(|_| lock.value().is_none()) else {
         return Ok((args.key.clone(), lock));
@@ -165,8 +163,8 @@ async fn choose(redlock: &Redlock, args: &Args, output: &Output) -> Result<(Stri
     }
     let what = format!("\"{}\" is a semaphore with {}", args.key, permits.summary());
     let failure = match args.holder {
-        Some(_) => Failure::new(exit::HELD, "holder_changed", format!("{what}; that holder has no permit")),
-        None => Failure::new(exit::USAGE, "not_revocable", what),
+        Some(_) => Failure::new(Kind::HolderChanged, format!("{what}; that holder has no permit")),
+        None => Failure::new(Kind::NotRevocable, what),
     };
     Err(failure.next(format!("revoke one permit, such as: redquorum revoke {}", shell_quote(&first.name))))
 }

@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::config::args::GlobalArgs;
 use crate::config::duration::parse_duration;
 use crate::config::endpoint::pasteable;
-use crate::exit::{self, Failure};
+use crate::exit::{self, Failure, Kind};
 use crate::output::Output;
 use crate::output::format::{escape_controls, millis, sanitize, strip_errno, time};
 use crate::output::json::{self, Event};
@@ -111,9 +111,7 @@ impl Named {
     fn check_job(&self, output: &Output, key: &str, limit: Duration) -> Result<u8, Failure> {
         if self.history.is_none() {
             let what = format!("too few nodes reported the history of job \"{key}\"");
-            return Err(
-                Failure::new(exit::NO_QUORUM, "unknown", what).next("`redquorum doctor` checks each node")
-            );
+            return Err(Failure::new(Kind::Unknown, what).next("`redquorum doctor` checks each node"));
         }
         let latest = self.latest_period.as_ref();
         let mut summary =
@@ -150,8 +148,9 @@ pub async fn run(global: &GlobalArgs, args: &Args, output: &Output) -> Result<u8
         return found.check_job(output, &args.key, limit);
     }
     match found.state() {
-        State::Unknown if output.json => Err(Failure::new(exit::NO_QUORUM, "unknown", found.doubt())
-            .next("`redquorum doctor` checks each node")),
+        State::Unknown if output.json => {
+            Err(Failure::new(Kind::Unknown, found.doubt()).next("`redquorum doctor` checks each node"))
+        }
         // The printed summary already gives the reason, so add only the advice.
         State::Unknown => {
             output.remark(&Event::Warning, None, "`redquorum doctor` checks each node");

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use redquorum::{BuildError, NodeAddress, NodeFault, Redlock, RedlockBuilder, StrayText};
 
-use crate::exit::{CONFIG, Failure};
+use crate::exit::Failure;
 use crate::output::json::Event;
 use crate::output::log;
 use args::GlobalArgs;
@@ -77,7 +77,7 @@ impl Config {
                 ),
                 None => next,
             };
-            return Err(Failure::new(CONFIG, "config", what).next(next));
+            return Err(Failure::config(what).next(next));
         }
         Ok(config)
     }

@@ -17,7 +17,7 @@ use std::io::{self, IsTerminal, Write};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::exit::Failure;
+use crate::exit::{Failure, Kind};
 use format::escape_controls;
 use json::Event;
 use style::{Colours, Tone, painted, width};
@@ -81,7 +81,7 @@ impl Output {
             return print_json_error(failure, key);
         }
         // Contention is not a fault, so it gets one line without advice, or nothing with --quiet.
-        let is_fault = failure.kind != "held";
+        let is_fault = failure.kind != Kind::Held;
         if !is_fault && self.verbosity == Verbosity::Quiet {
             return;
         }

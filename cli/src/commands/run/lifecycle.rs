@@ -26,7 +26,7 @@ use crate::client::nested::{READERS_MARKER, enclosing_locks, readers_marker, ref
 use crate::config::args::GlobalArgs;
 use crate::config::duration::Wait;
 use crate::config::{Config, RUN_MARKER, TTL};
-use crate::exit::{self, Failure};
+use crate::exit::{self, Failure, Kind};
 use crate::output::format::{millis, time};
 use crate::output::json::Event;
 use crate::output::{Output, stderr};
@@ -132,7 +132,7 @@ impl Job<'_> {
             self.warn_of_other_spelling(&redlock)
         );
         self.report_failed_attempt();
-        if code.as_ref().is_err_and(|failure| failure.kind == "goes_on") {
+        if code.as_ref().is_err_and(|failure| matches!(failure.kind, Kind::StillRunning { .. })) {
             // The command survived SIGKILL. Its lock must stay until it expires, so there is no release to wait for.
             return code;
         }

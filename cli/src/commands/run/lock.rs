@@ -13,7 +13,7 @@ use super::job::Job;
 use crate::client::errors::{WAIT_LONGER, describe_holder, refusal};
 use crate::client::nodes::warn_about_rejected_connections;
 use crate::config::duration::Wait;
-use crate::exit::{self, Failure};
+use crate::exit::{Failure, Kind};
 use crate::output::json::Event;
 
 /// The guard that is held while the command runs.
@@ -75,7 +75,7 @@ impl Lock {
                         "job \"{key}\" is in progress{}{wait_hint}",
                         describe_holder(redlock, key.as_bytes()).await
                     );
-                    return Err(Failure::new(exit::HELD, "held", what)
+                    return Err(Failure::new(Kind::Held, what)
                         .next("that run may still fail: wait for it with --wait"));
                 }
                 Err(error) => {

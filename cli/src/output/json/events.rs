@@ -130,7 +130,7 @@ impl Event {
 
     pub fn error(failure: &Failure) -> Self {
         Self::Error {
-            error: failure.kind,
+            error: failure.kind.name(),
             code: failure.code,
             next: failure.next.clone(),
             nodes: failure.nodes.as_deref().map(replies),

@@ -16,10 +16,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 /// block the exit.
 pub fn write_metrics(job: &Job<'_>, path: &Path, result: &Result<u8, Failure>, took: Duration) {
     let code = result.as_ref().map_or_else(|failure| failure.code, |code| *code);
-    // Check the failure's kind too, because the command or `--held-code` may produce the same exit code as a lost lock.
-    let is_lost = result
-        .as_ref()
-        .is_err_and(|failure| code == exit::LOST && !matches!(failure.kind, "held" | "held_around"));
+    // The failure's kind decides, because the command or `--held-code` may produce the same exit code as a lost lock.
+    let is_lost = result.as_ref().is_err_and(|failure| failure.kind.code() == exit::LOST);
     let waited = job.waited.get();
     let labels = [("key", job.args.key.clone())];
     let mut metrics = Metrics::default();

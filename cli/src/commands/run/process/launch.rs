@@ -24,7 +24,7 @@ use rustix::net::{
     SendFlags, recvmsg, sendmsg,
 };
 
-use crate::exit::{Failure, NOT_FOUND, NOT_RUN, SYSTEM};
+use crate::exit::{Failure, Kind, NOT_FOUND, NOT_RUN, SYSTEM};
 use crate::signals::startup;
 
 /// The first argument that makes this executable run as the launcher.
@@ -96,7 +96,8 @@ fn not_run(program: &OsStr, error: &io::Error) -> Failure {
         }
         _ => (NOT_RUN, "check that it may be executed"),
     };
-    Failure::new(code, "not_run", format!("{} cannot be run: {error}", program.to_string_lossy())).next(next)
+    Failure::new(Kind::NotRun { code }, format!("{} cannot be run: {error}", program.to_string_lossy()))
+        .next(next)
 }
 
 /// The launcher's main function. Returns only if no go-ahead arrives or `exec` fails.

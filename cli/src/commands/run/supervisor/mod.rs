@@ -24,7 +24,7 @@ use super::process::policy::{Drain, demands_exit};
 use super::process::signals::Signals;
 use super::process::terminal::Terminal;
 use super::process::watchdog::{Target, Watchdog, no_watchdog_message};
-use crate::exit::{self, Failure};
+use crate::exit::{self, Failure, Kind};
 use crate::output::advice::RAISE_TTL;
 use crate::output::format::{millis, time};
 use crate::signals::ctrl_c;
@@ -215,7 +215,7 @@ impl<'a> Supervisor<'a> {
             "lock \"{}\" ended, or was about to, before the command could begin. The command did not run",
             self.job.args.key
         );
-        let failure = Failure::new(exit::LOST, "lost", what)
+        let failure = Failure::new(Kind::Lost, what)
             .next("run it again; find out who stopped this process, or suspended the machine");
         End::Stopped { failure, result: None }
     }
@@ -420,7 +420,7 @@ impl<'a> Supervisor<'a> {
             StopReason::Paused => (exit::LOST, format!("lock \"{key}\" was lost: this process was paused")),
         };
         let what = format!("{cause}. The command could not be stopped, and is still running");
-        End::StillRunning(Failure::new(code, "goes_on", what).next(
+        End::StillRunning(Failure::new(Kind::StillRunning { code }, what).next(
             "stop it yourself before the TTL ends; to run a command as another user, run redquorum as that user",
         ))
     }
@@ -456,15 +456,15 @@ impl<'a> Supervisor<'a> {
                     "the command ran for {}, the most that --max-hold allows, and was stopped",
                     self.max_hold_text()
                 );
-                Failure::new(exit::TIMED_OUT, "max_hold", what).next(MAX_HOLD_ADVICE)
+                Failure::new(Kind::MaxHold, what).next(MAX_HOLD_ADVICE)
             }
             StopReason::NoTerminal => {
                 let what = "the command was stopped, since it would have waited for the terminal for ever";
-                Failure::new(exit::SYSTEM, "no_terminal", what).next(NO_TERMINAL_ADVICE)
+                Failure::new(Kind::NoTerminal, what).next(NO_TERMINAL_ADVICE)
             }
             StopReason::Lock { reason, next } => {
                 let what = format!("lock \"{key}\" was lost: {reason}. The command ended {when}");
-                Failure::new(exit::LOST, "lost", what).next(next)
+                Failure::new(Kind::Lost, what).next(next)
             }
             StopReason::Paused => {
                 let who = match killed {
@@ -483,7 +483,7 @@ impl<'a> Supervisor<'a> {
                         "nothing stopped the command in time, as when the whole machine is paused: another client may have held the lock meanwhile; use --fenced"
                     }
                 };
-                Failure::new(exit::LOST, "lost", what).next(next)
+                Failure::new(Kind::Lost, what).next(next)
             }
         };
         End::Stopped { failure, result }
