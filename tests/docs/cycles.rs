@@ -1,4 +1,4 @@
-//! No modules of the library import each other in a circle.
+//! No modules of the library or the CLI import each other in a circle.
 //!
 //! The test reads the `use` declarations of each file, and follows re-exports to the module that defines a name. A module's
 //! imports from its own submodules do not count, since they are parts of it.
@@ -77,21 +77,32 @@ fn cycles(imports: &Imports) -> Vec<String> {
     }
 }
 
-#[test]
-fn the_library_has_no_import_cycle() {
-    let root = harness::top().join("src");
+#[track_caller]
+fn assert_no_cycle(folder: &str, min_imports: usize) {
+    let root = harness::top().join(folder);
     let mut imports = Imports::new();
     for (file, _) in files(&root, None).iter().filter(|(file, _)| !is_test(file, &root)) {
         let relative = file.strip_prefix(&root).expect("a source").with_extension("");
         let names = relative.iter().map(|name| name.to_string_lossy().into_owned());
-        let module: ItemPath = names.filter(|name| name != "mod" && name != "lib").collect();
+        let module: ItemPath =
+            names.filter(|name| !["mod", "lib", "main"].contains(&name.as_str())).collect();
         let paths = parse(&module, &fs::read_to_string(file).expect("a source"));
         imports.insert(module, paths);
     }
 
-    assert!(imports.values().flatten().count() > 2_000, "too few imports found");
+    assert!(imports.values().flatten().count() > min_imports, "too few imports found");
     let cycles = cycles(&imports);
     assert!(cycles.is_empty(), "{}", cycles.join("\n"));
+}
+
+#[test]
+fn the_library_has_no_import_cycle() {
+    assert_no_cycle("src", 2_000);
+}
+
+#[test]
+fn the_cli_has_no_import_cycle() {
+    assert_no_cycle("cli/src", 1_000);
 }
 
 #[test]

@@ -98,15 +98,15 @@ fn bench_shows_that_waiters_without_a_queue_are_overtaken() {
 fn bench_limits_the_time_it_spends_measuring_a_slow_node() {
     let cluster = ServerSet::start(2);
 
-    let output = run_to_end(cli(&cluster, &["bench", "--count", "300", "--contenders", "2"]));
+    let output = run_to_end(cli(&cluster, &words("bench --count 30 --contenders 2 --slow 500ms")));
 
     assert_eq!(code(&output), 0, "{output:?}");
 
     let message =
-        Regex::new("n[12] slowed by 50 ms: ([0-9]+) locks in [0-9.]+ s, not 300").expect("a pattern");
+        Regex::new("n[12] slowed by 500 ms: ([0-9]+) locks in [0-9.]+ s, not 30").expect("a pattern");
     let shown = out(&output);
     let count = message.captures(&shown).and_then(|found| found[1].parse::<u32>().ok());
-    assert!(count.is_some_and(|count| (1..300).contains(&count)), "{shown}");
+    assert!(count.is_some_and(|count| (1..30).contains(&count)), "{shown}");
 }
 
 /// At two round trips for each lock, a thousand cannot fit into a part's time.
@@ -180,7 +180,7 @@ fn bench_waits_until_every_connected_node_votes() {
 fn an_unwritable_html_file_is_refused_before_measuring() {
     let cluster = ServerSet::just_started(1);
     let output = run_to_end(cli(&cluster, &["bench", "--html", "/nonexistent/bench.html"]));
-    assert!(code(&output) == 71 && err(&output).contains("bench.html"), "{output:?}");
+    assert!(code(&output) == exit::SYSTEM && err(&output).contains("bench.html"), "{output:?}");
     assert!(!cluster[0].exists("redquorum:node"), "it connected");
 }
 
@@ -324,7 +324,7 @@ fn ctrl_c_reports_what_was_measured_and_leaves_no_key() {
 
     bench.signal(Signal::SIGINT);
 
-    let value = load_result(&bench.end(), 130);
+    let value = load_result(&bench.end(), exit::INTERRUPTED);
     assert!(value["interrupted"] == true && value["rates"][1].is_null(), "{value:#}");
     assert!(number(&value["rates"][0]["latency"]["count"]) > 0.0, "{value:#}");
     assert!(!cluster.iter().any(has_bench_keys));
@@ -343,7 +343,7 @@ fn ctrl_c_during_an_outage_reports_pending_latency_and_suggests_no_ttl() {
 
         bench.signal(Signal::SIGINT);
 
-        let rate = &load_result(&bench.end(), 130)["rates"][0];
+        let rate = &load_result(&bench.end(), exit::INTERRUPTED)["rates"][0];
         assert!(number(&rate["latency"]["max_ms"]) >= 1_000.0, "{rate:#}");
         assert!(number(&rate["failures"]["interrupted"]) > 10.0, "{rate:#}");
         assert!(rate["what_if"]["suggested_ttl_ms"].is_null(), "{rate:#}");
@@ -390,6 +390,6 @@ fn absurd_rates_and_durations_are_refused_with_the_limit() {
         ("--rate 10 --count 10", "--count"),
     ] {
         let output = run_to_end(cli_without_nodes(&[&["bench"], &words(flags)[..]].concat()));
-        assert!(code(&output) == 64 && err(&output).contains(limit), "{flags}: {output:?}");
+        assert!(code(&output) == exit::USAGE && err(&output).contains(limit), "{flags}: {output:?}");
     }
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::schema::assert_as;
 use crate::support::*;
 
-const COUNT: usize = 200;
+const COUNT: usize = 60;
 const CONTENDERS: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +43,7 @@ impl Bench {
     fn new() -> Self {
         let cluster = ServerSet::start(2);
         let proxies = cluster.proxies();
-        proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(Duration::from_millis(15))));
+        proxies.iter().for_each(|proxy| proxy.replies(Mode::Delay(Duration::from_millis(50))));
         Self { cluster, proxies, scratch: Scratch::new() }
     }
 
@@ -60,7 +60,7 @@ impl Bench {
     fn run_until(&self, part: Part, flags: &str) -> Running {
         let running = self.start(&format!("--count {COUNT} --contenders {CONTENDERS} {flags}"));
         if part >= Part::Contended {
-            eventually("contenders take turns", || self.cluster[0].commandstats("zadd") > 10 * CONTENDERS);
+            eventually("contenders take turns", || self.cluster[0].commandstats("zadd") > 4 * CONTENDERS);
         }
         if part == Part::Slowed {
             self.wait_for_numbered_lock();

@@ -60,7 +60,7 @@ impl Host {
         eventually("the shell has ended", || !is_alive(self.scratch.pid("shell")));
         assert!(!running.ends_within(Duration::from_millis(500)), "it left the worker behind");
         running.wait_for_stderr("keeping the lock");
-        call(&self.cluster, "run --nonblock job -- true", 75);
+        call(&self.cluster, "run --nonblock job -- true", exit::HELD);
         assert!(self.is_working());
     }
 }
@@ -78,7 +78,7 @@ fn the_lock_outlasts_a_worker_whose_shell_dies_of_a_stop_signal() {
 
         std::fs::remove_file(host.scratch.path("pid")).expect("remove a file");
         let output = running.end();
-        assert_eq!(code(&output), 128 + signal as i32, "{output:?}");
+        assert_eq!(code(&output), exit::SIGNALLED + signal as i32, "{output:?}");
         assert_events(&output);
         assert!(!host.cluster[0].exists("job"));
     }
@@ -153,7 +153,7 @@ fn max_hold_ends_a_worker_that_ignores_the_stop_signal() {
 
     running.signal(Signal::SIGTERM);
 
-    assert_eq!(code(&running.end()), 124);
+    assert_eq!(code(&running.end()), exit::TIMED_OUT);
     assert!(!host.is_working());
 }
 

@@ -139,7 +139,7 @@ fn work_under_sudo_does_not_outlive_the_lock() {
         eventually("all steps have ended", || !scratch.read("steps").lines().any(is_running));
         if fault == Some(SIGSTOP) {
             running.signal(SIGCONT);
-            assert_eq!(code(&running.end()), 76);
+            assert_eq!(code(&running.end()), exit::LOST);
         }
     }
 }

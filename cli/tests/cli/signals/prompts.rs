@@ -356,8 +356,8 @@ fn a_job_that_has_lost_its_shell_is_stopped_at_a_prompt() {
         eventually("run ends", || console.scratch.read("code").ends_with('\n'));
         let log = console.scratch.read("log");
         assert_eq!(
-            (console.scratch.read("code").trim(), console.scratch.path("told").exists()),
-            ("71", true)
+            (console.scratch.read("code").trim().parse(), console.scratch.path("told").exists()),
+            (Ok(exit::SYSTEM), true)
         );
         assert!(log.contains("needs the terminal") && log.contains("foreground"), "{log}");
         console.terminal.enter("echo ended $?");

@@ -426,7 +426,7 @@ mod tests {
         let command_start = leader_start;
         let is_empty = Cell::new(false);
         let ended = Some(Ended::Code(0));
-        let mut group = ProcessGroup {
+        let group = ProcessGroup {
             leader,
             leader_start,
             command_start,
