@@ -1,5 +1,6 @@
 //! Probes the nodes and describes their state.
 
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -29,17 +30,42 @@ pub const OBSERVER_NAME: &str = "redquorum-look";
 /// The number of requests used to measure a round trip, or to retry a probe.
 pub const SAMPLES: usize = 3;
 
-/// Splits `nodes` into labelled node lists. There is one list, or two during a reconfiguration: the present and the
-/// next.
+/// The role of a node list. `Display` gives the name of its nodes in a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListRole {
+    /// The nodes are not being changed.
+    Only,
+    Current,
+    Next,
+}
+
+impl ListRole {
+    /// The name in JSON and metrics.
+    pub fn label(self) -> &'static str {
+        list_name(if self == Self::Next { NodeList::Next } else { NodeList::Present })
+    }
+}
+
+impl fmt::Display for ListRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Only => "nodes",
+            Self::Current => "current nodes",
+            Self::Next => "next nodes",
+        })
+    }
+}
+
+/// Splits `nodes` into their lists. There is one list, or two during a reconfiguration.
 pub fn lists<T: Copy>(
     nodes: impl Iterator<Item = T>,
     list: impl Fn(T) -> NodeList,
-) -> Vec<(&'static str, Vec<T>)> {
+) -> Vec<(ListRole, Vec<T>)> {
     let nodes: Vec<_> = nodes.collect();
     let without = |other| nodes.iter().copied().filter(|node| list(*node) != other).collect::<Vec<_>>();
     match without(NodeList::Present) {
-        next if next.is_empty() => vec![("", nodes)],
-        next => vec![(" present", without(NodeList::Next)), (" next", next)],
+        next if next.is_empty() => vec![(ListRole::Only, nodes)],
+        next => vec![(ListRole::Current, without(NodeList::Next)), (ListRole::Next, next)],
     }
 }
 

@@ -137,11 +137,11 @@ fn describe_duplicate(nodes: &[NodeProbe], later: usize, earlier: usize) -> Stri
 }
 
 fn require_quorum(nodes: &[NodeProbe]) -> Result<(), Failure> {
-    for (label, list) in lists(nodes.iter(), |node| node.status.list) {
+    for (role, list) in lists(nodes.iter(), |node| node.status.list) {
         let voting = list.iter().filter(|node| node.votes()).count();
         let needed = list.len() / 2 + 1;
         if voting < needed {
-            let what = format!("{voting} of {}{label} nodes can vote, need {needed}", list.len());
+            let what = format!("{voting} of {} {role} can vote, need {needed}", list.len());
             return Err(Failure::new(Kind::NoQuorum, what)
                 .next("`redquorum doctor` shows what is wrong and how to fix it"));
         }
@@ -154,10 +154,7 @@ fn metrics(nodes: &[NodeProbe]) -> String {
     let mut text = Metrics::default();
     let needed: Vec<_> = lists(nodes.iter(), |node| node.status.list)
         .into_iter()
-        .map(|(label, list)| {
-            let label = if label.is_empty() { "present" } else { label.trim() };
-            ([("list", label.to_owned())], (list.len() / 2 + 1) as f64)
-        })
+        .map(|(role, list)| ([("list", role.label().to_owned())], (list.len() / 2 + 1) as f64))
         .collect();
     let needed = needed.iter().map(|(labels, needed)| (&labels[..], *needed));
     text.add("redquorum_nodes_needed", "How many nodes of a list decide", needed);

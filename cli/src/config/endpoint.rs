@@ -147,13 +147,8 @@ impl Endpoint {
 /// The address to display for a node: its host and port, or the whole address without credentials if it has seeds, a
 /// `confirm` or a `tls_name`.
 pub fn shown_address(node: &NodeAddress) -> String {
-    let has_options = node.is_group() || has_confirm(node) || node.tls_name().is_some();
+    let has_options = node.is_group() || node.has_confirm() || node.tls_name().is_some();
     if has_options { node.redacted_url() } else { node.to_string() }
-}
-
-/// Whether the address has a `confirm` option, even `confirm=0`.
-pub fn has_confirm(node: &NodeAddress) -> bool {
-    node.redacted_url().contains("confirm=")
 }
 
 /// Returns the key as text if it is UTF-8 without characters that need escaping.

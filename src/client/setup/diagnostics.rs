@@ -28,6 +28,14 @@ pub struct SeedReport {
     pub quorum: Option<(u64, u64)>,
 }
 
+impl NodeAddress {
+    /// Whether the address sets `confirm`, even to 0.
+    #[doc(hidden)]
+    pub fn has_confirm(&self) -> bool {
+        self.address().topology().is_some_and(|topology| topology.confirm.is_some())
+    }
+}
+
 impl RedlockBuilder {
     /// Fails if an input that was read when it was given, such as a certificate, is unusable. It needs no nodes.
     #[doc(hidden)]

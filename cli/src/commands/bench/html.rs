@@ -215,10 +215,8 @@ pub fn load_page(load: &Load) -> String {
     let mut content = String::new();
     if steps.len() > 1 {
         text += " Hollow points were not. Both axes have a log scale. ";
-        text.extend(CURVES.map(|(name, _, class)| legend_entry(class, name)));
-        let points: Vec<_> =
-            steps.iter().map(|step| (step.rate(), step.is_sustained(), &step.latency)).collect();
-        content = both(|size| against_load(&points, size));
+        text.extend(CURVES.map(|curve| legend_entry(curve.class, curve.name)));
+        content = both(|size| against_load(steps, size));
     }
     content += &table(&Step::head(), steps.iter().map(Step::row));
     let notes: Vec<_> = load.notes().iter().map(|note| escaped(note)).collect();

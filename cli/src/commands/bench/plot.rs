@@ -7,17 +7,23 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::series::Series;
+use super::step::Step;
 use crate::output::format::time;
 
-/// A plot's width, and the left margin reserved for series names.
+/// The layout of a plot for one kind of screen.
 #[derive(Clone, Copy)]
 pub struct Size {
-    pub width: f64,
-    names: f64,
+    /// Whether it is for a phone, which has no room for names beside the plot.
+    is_narrow: bool,
+    width: f64,
+    /// The left margin of a plot with named rows.
+    name_margin: f64,
+    /// The left margin of a plot with a vertical axis.
+    axis_margin: f64,
 }
 
-pub const WIDE: Size = Size { width: 920.0, names: 190.0 };
-pub const NARROW: Size = Size { width: 360.0, names: 14.0 };
+const WIDE: Size = Size { is_narrow: false, width: 920.0, name_margin: 190.0, axis_margin: 64.0 };
+const NARROW: Size = Size { is_narrow: true, width: 360.0, name_margin: 14.0, axis_margin: 46.0 };
 
 const RIGHT_MARGIN: f64 = 14.0;
 
@@ -107,10 +113,10 @@ fn open(size: Size, height: f64, title: &str) -> String {
 
 /// A ridgeline plot of latency distributions, with the series named `marked` highlighted.
 pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
-    let narrow = size.names < 100.0;
-    let (row, rise) = if narrow { (64.0, 30.0) } else { (50.0, 38.0) };
+    let (row, rise) = if size.is_narrow { (64.0, 30.0) } else { (50.0, 38.0) };
     let height = row * series.len() as f64 + 40.0;
-    let axis = Axis::new(series.iter().copied(), size.names, size.width - RIGHT_MARGIN);
+    let axis = Axis::new(series.iter().copied(), size.name_margin, size.width - RIGHT_MARGIN);
+
     let mut svg = open(size, height, "how the times are spread");
     let bottom = height - 26.0;
     for tick in axis.ticks(52.0) {
@@ -122,18 +128,23 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
             label(tick)
         );
     }
+
     for (index, series) in series.iter().enumerate() {
         let base = row * (index as f64 + 1.0);
         let class = if series.name == marked { "marked" } else { "series" };
-        let (x, y) = if narrow { (size.names, base - row + 22.0) } else { (0.0, base - 18.0) };
+        let (x, y) = if size.is_narrow { (size.name_margin, base - row + 22.0) } else { (0.0, base - 18.0) };
         let _ = write!(
             svg,
             "<text class=\"name {class}\" x=\"{x:.1}\" y=\"{y:.1}\">{}</text>",
             escaped(&series.name)
         );
+
         if series.len() > 0 {
-            let (x, y, side) =
-                if narrow { (size.width - RIGHT_MARGIN, y, " end") } else { (0.0, base - 1.0, " start") };
+            let (x, y, side) = if size.is_narrow {
+                (size.width - RIGHT_MARGIN, y, " end")
+            } else {
+                (0.0, base - 1.0, " start")
+            };
             let median = time(series.percentile(50.0));
             let p99 = time(series.percentile(99.0));
             let _ = write!(
@@ -145,7 +156,7 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
             let _ = write!(
                 svg,
                 "<text class=\"tick\" x=\"{:.1}\" y=\"{:.1}\">no answer in time</text>",
-                size.names + 60.0,
+                size.name_margin + 60.0,
                 base - 6.0
             );
             continue;
@@ -153,10 +164,11 @@ pub fn ridges(series: &[&Series], marked: &str, size: Size) -> String {
         let _ = write!(
             svg,
             "<path class=\"base\" d=\"M{:.1} {base:.1}H{:.1}\"/><path class=\"ridge {class}\" d=\"{}\"/>",
-            size.names,
+            size.name_margin,
             size.width - RIGHT_MARGIN,
             ridge(series, &axis, base, rise)
         );
+
         for (name, percentile) in [("p50", 50.0), ("p99", 99.0)] {
             let took = series.percentile(percentile);
             let x = axis.at(took.as_secs_f64());
@@ -184,6 +196,7 @@ fn ridge(series: &Series, axis: &Axis, base: f64, rise: f64) -> String {
             *bin += 1.0;
         }
     }
+
     const KERNEL: [f64; 7] = [0.03, 0.1, 0.22, 0.3, 0.22, 0.1, 0.03];
     let smooth = |index: usize| -> f64 {
         let near = KERNEL.iter().enumerate().filter_map(|(offset, weight)| {
@@ -193,6 +206,7 @@ fn ridge(series: &Series, axis: &Axis, base: f64, rise: f64) -> String {
         near.sum()
     };
     let smoothed: Vec<_> = (0..BINS).map(smooth).collect();
+
     // A square-root scale keeps rare slow replies visible next to the peak.
     let highest = smoothed.iter().copied().fold(0.0, f64::max).sqrt().max(1e-9);
     let step = (axis.to - axis.from) / BINS as f64;
@@ -214,8 +228,8 @@ fn round_step(length: f64, parts: f64) -> f64 {
 
 /// A scatter plot of latency against time.
 pub fn timeline(series: &[(&Series, &str)], size: Size) -> String {
-    let narrow = size.names < 100.0;
-    let (left, height) = if narrow { (46.0, 220.0) } else { (64.0, 260.0) };
+    let left = size.axis_margin;
+    let height = if size.is_narrow { 220.0 } else { 260.0 };
     let top = 10.0;
     let bottom = height - 28.0;
     let axis = Axis::new(series.iter().map(|(series, _)| *series), bottom, top);
@@ -225,9 +239,10 @@ pub fn timeline(series: &[(&Series, &str)], size: Size) -> String {
         .map(|(at, _)| at.as_secs_f64())
         .fold(0.1, f64::max);
     let x = |at: Duration| left + at.as_secs_f64() / end * (size.width - RIGHT_MARGIN - left);
+
     let mut svg = open(size, height, "the times, one after the other");
     svg += &axis.grid(left, size);
-    let step = round_step(end, if narrow { 3.0 } else { 6.0 });
+    let step = round_step(end, if size.is_narrow { 3.0 } else { 6.0 });
     for tick in 0..=(end / step) as u32 {
         let seconds = step * f64::from(tick);
         let at = left + (size.width - RIGHT_MARGIN - left) * seconds / end;
@@ -238,6 +253,7 @@ pub fn timeline(series: &[(&Series, &str)], size: Size) -> String {
             height - 8.0
         );
     }
+
     for (series, class) in series {
         let step = series.len().div_ceil(MAX_POINTS).max(1);
         let mut path = String::new();
@@ -253,25 +269,36 @@ pub fn timeline(series: &[(&Series, &str)], size: Size) -> String {
     svg + "</svg>"
 }
 
-/// The percentiles that [`against_load`] plots, each with its label and CSS class.
-pub const CURVES: [(&str, f64, &str); 3] =
-    [("p50", 50.0, "good"), ("p99", 99.0, "accent"), ("max", 100.0, "")];
+/// A percentile that [`against_load`] plots.
+pub struct Curve {
+    pub name: &'static str,
+    percentile: f64,
+    /// The CSS class that gives it its colour.
+    pub class: &'static str,
+}
 
-/// Plots latency against rate on log scales. Each step has a rate, whether it was sustained, and its
-/// latencies, in ascending order of rate.
-pub fn against_load(steps: &[(u32, bool, &Series)], size: Size) -> String {
-    let (left, height) = if size.names < 100.0 { (46.0, 240.0) } else { (64.0, 280.0) };
-    let axis = Axis::new(steps.iter().map(|(.., series)| *series), height - 28.0, 10.0);
+pub const CURVES: [Curve; 3] = [
+    Curve { name: "p50", percentile: 50.0, class: "good" },
+    Curve { name: "p99", percentile: 99.0, class: "accent" },
+    Curve { name: "max", percentile: 100.0, class: "" },
+];
+
+/// Plots latency against rate on log scales. The steps must be in ascending order of rate.
+pub fn against_load(steps: &[Step], size: Size) -> String {
+    let left = size.axis_margin;
+    let height = if size.is_narrow { 240.0 } else { 280.0 };
+    let axis = Axis::new(steps.iter().map(|step| &step.latency), height - 28.0, 10.0);
     let [lowest, highest] =
-        [steps.first(), steps.last()].map(|step| step.map_or(0.0, |step| f64::from(step.0).ln()));
+        [steps.first(), steps.last()].map(|step| step.map_or(0.0, |step| f64::from(step.rate()).ln()));
     let from = left + 24.0;
     let to = size.width - RIGHT_MARGIN - 24.0;
     let x = |rate: u32| from + (f64::from(rate).ln() - lowest) / (highest - lowest).max(1e-9) * (to - from);
+
     let mut svg = open(size, height, "latency against load") + &axis.grid(left, size);
     let mut labelled = f64::MIN;
-    for (rate, ..) in steps {
-        if x(*rate) - labelled >= 54.0 {
-            labelled = x(*rate);
+    for rate in steps.iter().map(Step::rate) {
+        if x(rate) - labelled >= 54.0 {
+            labelled = x(rate);
             let _ = write!(
                 svg,
                 "<text class=\"tick\" x=\"{labelled:.1}\" y=\"{:.1}\">{rate}/s</text>",
@@ -279,14 +306,16 @@ pub fn against_load(steps: &[(u32, bool, &Series)], size: Size) -> String {
             );
         }
     }
-    for (name, percentile, class) in CURVES.into_iter().rev() {
+
+    for Curve { name, percentile, class } in CURVES.into_iter().rev() {
         let mut line = String::new();
         let mut points = String::new();
-        for (rate, is_sustained, series) in steps.iter().filter(|(.., series)| series.has(percentile)) {
-            let took = series.percentile(percentile);
-            let x = x(*rate);
+        for step in steps.iter().filter(|step| step.latency.has(percentile)) {
+            let rate = step.rate();
+            let took = step.latency.percentile(percentile);
+            let x = x(rate);
             let y = axis.at(took.as_secs_f64());
-            let hollow = if *is_sustained { "" } else { " hollow" };
+            let hollow = if step.is_sustained() { "" } else { " hollow" };
             let _ = write!(line, "{x:.1},{y:.1} ");
             let _ = write!(
                 points,
@@ -301,15 +330,15 @@ pub fn against_load(steps: &[(u32, bool, &Series)], size: Size) -> String {
 
 /// A bar chart of the acquisitions by each contender.
 pub fn shares(shares: &[u64], size: Size) -> String {
-    let narrow = size.names < 100.0;
     let row = 26.0;
-    let left = if narrow { 40.0 } else { 110.0 };
+    let left = if size.is_narrow { 40.0 } else { 110.0 };
     let height = row * shares.len() as f64 + 6.0;
     let max = shares.iter().copied().max().unwrap_or(1).max(1) as f64;
+
     let mut svg = open(size, height, "how often each contender had the lock");
     for (index, share) in shares.iter().enumerate() {
         let y = row * index as f64 + 4.0;
-        let name = if narrow { format!("{}", index + 1) } else { format!("contender {}", index + 1) };
+        let name = if size.is_narrow { format!("{}", index + 1) } else { format!("contender {}", index + 1) };
         let width = *share as f64 / max * (size.width - left - 70.0);
         let _ = write!(
             svg,

@@ -9,7 +9,7 @@ use super::model::{Finding, Fix, Survey};
 use super::probe::{
     Administrator, ProbeError, ServerInfo, is_denial, is_unknown, rejects_connections, stops_writes,
 };
-use crate::config::endpoint::{Endpoint, has_confirm};
+use crate::config::endpoint::Endpoint;
 use crate::output::advice::{CHANGE_NODES, RAISE_TTL, RESTART};
 use crate::output::format::{count, shell_quote, time};
 
@@ -618,7 +618,7 @@ pub fn has_replicas(survey: &Survey) -> Vec<Finding> {
             let fix = "ask your provider whether it can fail over. If so, use independent servers, or use fencing. \
                        Then confirm=0 in the query of this address accepts that a failover can give a lock two holders";
             let is_primary = info(server, "role") == Some("master");
-            return (is_primary && !has_confirm(&endpoint.node)).then(|| (what, Fix::advice(fix)));
+            return (is_primary && !endpoint.node.has_confirm()).then(|| (what, Fix::advice(fix)));
         };
         let all = all.saturating_sub(server.backups());
         let count = all.saturating_sub(u64::try_from(listed.count()).unwrap_or(u64::MAX));

@@ -8,7 +8,7 @@ use super::fault_advice::{advice_on_connection, advice_on_refusal};
 use super::model::{Finding, Fix, Survey};
 use super::node_checks::{WAIT_FOR_RESTART_DELAY, is_replica};
 use super::probe::{Clock, ServerInfo};
-use crate::client::nodes::{NodeProbe, lists};
+use crate::client::nodes::{ListRole, NodeProbe, lists};
 use crate::output::advice::{CHANGE_NODES, RAISE_TTL, RESTART};
 use crate::output::format::{sanitize, time};
 
@@ -258,7 +258,7 @@ pub fn no_majority(survey: &Survey) -> Vec<Finding> {
     lists.into_iter().flat_map(|(label, list)| no_majority_of(survey, label, &list)).collect()
 }
 
-fn no_majority_of(survey: &Survey, label: &str, probes: &[&NodeProbe]) -> Vec<Finding> {
+fn no_majority_of(survey: &Survey, label: ListRole, probes: &[&NodeProbe]) -> Vec<Finding> {
     // `probes` is empty if the library rejected the node list because of a duplicate. Count the distinct reachable
     // servers in that case.
     let (nodes, voting) = match probes.is_empty() {
@@ -291,7 +291,7 @@ fn no_majority_of(survey: &Survey, label: &str, probes: &[&NodeProbe]) -> Vec<Fi
             };
             quorum_finding(
                 format!(
-                    "{voting} of {nodes}{label} nodes vote now, need {needed}: a quorum can vote {when}, after the restart delay"
+                    "{voting} of {nodes} {label} vote now, need {needed}: a quorum can vote {when}, after the restart delay"
                 ),
                 if hides_age {
                     "some nodes report no uptime or time, which delays each new client, although running clients may get \
@@ -304,7 +304,7 @@ fn no_majority_of(survey: &Survey, label: &str, probes: &[&NodeProbe]) -> Vec<Fi
             )
         }
         None => quorum_finding(
-            format!("{} of {nodes}{label} nodes are fit to vote, need {needed}", waits.len().max(voting)),
+            format!("{} of {nodes} {label} are fit to vote, need {needed}", waits.len().max(voting)),
             "fix the nodes listed above",
         ),
     }
@@ -313,7 +313,7 @@ fn no_majority_of(survey: &Survey, label: &str, probes: &[&NodeProbe]) -> Vec<Fi
 pub fn even(survey: &Survey) -> Vec<Finding> {
     // During a reconfiguration, check the next list.
     let nodes = match lists(survey.probes.iter(), |node| node.status.list).pop() {
-        Some((" next", list)) => list.len(),
+        Some((ListRole::Next, list)) => list.len(),
         _ => survey.endpoints.len(),
     };
     if nodes % 2 == 1 || nodes == 0 {

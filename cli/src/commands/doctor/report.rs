@@ -148,7 +148,7 @@ fn show_margin(output: &Output, survey: &Survey) -> Result<(), Failure> {
             Some(0) => "one more failure ends the quorum".to_owned(),
             Some(spare) => format!("{spare} more may fail"),
         };
-        output.line(format!("{voting} of {nodes}{label} nodes vote; {margin}"))?;
+        output.line(format!("{voting} of {nodes} {label} vote; {margin}"))?;
     }
     Ok(())
 }
