@@ -1,5 +1,6 @@
 //! A `bench` that a signal or an outage ends reports what it has measured, marked as partial.
 
+use std::collections::BTreeSet;
 use std::process::Output;
 use std::time::Duration;
 
@@ -60,12 +61,26 @@ impl Bench {
     fn run_until(&self, part: Part, flags: &str) -> Running {
         let running = self.start(&format!("--count {COUNT} --contenders {CONTENDERS} {flags}"));
         if part >= Part::Contended {
-            eventually("contenders take turns", || self.cluster[0].commandstats("zadd") > 4 * CONTENDERS);
+            self.wait_for_turns();
         }
         if part == Part::Slowed {
             self.wait_for_numbered_lock();
         }
         running
+    }
+
+    /// Waits until the contended key has had several holders, each on both nodes.
+    fn wait_for_turns(&self) {
+        let mut holders = BTreeSet::new();
+        eventually("contenders take turns", || {
+            for key in bench_keys(&self.cluster[0]).iter().filter(|key| key.split(':').count() == 2) {
+                let holder = self.cluster[0].get(key);
+                if holder == self.cluster[1].get(key) {
+                    holders.extend(holder);
+                }
+            }
+            holders.len() as u64 >= 2 * CONTENDERS
+        });
     }
 
     /// Only a client without contenders numbers its keys.
@@ -180,6 +195,7 @@ fn assert_outage_ends(part: Part, fault: fn(&Server)) {
     let value = partial_json(&output, part, "failed");
     let failed_waits = value["contended"]["failed"].as_u64().expect("a count");
     assert!(failed_waits <= CONTENDERS, "they went on waiting: {value:#}");
+    assert_eq!(failed_waits > 0, part == Part::Contended, "{value:#}");
     let failed_node = format!("n2 127.0.0.1:{}", bench.proxies[1].port());
     for message in [&value["partial"]["message"], &event(&output, "error")["message"]] {
         assert!(message.to_string().contains(&failed_node), "{message}");

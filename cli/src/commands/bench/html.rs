@@ -113,7 +113,7 @@ pub fn page(measured: &Measured) -> String {
         series.push((&slowed.quorum, ""));
         legend += &legend_entry("", "with one slow node");
     }
-    if contended.has_grants() {
+    if contended.has_enough_grants() {
         series.push((&contended.gaps, "good"));
         legend += &legend_entry("good", "hand-over under contention");
     }
@@ -124,7 +124,7 @@ pub fn page(measured: &Measured) -> String {
         &both(|size| timeline(&series, size)),
     );
 
-    if contended.has_grants() {
+    if contended.has_enough_grants() {
         add_contention(&mut body, measured);
     }
     section(&mut body, "In numbers", "", &numbers(measured));
@@ -140,7 +140,7 @@ fn headline_figures(measured: &Measured) -> Vec<(String, &'static str)> {
         cards.push((format_percentile(quorum, 100.0), "slowest acquire"));
     }
 
-    if contended.has_grants() {
+    if contended.has_enough_grants() {
         cards.push((format!("{:.0}/s", contended.rate()), "locks handed on under contention"));
         cards.push((format_percentile(&contended.gaps, 50.0), "from one holder to the next"));
     }

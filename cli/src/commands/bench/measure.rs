@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 use redquorum::{LockGuard, Redlock};
 
-use super::monitor::Monitor;
+use super::monitor::{Cause, Monitor};
 use super::sample::{GRANTED, INTERRUPTED, Sample, failure_kind, is_complete, votes};
 use super::series::Series;
 
@@ -60,8 +60,9 @@ impl Contended {
         }
     }
 
-    pub fn has_grants(&self) -> bool {
-        self.wait.len() > 0
+    /// Whether each contender could have had a turn. Fewer locks would always look unfair.
+    pub fn has_enough_grants(&self) -> bool {
+        !self.shares.is_empty() && self.wait.len() >= self.shares.len()
     }
 
     /// Acquisitions per second.
@@ -232,7 +233,11 @@ pub async fn contended(
             let mut failed = 0;
             while drawn.fetch_add(1, Ordering::Relaxed) < total && began.elapsed() < pace.limit {
                 let requested = began.elapsed();
-                let Some(acquired) = monitor.until_stopped(client.acquire(&key)).await else { break };
+                let Some(acquired) = monitor.until_stopped(client.acquire(&key)).await else {
+                    // A wait that an outage has ended has failed, unlike one that was interrupted.
+                    failed += u64::from(matches!(monitor.cause(), Some(Cause::Failure(_))));
+                    break;
+                };
                 match acquired {
                     Ok(guard) => {
                         let held = began.elapsed();

@@ -33,7 +33,7 @@ pub fn show(output: &Output, measured: &Measured) -> Result<(), Failure> {
         let title = format!("n{} slowed by {}", measured.slowed_node, time(measured.slowed_by));
         show_uncontended(output, &title, slowed)?;
     }
-    if measured.contended.has_grants() {
+    if measured.contended.has_enough_grants() {
         show_contended(output, measured)?;
     }
 

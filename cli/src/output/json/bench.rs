@@ -23,7 +23,7 @@ pub struct Bench {
     pub what_if: Option<WhatIf>,
     /// Why the run has ended early. Null if it is complete.
     pub partial: Option<Partial>,
-    /// Every node confirmed that no key is left.
+    /// No release was still pending at the end of the run.
     pub cleaned_up: bool,
 }
 
