@@ -85,3 +85,25 @@ async fn lock_all_sends_a_linear_number_of_requests_as_keys_become_free() {
     let commands = cluster.node(0).executed() - before;
     assert!(commands < 20 * 256, "{commands} commands");
 }
+
+/// `max_hold` counts from the first key, so a request that has used up half of it starts over.
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_a_later_key_leaves_the_work_its_share_of_max_hold() {
+    let ms = Duration::from_millis;
+    for busy in (100..=5_000).step_by(100) {
+        let redlock = MemoryCluster::new(3).builder().ttl(ms(30_000)).build().await.unwrap();
+        let held = redlock.acquire("b").await.unwrap();
+        tokio::spawn(async move {
+            sleep(ms(busy)).await;
+            drop(held);
+        });
+
+        let work = async |_: &_| {
+            sleep(ms(2_000)).await;
+            anyhow::Ok(())
+        };
+        let result = redlock.lock_all(["a", "b"]).max_hold(ms(5_000)).run(work).await;
+
+        assert!(result.is_ok(), "busy for {busy} ms: {result:?}");
+    }
+}
