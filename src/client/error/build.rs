@@ -136,6 +136,18 @@ pub enum BuildError {
         /// What was found, and which address or permission to use.
         reason: String,
     },
+    /// The current and the next node list give one host and port different TLS names. The client
+    /// cannot tell whether those lead to one server or, through a gateway, to two.
+    #[error(
+        "{address} has another tls_name in the new list, so a gateway may lead it to another server. \
+         If it is another server, give each a host name of its own, and use those in the addresses. \
+         If it is the same server, restart each client with the new tls_name in all its lists"
+    )]
+    #[non_exhaustive]
+    OtherTlsName {
+        /// The address that both lists have.
+        address: String,
+    },
 }
 
 fn not_connected(

@@ -211,6 +211,8 @@ impl Epochs {
             return Ok(true);
         }
         if !present.lists.has_a_list_of(lists) {
+            // Such lists would look alike in the error below, and its advice would not work.
+            present.lists.check_tls_names(lists)?;
             let [present, given] = [&present.lists, lists].map(ToString::to_string);
             return Err(ChangeError::StepSkipped { present, given });
         }

@@ -72,6 +72,11 @@ impl Lists {
         self.quorum.lists().any(|mine| other.quorum.lists().any(|theirs| is_same(mine, theirs)))
     }
 
+    /// Fails if `next` gives one of these nodes another TLS name.
+    pub(super) fn check_tls_names(&self, next: &Self) -> Result<(), BuildError> {
+        next.addresses.iter().try_for_each(|address| refuse_other_tls_name(&self.addresses, address))
+    }
+
     /// Numbers the nodes of `present` first, then those that are only in `next`. An empty `next` means a single list.
     pub(crate) fn new(present: Vec<NodeAddress>, next: Vec<NodeAddress>) -> Result<Self, BuildError> {
         if present.is_empty() {
@@ -88,6 +93,7 @@ impl Lists {
         let mut addresses: Vec<Address> = present.into_iter().map(NodeAddress::into_address).collect();
         let mut of_next = NodeSet::EMPTY;
         for address in next.into_iter().map(NodeAddress::into_address) {
+            refuse_other_tls_name(&addresses, &address)?;
             let known = addresses.iter().position(|known| known.is_same_server(&address));
             if let Some(known) = known.and_then(|known| addresses.get(known))
                 && !known.has_same_keys(&address)
@@ -119,6 +125,13 @@ impl fmt::Display for Lists {
         }
         Ok(())
     }
+}
+
+fn refuse_other_tls_name(present: &[Address], next: &Address) -> Result<(), BuildError> {
+    if present.iter().any(|known| known.may_be_routed_apart(next)) {
+        return Err(BuildError::OtherTlsName { address: next.name().to_string() });
+    }
+    Ok(())
 }
 
 fn refuse_duplicates(nodes: &[NodeAddress]) -> Result<(), BuildError> {

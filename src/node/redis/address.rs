@@ -138,6 +138,17 @@ impl Address {
         }
     }
 
+    /// Whether TLS asks for the same name at both addresses. A gateway can choose the server by it.
+    pub(crate) fn has_same_tls_name(&self, other: &Address) -> bool {
+        let name = |address: &Address| match address.tls_name() {
+            Some(name) => Some(name.to_ascii_lowercase()),
+            // Each server of a group is then asked for its own host.
+            None if address.topology.discovery.is_some() => None,
+            None => address.endpoint().map(|endpoint| endpoint.host),
+        };
+        name(self) == name(other)
+    }
+
     /// Whether the server, transport, database, topology and credentials are all equal. Returns false if either address
     /// has TLS certificates, because those cannot be compared.
     pub(crate) fn is_same(&self, other: &Address) -> bool {

@@ -120,3 +120,26 @@ fn sni_is_ignored_with_a_pointer_to_the_option() {
     assert_eq!(node.redacted_url(), "rediss://a:6379");
     assert!(logs.text().contains("no effect") && logs.text().contains("tls_name="), "{}", logs.text());
 }
+
+/// A gateway may lead each name to another server, whose locks the next list would then lack.
+#[tokio::test]
+async fn a_change_of_nodes_cannot_change_only_the_name() {
+    let gateway = harness::Port::reserve().expect("a port");
+    let url = |query: &str| format!("rediss://localhost:{}{query}", gateway.number());
+    let assert_advises = |error: String| {
+        assert!(error.contains("tls_name") && error.contains("host name"), "{error}");
+    };
+
+    for (old, new) in [("?tls_name=old", "?tls_name=new"), ("", "?tls_name=new"), ("?tls_name=old", "")] {
+        let (old, new) = ([url(old)], [url(new)]);
+        assert_advises(builder(&old).next_nodes(&new).build_lazy().expect_err("refused").to_string());
+
+        let redlock = builder(&old).build_lazy().expect("one list");
+        assert_advises(redlock.change_nodes(&old, &new).await.expect_err("refused").to_string());
+        assert_advises(redlock.change_nodes(&new, &new).await.expect_err("refused").to_string());
+    }
+
+    for (one, same) in [("?tls_name=old", "?tls_name=OLD"), ("", "?tls_name=localhost")] {
+        builder([url(one)]).next_nodes([url(same)]).build_lazy().expect("the same name");
+    }
+}
