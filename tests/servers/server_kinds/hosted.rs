@@ -217,3 +217,14 @@ async fn locks_work_behind_a_proxy_that_takes_the_argument_of_ping_for_a_server(
     guard.extend(clients::TTL).await.expect("held");
     guard.release().await.expect("released");
 }
+
+/// The proxy of Redis Cloud reports an uptime of its own, and no replication ID.
+#[tokio::test]
+async fn a_proxys_uptime_does_not_spare_an_empty_server_the_restart_delay() {
+    let node = StandIn::start(&[Reports("uptime_in_seconds", "864000"), Omits("master_replid")]);
+    let redlock = Redlock::builder().node(node.url()).ttl(clients::TTL).build().await.expect("connected");
+
+    let refused = redlock.try_acquire("k").await;
+
+    assert!(matches!(refused, Err(AcquireError::NodesTooYoung { .. })), "{refused:?}");
+}

@@ -199,8 +199,12 @@ impl Findings {
         self.memory.awaits_clock()
     }
 
-    /// The server's uptime at the last probe.
+    /// The server's uptime at the last probe, by which a first marker is backdated.
     pub(crate) fn uptime(&self) -> Duration {
+        // Such an `INFO` may be a proxy's, whose uptime outlasts a restart of the server.
+        if self.server_info.replication.is_none() {
+            return Duration::ZERO;
+        }
         self.server_info.uptime.map(|(uptime, _)| uptime).unwrap_or_default()
     }
 

@@ -157,7 +157,7 @@ fn with_info(mut probe: Probe, text: &str) -> Probe {
 #[test]
 fn a_periodic_probe_notices_another_server_process() {
     let mut findings = delayed();
-    findings.handle_probe(&with_info(probe("a", "master", "x:0"), "uptime_in_seconds:500"));
+    findings.handle_probe(&with_info(probe("a", "master", "x:0"), "uptime_in_seconds:500\nmaster_replid:1"));
     assert_eq!((findings.run_to_count(), findings.uptime().as_secs()), (Some("a".into()), 500));
 
     let replaced = with_info(probe("b", "master", "x:0"), "uptime_in_seconds:1");
