@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | Start | [concepts], [guide], [service_tests], [migrating] |
 //! | Tasks | [time_limits], [jobs], [primitives], [fencing], [failover], [operations], [troubleshooting] |
-//! | Reference | [cli], [addresses], [defaults], [errors], [limits], [safety], [security], [servers], [acl], [keys], [metrics], [benchmarks], [changelog], [further details](crate::docs::reference) |
+//! | Reference | [cli], [addresses], [defaults], [errors], [hazards], [limits], [safety], [security], [servers], [acl], [keys], [metrics], [benchmarks], [changelog], [further details](crate::docs::reference) |
 //! | Contributing | [design], [testing] |
 //!
 //! These modules exist only in the documentation. Diagrams appear as their source text, and plots only as their captions;
@@ -93,6 +93,8 @@ macro_rules! document {
         /// [guide.md#which-call]: crate::docs::guide#which-call
         /// [guide.md#work-that-blocks]: crate::docs::guide#work-that-blocks
         /// [guide.md#work-that-may-be-cancelled]: crate::docs::guide#work-that-may-be-cancelled
+        /// [hazards.md]: crate::docs::hazards
+        /// [hazards.md#several-servers-behind-one-address]: crate::docs::hazards#several-servers-behind-one-address
         /// [jobs.md]: crate::docs::jobs
         /// [jobs.md#every-n-minutes]: crate::docs::jobs#every-n-minutes
         /// [jobs.md#from-rust]: crate::docs::jobs#from-rust
@@ -228,6 +230,8 @@ document! {
     fencing "../docs/fencing.md"
     /// A whole service: running work under a lock, errors, shutdown and waiting.
     guide "../docs/guide.md"
+    /// The unsafe set-ups that a client warns about, and their cures.
+    hazards "../docs/hazards.md"
     /// Running a job once per period.
     jobs "../docs/jobs.md"
     /// The supported conditions, and the limits that an ordinary service can meet.

@@ -223,3 +223,24 @@ tests:
       - {series: redquorum_node_votes, values: 1x4 0x14 1x4}
       - {series: redquorum_node_listed, values: 1x4 0x14 1x4}
     promql_expr_test: *missing
+  - name: a lasting hazard alerts from the first scrape until its cure, and a passing one never
+    interval: 1m
+    input_series:
+      - {series: 'redquorum_lasting_hazards{hazard="eviction"}', values: 1x9 0x4}
+      - {series: 'redquorum_lasting_hazards{hazard="too-many-replicas"}', values: 0 1x2 0x10}
+      - {series: 'redquorum_hazards_total{hazard="other-lists"}', values: 0+1x14}
+    promql_expr_test: &hazard
+      - expr: count by (hazard) (last_over_time(ALERTS{alertname="RedquorumUnsafeSetup", alertstate="firing"}[1h]))
+        eval_time: 9m
+        exp_samples:
+          - {labels: '{hazard="eviction"}', value: 1}
+      - expr: ALERTS{alertname="RedquorumUnsafeSetup"}
+        eval_time: 11m
+        exp_samples: []
+  - name: a lasting hazard alerts from the first scrape until its cure, and a passing one never, at 15 s
+    interval: 15s
+    input_series:
+      - {series: 'redquorum_lasting_hazards{hazard="eviction"}', values: 1x39 0x19}
+      - {series: 'redquorum_lasting_hazards{hazard="too-many-replicas"}', values: 0x3 1x11 0x43}
+      - {series: 'redquorum_hazards_total{hazard="other-lists"}', values: 0+1x59}
+    promql_expr_test: *hazard

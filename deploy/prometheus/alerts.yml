@@ -104,6 +104,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Releases stay unconfirmed, so their keys remain until they expire.
+      # To accept a hazard, exclude it: redquorum_lasting_hazards{hazard!~"eviction|insecure-tls"}. `for` outlasts a failover.
+      - alert: RedquorumUnsafeSetup
+        expr: sum by (job, hazard) (redquorum_lasting_hazards) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The set-up is unsafe ({{ $labels.hazard }}). The service's log has the details, and docs/hazards.md the cure.
       # One service that reports keeps this quiet. If you have several, repeat the rule with {job="…"} for each.
       - alert: RedquorumNoMetrics
         expr: absent(redquorum_node_votes unless redquorum_node_listed == 0)

@@ -17,6 +17,8 @@ pub(crate) struct ConnectionOptions {
     pub(crate) credentials_interval: Duration,
     /// The time between two probes of a node that gets no requests.
     pub(crate) probe_interval: Duration,
+    /// Whether to look for several servers behind a node's address.
+    pub(crate) checks_address: bool,
     /// See [`FREE_SETS_BEFORE_BATCHING`]. Only tests change it.
     pub(crate) free_sets_before_batching: u32,
     /// See [`CONNECTIONS_PER_REWRITE`]. Only tests change it.
@@ -35,6 +37,7 @@ impl Default for ConnectionOptions {
             credentials: None,
             credentials_interval: CREDENTIALS_INTERVAL,
             probe_interval: PROBE_INTERVAL,
+            checks_address: true,
             free_sets_before_batching: FREE_SETS_BEFORE_BATCHING,
             connections_per_rewrite: CONNECTIONS_PER_REWRITE,
             #[cfg(feature = "tls-isolated-no-provider")]

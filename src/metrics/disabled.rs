@@ -45,6 +45,10 @@ impl NodeGauges {
 
 pub(crate) fn node_erratic(_: &Arc<str>, _: bool) {}
 
+pub(crate) fn hazard_reports(_: &'static str, _: u64) {}
+
+pub(crate) fn lasting_hazards(_: &'static str, _: i8) {}
+
 pub(crate) fn wake_ups_dropped(_: u64) {}
 
 pub(crate) fn backlog(_: usize, _: usize) {}

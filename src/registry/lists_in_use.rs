@@ -5,6 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use crate::hazard::{Details, Hazard};
 use crate::protocol::lock::{Instant, NodeId, Quorum};
 use crate::protocol::nodes::lists_in_use::{Change, Compatibility, NodeLists, Record};
 use crate::protocol::nodes::rank::NodeName;
@@ -88,18 +89,13 @@ impl ListsInUse {
 
     fn warn(&self, node: NodeId, mine: &NodeLists, others: &NodeLists) {
         self.warned.get_or_init(|| {
+            let details = Details { node: Some(node), nodes: Some(mine), ..Details::default() };
             if mine.to_string() == others.to_string() {
-                tracing::warn!(
-                    safety = true, %node, nodes = %mine,
-                    "these addresses have led to different servers, for different clients or at different times: two clients \
-                     may hold the same lock. Each address must always lead to one server of its own"
-                );
+                Hazard::OtherLists.report(details, "these addresses have led to different servers, for different clients or at different times: two clients \
+                     may hold the same lock. Each address must always lead to one server of its own");
             } else {
-                tracing::warn!(
-                    safety = true, %node, nodes = %mine, %others,
-                    "clients with other lists of nodes take locks: one of them and this client may hold the same lock. Give \
-                     all clients the same nodes"
-                );
+                Hazard::OtherLists.report(Details { others: Some(others), ..details }, "clients with other lists of nodes take locks: one of them and this client may hold the same lock. Give \
+                     all clients the same nodes");
             }
         });
     }

@@ -22,6 +22,9 @@ pub const FAIL_FAST: Duration = Duration::from_secs(1);
 /// The TTL of most locks here: far longer than any test, so that nothing is cleaned up by expiry.
 pub const TTL: Duration = Duration::from_secs(30);
 
+/// The log line with which a client ends its check for several servers behind one address.
+pub const ADDRESS_CHECKED: &str = "checked this address for several servers";
+
 /// This number of milliseconds.
 pub const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -39,13 +42,16 @@ pub async fn a_moment(longest: Duration) {
 
 /// A client's builder with the numbers above, and the restart delay that follows from them: a minute. The harness's servers
 /// vote at once, but not after a restart or a flush.
+///
+/// It makes no address check. Those connections begin after a second, and would then disturb a
+/// test's counts, or use up the fault that a proxy has ready for the next reply.
 pub fn builder<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    Redlock::builder().nodes(nodes).ttl(TTL).max_ttl(2 * TTL)
+    Redlock::builder().nodes(nodes).ttl(TTL).max_ttl(2 * TTL).without_address_check()
 }
 
 /// A builder whose reply timeout and TTL are out of reach. A call that waits for a silent node then does not end [`soon`].
 pub fn without_timeouts<N: IntoNode>(nodes: impl IntoIterator<Item = N>) -> RedlockBuilder {
-    Redlock::builder().nodes(nodes).ttl(4 * NEVER).reply_timeout(NEVER).wait_forever()
+    Redlock::builder().nodes(nodes).ttl(4 * NEVER).reply_timeout(NEVER).wait_forever().without_address_check()
 }
 
 /// A client of these nodes, with all of them connected.

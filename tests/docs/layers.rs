@@ -11,7 +11,9 @@ use super::regex;
 /// The layers, the lowest first. Layers in one row do not import from each other.
 const LAYERS: &[&[&str]] = &[
     &["protocol", "sync", "task"],
-    &["clock", "metrics", "config"],
+    &["clock", "metrics"],
+    &["hazard"],
+    &["config"],
     &["registry"],
     &["node"],
     &["runtime"],

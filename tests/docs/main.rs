@@ -6,6 +6,7 @@ mod blocking;
 mod cycles;
 mod every_interval;
 mod examples;
+mod hazards;
 mod hints;
 mod layers;
 mod leader;

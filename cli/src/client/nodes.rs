@@ -238,7 +238,7 @@ async fn refusal(config: &Config, node: &NodeAddress) -> Option<ServerMessage> {
 /// Connects a client that takes no locks. Returns when every node has been tried, or shortly after a quorum can vote.
 pub async fn connect_observer(config: &Config) -> Result<Redlock, BuildError> {
     let began = Instant::now();
-    let redlock = config.builder().client_name(OBSERVER_NAME).build_lazy()?;
+    let redlock = config.builder().client_name(OBSERVER_NAME).without_address_check().build_lazy()?;
     while is_connecting(&redlock) && !redlock.has_quorum() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -66,6 +66,7 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
         ("reply-timeout", timeout(config.reply_timeout)),
         ("retry-delay", retry),
         ("probe-interval", config.probe_interval.map_or("5s".to_owned(), duration)),
+        ("no-address-check", config.no_address_check.to_string()),
         ("tls-roots", pem(&config.tls.roots).unwrap_or("the system's".to_owned())),
         ("tls-cert", pem(&config.tls.cert).unwrap_or_default()),
         ("tls-key", pem(&config.tls.key).unwrap_or_default()),

@@ -77,6 +77,11 @@ pub struct GlobalArgs {
     #[arg(long, global = true, value_name = "TIME", value_parser = parse_duration, help_heading = "Nodes")]
     pub probe_interval: Option<Duration>,
 
+    /// Skips the check for several servers behind one address, which opens eight brief connections
+    /// to each node. `doctor` still checks
+    #[arg(long, global = true, help_heading = "Nodes")]
+    pub no_address_check: bool,
+
     /// Writes JSON to standard output, and events and errors as JSON lines to standard error
     #[arg(long, global = true, help_heading = "Output")]
     pub json: bool,

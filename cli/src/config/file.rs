@@ -23,6 +23,7 @@ pub const KEYS: &[&str] = &[
     "reply-timeout",
     "retry-delay",
     "probe-interval",
+    "no-address-check",
     "tls-roots",
     "tls-cert",
     "tls-key",

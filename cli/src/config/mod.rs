@@ -43,6 +43,7 @@ pub struct Config {
     /// The minimum and maximum delay between attempts of a waiter that polls.
     pub retry_delay: Option<[Duration; 2]>,
     pub probe_interval: Option<Duration>,
+    pub no_address_check: bool,
     pub tls: Tls,
     pub password_file: Option<PasswordFile>,
     /// Whether to start even if other clients use a different node list.
@@ -108,6 +109,8 @@ impl Config {
             reply_timeout: resolver.get("reply-timeout", global.reply_timeout)?,
             retry_delay: resolver.get("retry-delay", None)?,
             probe_interval: resolver.get("probe-interval", global.probe_interval)?,
+            no_address_check: resolver.get("no-address-check", global.no_address_check.then_some(true))?
+                == Some(true),
             tls: Tls::read(
                 resolver.get("tls-roots", global.tls_roots.clone())?,
                 resolver.get("tls-cert", global.tls_cert.clone())?,
@@ -223,6 +226,9 @@ impl Config {
         }
         if let Some(interval) = self.probe_interval {
             builder = builder.probe_interval(interval);
+        }
+        if self.no_address_check {
+            builder = builder.without_address_check();
         }
         builder = match self.delay {
             RestartDelay::Default => builder,

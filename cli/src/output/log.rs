@@ -3,10 +3,11 @@
 use std::fmt::{Debug, Write as _};
 use std::io;
 
+use redquorum::Hazard;
 use tracing::field::Field;
 use tracing::{Metadata, Subscriber};
-use tracing_subscriber::filter::filter_fn;
-use tracing_subscriber::layer::Context;
+use tracing_subscriber::filter::{FilterExt, filter_fn};
+use tracing_subscriber::layer::{Context, Filter};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, Layer};
 
@@ -22,20 +23,62 @@ pub const IGNORED_OPTIONS: &str = "ignored_options";
 /// The tracing field that marks the library's warning about a list that gives only some nodes a setting.
 pub const DIFFERENCES: &str = "differences";
 
-/// The tracing field that marks the library's warning about a restart delay that is too short. That warning is shown
-/// only by commands that take locks.
-const RESTART_DELAY: &str = "delay";
+/// The tracing field with the name of a [`Hazard`].
+const HAZARD: &str = "hazard";
 
-/// The tracing field that marks the library's warning about stray text in the prefix. The CLI gives that warning itself.
-const PREFIX: &str = "prefix";
+/// Which events a command prints as warnings.
+#[derive(Clone, Copy)]
+struct Selection {
+    fields: &'static [&'static str],
+    takes_locks: bool,
+}
+
+impl Selection {
+    fn has_field(self, event: &Metadata<'_>) -> bool {
+        self.fields.iter().any(|name| event.fields().field(name).is_some())
+    }
+
+    fn includes(self, event: &tracing::Event<'_>) -> bool {
+        if !self.has_field(event.metadata()) {
+            return false;
+        }
+
+        match hazard_of(event) {
+            // The CLI gives this warning itself, with the origin of the prefix.
+            Some(Hazard::StrayPrefix) => false,
+            Some(Hazard::ShortRestartDelay) => self.takes_locks,
+            _ => true,
+        }
+    }
+}
+
+fn hazard_of(event: &tracing::Event<'_>) -> Option<Hazard> {
+    let mut name = String::new();
+    event.record(&mut |field: &Field, value: &dyn Debug| {
+        if field.name() == HAZARD {
+            name = format!("{value:?}");
+        }
+    });
+    Hazard::ALL.iter().copied().find(|hazard| hazard.name() == name)
+}
+
+/// Keeps the warnings out of the log, where they would appear a second time.
+struct Except(Selection);
+
+impl<S> Filter<S> for Except {
+    fn enabled(&self, _: &Metadata<'_>, _: &Context<'_, S>) -> bool {
+        true
+    }
+
+    fn event_enabled(&self, event: &tracing::Event<'_>, _: &Context<'_, S>) -> bool {
+        !self.0.includes(event)
+    }
+}
 
 /// Installs the tracing subscriber. Events with one of the `shown` fields are printed as warnings regardless
 /// of `verbose` and RUST_LOG.
 pub fn init(json: bool, verbose: u8, shown: &'static [&'static str], takes_locks: bool) {
-    let is_warning = move |event: &Metadata<'_>| {
-        let has = |name: &&str| event.fields().field(name).is_some();
-        shown.iter().any(has) && !has(&PREFIX) && (takes_locks || !has(&RESTART_DELAY))
-    };
+    let selection = Selection { fields: shown, takes_locks };
     let directives = match verbose {
         0 => std::env::var("RUST_LOG").unwrap_or_default(),
         1 => "redquorum=info".to_owned(),
@@ -51,8 +94,8 @@ pub fn init(json: bool, verbose: u8, shown: &'static [&'static str], takes_locks
     // The JSON envelope already has a timestamp.
     let lines = if json { lines.without_time().boxed() } else { lines.boxed() };
     let _ = tracing_subscriber::registry()
-        .with(lines.with_filter(filter).with_filter(filter_fn(move |event| !is_warning(event))))
-        .with(Warnings { json }.with_filter(filter_fn(is_warning)))
+        .with(lines.with_filter(filter.and(Except(selection))))
+        .with(Warnings { json, selection }.with_filter(filter_fn(move |event| selection.has_field(event))))
         .try_init();
 }
 
@@ -66,10 +109,15 @@ pub fn warn(json: bool, event: &Event, text: &str) {
 
 struct Warnings {
     json: bool,
+    selection: Selection,
 }
 
 impl<S: Subscriber> Layer<S> for Warnings {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+        if !self.selection.includes(event) {
+            return;
+        }
+
         let mut text = String::new();
         let mut details = Vec::new();
         event.record(&mut |field: &Field, value: &dyn Debug| match field.name() {

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use super::topology;
 use crate::client::error::{BuildError, NodeTroubles};
 use crate::config::{DEFAULT_STARTUP_TIMEOUT, LONGEST_CONNECT};
+use crate::hazard::{Details, Hazard};
 use crate::node::{Node, State};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::lock::{Instant, NodeId};
@@ -117,19 +118,13 @@ pub(crate) async fn refuse_if_behind(epoch: &Epoch) -> Result<(), BuildError> {
             Compatibility::Undecided => {}
         }
         if !std::mem::replace(&mut is_told, true) {
-            tracing::info!(
-                safety = true,
-                "a client with a different list of nodes was active a moment ago: waiting to see whether it still is"
-            );
+            Hazard::RecentOtherLists.report(Details::default(), "a client with a different list of nodes was active a moment ago: waiting to see whether it still is");
         }
         epoch.node_table.request_probes();
         clock.pause(READ_RECORDS_EVERY).await;
     }
     if let Some(last) = lists.missed_migration(clock.now()) {
-        tracing::warn!(
-            safety = true, nodes = %lists.given(), %last,
-            "the last client of these nodes was about to change to others: check that this client has the present nodes"
-        );
+        Hazard::MissedNodeChange.report(Details { nodes: Some(&lists.given()), others: Some(&last), ..Details::default() }, "the last client of these nodes was about to change to others: check that this client has the present nodes");
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use crate::client::error::{ChangeError, NodeTroubles};
 use crate::client::report::status::{self, NodeStatus};
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::hazard::Hazard;
 use crate::node::Node;
 use crate::node::redis::LINGER;
 use crate::protocol::lock::Instant;
@@ -127,6 +128,7 @@ impl Epochs {
     /// The first epoch of a client.
     pub(crate) fn new(settings: ClientSettings, lists: Lists) -> Self {
         crate::metrics::describe();
+        Hazard::register_all();
         let present = Arc::new(RunningEpoch::start(&settings, lists, None));
         let in_use = RwLock::new(InUse { present, earlier: Vec::new() });
         let connecting_since = settings.config.is_lazy.then(|| settings.clock.now());

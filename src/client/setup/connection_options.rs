@@ -62,6 +62,16 @@ impl RedlockBuilder {
         self
     }
 
+    /// Turns off the [check for several servers](crate::docs::hazards#several-servers-behind-one-address)
+    /// behind one address. Use it if connections are scarce or billed.
+    ///
+    /// The check opens eight brief connections to each node, one second after the client has
+    /// connected. It only warns, so locks work the same without it.
+    pub fn without_address_check(mut self) -> Self {
+        self.config.connection.checks_address = false;
+        self
+    }
+
     /// Trusts the root certificates in this PEM file for `rediss://` nodes, in place of the platform's. Further calls add more.
     ///
     /// The file is read now, and [`build`](Self::build) reports any error. It is read again for each connection, so you can

@@ -8,7 +8,9 @@ use redis::{AsyncConnectionConfig, Cmd, ConnectionInfo, RedisResult};
 use super::builder::RedlockBuilder;
 use crate::client::error::BuildError;
 use crate::client::nodes::address::NodeAddress;
-use crate::node::redis::{Asker, ask_all, diagnostic_connection, permission_probes, resolve_primaries};
+use crate::node::redis::{
+    Asker, Sampler, ask_all, diagnose_address, diagnostic_connection, permission_probes, resolve_primaries,
+};
 pub use crate::protocol::lock::message::{Denial, NodeFault, ServerMessage};
 
 /// What one Sentinel or cluster seed says.
@@ -53,6 +55,22 @@ impl RedlockBuilder {
         config: AsyncConnectionConfig,
     ) -> RedisResult<MultiplexedConnection> {
         diagnostic_connection(&self.config.connection, node.address().as_redis(), info, config).await
+    }
+
+    /// Whether the address of `info` also leads to another server than that of the `established`
+    /// connection. `None` if that could not be checked.
+    #[doc(hidden)]
+    pub async fn leads_to_several_servers(
+        &self,
+        node: &NodeAddress,
+        info: &ConnectionInfo,
+        established: &MultiplexedConnection,
+        timeout: Duration,
+    ) -> Option<bool> {
+        let login = &node.address().as_redis()?.with_info(info.clone());
+        let sampler =
+            Sampler { options: &self.config.connection, login, prefix: &self.config.prefix, timeout };
+        diagnose_address(sampler, established).await
     }
 
     /// Asks every seed of `node`, with the password of `info`.

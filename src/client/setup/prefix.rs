@@ -3,6 +3,7 @@
 //! Shells, systemd, Docker and dotenv libraries read the same line differently, so two clients can get different prefixes from one
 //! file. The prefix is never corrected, because other clients may already hold locks under it.
 
+use crate::hazard::{Details, Hazard};
 use crate::node::redis::is_harmful;
 
 const QUOTES: [char; 7] = ['"', '\'', '`', '“', '”', '‘', '’'];
@@ -60,12 +61,15 @@ fn has_variable(prefix: &str) -> bool {
         || prefix.contains("{{")
 }
 
-/// Logs a warning if the prefix has stray text. A binary prefix does not come from an env file.
-pub(super) fn warn_of_stray_text(prefix: &[u8]) {
-    let Ok(prefix) = str::from_utf8(prefix) else { return };
-    if let Some(stray) = StrayText::in_prefix(prefix) {
-        tracing::warn!(safety = true, ?prefix, "the prefix {}", stray.warning());
-    }
+/// Reports stray text in the prefix, and returns whether it has any. A binary prefix does not come
+/// from an env file.
+pub(super) fn report_stray_text(prefix: &[u8]) -> bool {
+    let Ok(prefix) = str::from_utf8(prefix) else { return false };
+    let Some(stray) = StrayText::in_prefix(prefix) else { return false };
+
+    let details = Details { prefix: Some(&prefix), ..Details::default() };
+    Hazard::StrayPrefix.report(details, &format!("the prefix {}", stray.warning()));
+    true
 }
 
 #[cfg(test)]

@@ -76,6 +76,9 @@ pub struct Settings {
     /// See [`RedlockBuilder::probe_interval`].
     #[serde(deserialize_with = "duration", alias = "probe-interval")]
     pub probe_interval: Option<Duration>,
+    /// See [`RedlockBuilder::without_address_check`].
+    #[serde(deserialize_with = "switch", alias = "without-address-check")]
+    pub without_address_check: bool,
     /// See [`RedlockBuilder::max_in_flight`].
     #[serde(deserialize_with = "count", alias = "max-in-flight")]
     pub max_in_flight: Option<u32>,
@@ -140,6 +143,9 @@ impl Settings {
         }
         if self.without_restart_delay {
             builder = builder.without_restart_delay();
+        }
+        if self.without_address_check {
+            builder = builder.without_address_check();
         }
         if self.keep_alive {
             builder = builder.keep_alive();

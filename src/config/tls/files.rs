@@ -9,6 +9,7 @@ use std::{fmt, thread};
 
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::hazard::{Details, Hazard};
 use crate::sync::Mutex;
 
 /// A large CA bundle is about a tenth of this.
@@ -86,7 +87,10 @@ impl<T: Clone + Send + 'static> Reloaded<T> {
         // A slower load goes on, and serves the next connection.
         let _ = tokio::time::timeout(READ_TIMEOUT, self.clone().load_on_thread()).await;
         if let Some(trouble) = self.take_unlogged_error() {
-            tracing::warn!(safety = true, %trouble, "a TLS file is unusable, so its last good contents stay in use");
+            Hazard::StaleTlsFile.report(
+                Details { why: Some(&trouble), ..Details::default() },
+                "a TLS file is unusable, so its last good contents stay in use",
+            );
         }
         self.state.lock().last_good.clone()
     }

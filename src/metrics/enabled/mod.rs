@@ -47,6 +47,8 @@ const DESCRIPTIONS: &[(&str, Instrument, &str)] = &[
     ("redquorum_node_seconds", Instrument::Timer, "Command latency of a node"),
     ("redquorum_queue_place", Instrument::Histogram, "Position on entering a queue, from 1"),
     ("redquorum_node_listed", Instrument::Gauge, "Clients whose current lists have a node"),
+    ("redquorum_hazards_total", Instrument::Counter, "Reported hazards, by name"),
+    ("redquorum_lasting_hazards", Instrument::Gauge, "Present mistakes of the set-up, by name"),
 ];
 
 /// Registers units and descriptions with the current recorders.
@@ -156,6 +158,15 @@ pub(crate) fn round_trip(node: &Arc<str>, took: Duration) {
 /// Counts a client into those that find a node erratic, or out of them.
 pub(crate) fn node_erratic(node: &Arc<str>, is_erratic: bool) {
     Series::of_node("redquorum_node_erratic", node).add(if is_erratic { 1.0 } else { -1.0 });
+}
+
+pub(crate) fn hazard_reports(name: &'static str, count: u64) {
+    Series::of_kind("redquorum_hazards_total", None).label("hazard", name).count(count);
+}
+
+/// Records that a lasting hazard has appeared or gone.
+pub(crate) fn lasting_hazards(name: &'static str, change: i8) {
+    Series::of_kind("redquorum_lasting_hazards", None).label("hazard", name).add(f64::from(change));
 }
 
 /// Counts a suspected data loss, which starts the node's restart delay.

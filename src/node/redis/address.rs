@@ -109,6 +109,11 @@ impl Address {
         Self { info: self.info.clone().set_addr(addr), ..self.clone() }
     }
 
+    /// This node's name and options, with the server and the login of `info`.
+    pub(crate) fn with_info(&self, info: ConnectionInfo) -> Self {
+        Self { info: Self::new(info).info, ..self.clone() }
+    }
+
     /// The host and port; `None` for a Unix socket.
     pub(crate) fn endpoint(&self) -> Option<Endpoint> {
         host_and_port(self.info.addr()).map(|(host, port)| Endpoint { host, port })

@@ -45,7 +45,10 @@ impl Failed {
                 " (is a proxy not connected to its server yet? or does the port speak TLS? then the address begins with rediss://)"
             }
             NodeFault::TlsHangsUp => {
-                " (is a proxy not connected to its server yet? or does the server demand a client certificate?)"
+                " (is a proxy not connected to its server yet? does it demand a tls_name? or does the server demand a client certificate?)"
+            }
+            NodeFault::UnknownTlsName => {
+                " (use the server's host name, or set tls_name=NAME in the address's query)"
             }
             NodeFault::NeedsTls => " (begin the address with rediss://)",
             NodeFault::NotTls => " (the reply is not in TLS)",

@@ -8,6 +8,7 @@
 //! | [`command`], [`names`], [`server_error`], [`sanitize`], [`redact`] | encoding operations and decoding replies |
 //! | [`pipeline`], [`numbered_ping`] | the requests in flight, and the proof that each reply is theirs |
 //! | [`probe`], [`query`] | what the client asks a server about itself |
+//! | [`address_check`] | whether the address leads to other servers too |
 //! | [`group`] | finding and confirming the primary of a replicated group |
 //! | [`session`] | one connection from handshake to end: the request path |
 //!
@@ -15,6 +16,7 @@
 //! them is compiled again in each codegen unit that polls one of their callers.
 
 pub(crate) mod address;
+mod address_check;
 mod command;
 mod connect;
 mod failure;
@@ -45,6 +47,8 @@ use futures::FutureExt;
 use tokio::time::Instant as TokioInstant;
 use tokio_util::sync::CancellationToken;
 
+use self::address_check::AddressCheck;
+pub(crate) use self::address_check::{Sampler, diagnose_address};
 pub(crate) use self::command::batch::MAX_BATCH;
 #[cfg(feature = "testing")]
 pub(crate) use self::command::compact;
@@ -63,6 +67,7 @@ use self::session::{Ended, History, Session};
 pub(crate) use self::settings::Settings;
 use super::Inbox;
 use super::silence_log::RateLimit;
+use crate::hazard::{Hazard, Lasting};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
 #[cfg(feature = "testing")]
 use crate::protocol::lock::message::{Operation, Reply, Unknown};
@@ -70,6 +75,8 @@ use crate::protocol::nodes::reconnect::{Failure, Reconnect};
 
 /// Keeps a connection to the server and serves the inbox over it, until the client is gone.
 pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: CancellationToken) {
+    let _hazards = hazards_of(&settings);
+    let mut address_check = AddressCheck::new();
     let mut backoff = Reconnect::default();
     let mut connector = Connector::new(&settings);
     let mut history = History::new(&settings);
@@ -104,7 +111,13 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
                 backoff.handle_connected();
                 logged = None;
                 last = None;
-                let ended = Session::new(&mut inbox, link, &mut history, &settings).run(&shutdown).await;
+                let check = address_check.beside(&settings, &link);
+                let session = Session::new(&mut inbox, link, &mut history, &settings);
+                let ended = tokio::select! {
+                    biased;
+                    ended = session.run(&shutdown) => ended,
+                    never = check => match never {},
+                };
                 if std::mem::take(&mut history.is_name_deleted) || ended.has_left_server() {
                     connector.past.last.handle_left();
                 }
@@ -148,6 +161,29 @@ pub(crate) async fn serve(mut inbox: Inbox, settings: Settings, shutdown: Cancel
         last = Some(reason);
         pause = backoff.pause(if calls_wait { 0 } else { rand::random() });
     }
+}
+
+/// Reports the settings that weaken this node's safety. They last until the result is dropped.
+fn hazards_of(settings: &Settings) -> [Lasting; 2] {
+    let insecure = Lasting::absent(Hazard::InsecureTls);
+    if settings.address.is_insecure() {
+        insecure.raise(
+            settings.details(),
+            "#insecure: the certificate is not verified, so anyone on the path can read the \
+             password and forge grants",
+        );
+    }
+
+    let undelayed = Lasting::absent(Hazard::NoRestartDelay);
+    if settings.delay.is_none() && settings.address.topology().required_acks().is_some() {
+        undelayed.raise(
+            settings.details(),
+            "`without_restart_delay` turns off the guarantee of confirm: after a failover, the \
+             new primary can grant a lock that is still held",
+        );
+    }
+
+    [insecure, undelayed]
 }
 
 /// Resolves when a connection is no longer needed. If `calls_wait`, the last releases of a dropped client get

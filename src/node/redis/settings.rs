@@ -7,6 +7,7 @@ use super::address::Address;
 use super::sanitize;
 use crate::clock::Clock;
 use crate::config::ConnectionOptions;
+use crate::hazard::Details;
 use crate::protocol::lock::message::ServerMessage;
 use crate::protocol::lock::{NodeId, Timeouts};
 use crate::protocol::nodes::restart::RestartDelay;
@@ -47,6 +48,11 @@ impl Settings {
     /// and groups each need one.
     pub(super) fn marker_prefix(&self) -> Option<&Arc<[u8]>> {
         (self.in_queue || self.delay.is_some() || self.address.topology().is_group()).then_some(&self.prefix)
+    }
+
+    /// The fields that name this node in the report of a hazard.
+    pub(super) fn details(&self) -> Details<'_> {
+        Details::of_node(self.node, self.address.name())
     }
 
     /// The timeouts for this node's measured round trip.

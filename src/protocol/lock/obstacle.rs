@@ -92,9 +92,8 @@ impl Kind {
             ReadOnly => Some(Self::Demoted),
             fault @ (TooManyClients | Loading | Busy) => Some(Self::Unusable(fault)),
             fault if fault.is_lasting() => Some(Self::Unusable(fault)),
-            fault @ (Unresolved | LookupTimeout | HangsUp | TlsHangsUp | TlsTimeout | HandshakeTimeout) => {
-                Some(Self::Unconnected(fault))
-            }
+            fault @ (Unresolved | LookupTimeout | UnknownTlsName | HangsUp | TlsHangsUp | TlsTimeout
+            | HandshakeTimeout) => Some(Self::Unconnected(fault)),
             _ => None,
         }
     }

@@ -1,5 +1,6 @@
 //! Which nodes may vote, how they rank for a key, and how a client uses its connections to them.
 
+pub mod address_check;
 pub mod attempt;
 pub mod group;
 pub mod last_address;

@@ -51,7 +51,6 @@ pub(crate) struct NodeTable {
     clocks: Clocks,
     first_use: watch::Sender<FirstUse>,
     stalls: Stalls,
-    has_had_volatile_job: AtomicBool,
 }
 
 /// All that the table knows about one node. `docs/design.md` lists the verdicts that follow from it.
@@ -94,7 +93,6 @@ impl NodeTable {
             clocks,
             first_use: watch::Sender::new(FirstUse::new(quorum)),
             stalls: Stalls::new(quorum),
-            has_had_volatile_job: AtomicBool::new(false),
         })
     }
 
@@ -104,11 +102,6 @@ impl NodeTable {
 
     pub(crate) fn quorum(&self) -> Quorum {
         self.quorum
-    }
-
-    /// Notes a job whose records these nodes may lose. Returns `true` only the first time.
-    pub(crate) fn is_first_volatile_job(&self) -> bool {
-        !self.has_had_volatile_job.swap(true, Ordering::Relaxed)
     }
 
     pub(crate) fn note_round_trip(&self, node: NodeId, sample: Duration) {

@@ -3,6 +3,7 @@
 //! This folder knows those nodes, the clock, and how much work is open. It must not know how a lease or a request is driven.
 
 pub(crate) mod backlog;
+pub(crate) mod hazards;
 pub(crate) mod leftovers;
 pub(crate) mod open_work;
 pub(crate) mod random;

@@ -6,11 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use smallvec::SmallVec;
 use tokio_util::sync::CancellationToken;
 
+use super::hazards::Hazards;
 use super::leftovers::Leftovers;
 use super::open_work::OpenWork;
 use super::random::Random;
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::hazard::{Details, Hazard};
 use crate::node::{Node, Outgoing, State};
 use crate::protocol::load::admission::shedding::Traffic;
 use crate::protocol::load::delay::Delay;
@@ -36,6 +38,7 @@ pub(crate) struct Epoch {
     pub(crate) quorum: Quorum,
     pub(crate) config: Config,
     pub(crate) delay: Option<RestartDelay>,
+    pub(crate) hazards: Hazards,
     /// Whether the warning about a lock that outlasts the restart delay has been logged.
     pub(crate) restart_delay_is_short: AtomicBool,
     /// Whether the warning about a key that seems to hold data has been logged, in any epoch.
@@ -199,6 +202,7 @@ impl Epoch {
         // Also cancels if the recorder panics.
         let _cancel = self.shutdown.clone().drop_guard();
         self.nodes.iter().for_each(Node::unlist);
+        self.hazards.clear();
     }
 
     /// Warns once if a value that keeps a request from its lock seems to be an application's data. A caller that skips its work,
@@ -209,23 +213,20 @@ impl Epoch {
         }
     }
 
-    /// Warns once if another holder's remaining TTL exceeds the restart delay. A remaining TTL is the only evidence
+    /// Returns whether another holder's remaining TTL exceeds the restart delay, and warns of that once. A remaining TTL is the only evidence
     /// that a client gets of the TTLs that other clients use.
-    pub(crate) fn check_holder_ttl(&self, key: &Key, holder: Option<&Holder>) {
+    pub(crate) fn check_holder_ttl(&self, key: &Key, holder: Option<&Holder>) -> bool {
         let holder = holder.filter(|holder| may_be_owner(&holder.value));
         let (Some(delay), Some(remaining)) = (self.delay, holder.and_then(|holder| holder.remaining)) else {
-            return;
+            return false;
         };
-        if remaining > delay.min_age() && !self.restart_delay_is_short.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                safety = true,
-                %key,
-                ?remaining,
-                delay = ?delay.min_age(),
-                "a lock lives longer than the restart delay of this client: set restart_delay to the longest TTL that any \
-                 client uses for this name, or a node that restarts may give the lock to a second holder"
-            );
+
+        let outlasts_delay = remaining > delay.min_age();
+        if outlasts_delay && !self.restart_delay_is_short.swap(true, Ordering::Relaxed) {
+            Hazard::ShortRestartDelay.report(Details { key: Some(key), remaining: Some(remaining), delay: Some(delay.min_age()), ..Details::default() }, "a lock lives longer than the restart delay of this client: set restart_delay to the longest TTL that any \
+                 client uses for this name, or a node that restarts may give the lock to a second holder");
         }
+        outlasts_delay
     }
 
     /// Logs that acquires wait for the restart delay, once per outage.

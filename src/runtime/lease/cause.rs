@@ -116,6 +116,9 @@ pub(crate) fn describe_fault(fault: NodeFault) -> Option<&'static str> {
         NodeFault::ClientCertificate => {
             "demands a client certificate, or has refused this one: a client has only one, which all nodes must trust"
         }
+        NodeFault::UnknownTlsName => {
+            "demands another TLS name: use its host name, or set tls_name=NAME in its address's query"
+        }
         NodeFault::Http => "replies in HTTP: use the server's own port, or a proxy that forwards plain TCP",
         NodeFault::NeedsTls => "replies in TLS: begin its address with rediss://",
         NodeFault::NotTls => "replies, but not in TLS: check its port and its scheme",
@@ -125,7 +128,7 @@ pub(crate) fn describe_fault(fault: NodeFault) -> Option<&'static str> {
         NodeFault::NobodyListens | NodeFault::NoSeedListens => "has an address at which nothing listens",
         NodeFault::HangsUp => "closes each connection, as a proxy without its server or a TLS port does",
         NodeFault::TlsHangsUp => {
-            "closes each connection, as a proxy without its server does, or a server that demands a client certificate"
+            "closes each connection, as a proxy without its server does, or a server that demands a client certificate or a tls_name"
         }
         NodeFault::TlsTimeout => {
             "accepts connections, but does not reply: its port may have no TLS, a proxy may lack its server, the server may hang, \

@@ -222,7 +222,9 @@ impl RequestHost {
         let epoch = &self.epoch;
         let now = self.now();
         epoch.update_avoided_nodes();
-        epoch.check_holder_ttl(key, position.holder.as_ref());
+        if epoch.check_holder_ttl(key, position.holder.as_ref()) {
+            epoch.hazards.short_restart_delay.set_present(true);
+        }
         if let Some(holder) = &position.holder {
             epoch.check_holder_value(key, &holder.value);
         }

@@ -26,6 +26,7 @@ use crate::protocol::lock::in_doubt::CleanupCounts;
 use crate::protocol::lock::message::ClientId;
 use crate::protocol::nodes::restart::RestartDelay;
 use crate::registry::{AttemptCounts, Backlog, CleanupChannel, ListsInUse, NodeTable, WaiterHints, Wakeups};
+use crate::runtime::epoch::hazards::Hazards;
 use crate::runtime::epoch::leftovers::Leftovers;
 use crate::runtime::epoch::open_work::{Held, OpenWork};
 use crate::runtime::epoch::random::Random;
@@ -69,6 +70,7 @@ pub(crate) struct ClientSettings {
     pub(crate) clock: Clock,
     pub(crate) executor: Executor,
     pub(crate) client_name: String,
+    pub(crate) has_stray_prefix: bool,
     /// See [`Epoch::has_warned_of_data`].
     pub(crate) has_warned_of_data: Arc<AtomicBool>,
 }
@@ -181,6 +183,7 @@ pub(crate) fn start(
         quorum,
         config,
         delay,
+        hazards: Hazards::new(settings.has_stray_prefix),
         restart_delay_is_short: AtomicBool::new(false),
         has_warned_of_data: settings.has_warned_of_data.clone(),
         waits_for_young_nodes: AtomicBool::new(false),

@@ -101,6 +101,7 @@ pub(crate) fn fault(error: &Error) -> NodeFault {
         }
         Error::InvalidCertificate(_) => NodeFault::ServerCertificate,
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => NodeFault::NotTls,
+        Error::AlertReceived(Alert::UnrecognisedName) => NodeFault::UnknownTlsName,
         Error::AlertReceived(
             Alert::BadCertificate
             | Alert::CertificateExpired

@@ -16,7 +16,7 @@ use crate::node::redis::query::{Response, command, is_forbidden, query_some};
 use crate::node::redis::server_error;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::Instant;
-use crate::protocol::lock::message::ServerMessage;
+use crate::protocol::lock::message::{NodeFault, ServerMessage};
 use crate::protocol::nodes::group::{
     ACK_TIMEOUT, Confirmation, Confirmer, Counters, Outcome, Reading, Request, Term, Verified,
 };
@@ -31,6 +31,10 @@ const WRITTEN_FIELD: &str = "confirm";
 /// KEYS: the key, and a key that never exists. ARGV: the command, and its other arguments.
 const WRITE_WHEN_FULL: &str =
     "redis.call('DEL', KEYS[2]) return redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))";
+
+/// The advice for a server that lacks what `confirm` needs. A missing permission has a safe cure.
+const WITHOUT_CONFIRM: &str = "If this server cannot provide that, use independent servers. Or \
+    write confirm=0, and accept that a failover can give a lock two holders";
 
 /// Why a confirmation failed.
 #[derive(Clone, Debug)]
@@ -186,8 +190,10 @@ fn read(
     else {
         return Err(Refusal::new(
             Kind::Unsupported,
-            "confirm needs WAIT, TIME, and role, master_replid, sync_full and sync_partial_ok in INFO, but this server does \
-             not report them all",
+            format!(
+                "confirm needs WAIT, TIME, and role, master_replid, sync_full and sync_partial_ok \
+                 in INFO, but this server does not report them all. {WITHOUT_CONFIRM}"
+            ),
         ));
     };
     settings.node_table.update_group(settings.node, |group| group.replicas.clone_from(&info.replicas));
@@ -235,6 +241,10 @@ impl Refusal {
 
     fn of(command: &str, error: &RedisError, address: &Address) -> Self {
         let text = server_error::describe(error, address);
+        if text.fault() == NodeFault::UnknownCommand {
+            let reason = format!("confirm needs the {command} command: {text}. {WITHOUT_CONFIRM}");
+            return Self::new(Kind::Unsupported, reason);
+        }
         if is_forbidden(error) {
             let rule = command.to_ascii_lowercase();
             return Self::new(

@@ -9,6 +9,7 @@ use redis::RedisResult;
 use tokio::time::Instant as TokioInstant;
 
 use super::confirm::{Confirming, Kind, Verdict};
+use crate::hazard::{Details, Hazard, Lasting};
 use crate::node::redis::address::Address;
 use crate::node::redis::handshake::Link;
 use crate::node::redis::settings::Settings;
@@ -40,7 +41,7 @@ pub(crate) struct Monitor<'a> {
     blocked_until: TokioInstant,
     /// Whether `job` is the second or a later round trip of its confirmation.
     is_continuing: bool,
-    has_surplus: bool,
+    surplus: Lasting,
 }
 
 /// The result of one round trip, and the state that the next one needs.
@@ -60,7 +61,7 @@ impl<'a> Monitor<'a> {
             job: None,
             blocked_until: TokioInstant::now(),
             is_continuing: false,
-            has_surplus: false,
+            surplus: Lasting::absent(Hazard::TooManyReplicas),
         };
         monitor.handle_verdict(first);
         Some(monitor)
@@ -172,14 +173,15 @@ impl<'a> Monitor<'a> {
         let group = node_table.group(*node);
         let replicas = group.replicas.iter().filter(|replica| replica.is_in_sync()).count();
         let confirm = address.topology().required_acks().unwrap_or_default();
-        let has_surplus = replicas > 2 * usize::from(confirm);
-        if has_surplus && !self.has_surplus {
-            tracing::warn!(
-                safety = true, %node, address = %address.name(), replicas, confirm,
-                "this group has more replicas than confirm provides for: while that lasts, a partition can give a lock two holders"
-            );
+        if replicas <= 2 * usize::from(confirm) {
+            return self.surplus.clear();
         }
-        self.has_surplus = has_surplus;
+
+        self.surplus.raise(
+            Details { replicas: Some(replicas), confirm: Some(confirm), ..self.settings.details() },
+            "this group has more replicas than confirm provides for: while that lasts, a \
+             partition can give a lock two holders",
+        );
     }
 
     fn handle_verdict(&mut self, verdict: Verdict) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use crate::hazard::{Details, Hazard};
 use crate::node::redis::address::Address;
 use crate::node::redis::settings::Settings;
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
@@ -45,5 +46,6 @@ impl Fetch {
 
 /// Reports that a connection goes on with earlier credentials. It loses its locks if those are removed.
 pub(in crate::node::redis) fn warn_not_renewed(settings: &Settings, why: &str) {
-    tracing::warn!(safety = true, node = %settings.node, address = %settings.address.name(), %why, "credentials were not renewed");
+    Hazard::StaleCredentials
+        .report(Details { why: Some(why), ..settings.details() }, "credentials were not renewed");
 }

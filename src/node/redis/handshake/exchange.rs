@@ -105,7 +105,7 @@ pub(super) async fn run(
     check_role(connection, settings, address, &probe.info).await?;
     findings.log.note_missing(&permissions.missing);
     if address.topology().confirm.is_none() && !probe.info.replicas.is_empty() {
-        findings.log.lacks_confirm = !supports_confirm(connection).await?;
+        findings.hazards.lacks_confirm = !supports_confirm(connection).await?;
     }
     findings.handle_probe(&probe);
     findings.handle_writes(&probe.writes, address);

@@ -37,22 +37,8 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    /// Creates the connector, and logs warnings about settings that weaken this node's safety.
     pub(super) fn new(settings: &Settings) -> Self {
-        let Settings { node, address, delay, .. } = settings;
-        if address.is_insecure() {
-            tracing::warn!(
-                safety = true, %node, address = %address.name(),
-                "#insecure: the certificate is not verified, so anyone on the path can read the password and forge grants"
-            );
-        }
-        if delay.is_none() && address.topology().required_acks().is_some() {
-            tracing::warn!(
-                safety = true, %node, address = %address.name(),
-                "`without_restart_delay` turns off the guarantee of confirm: after a failover, the new primary can grant \
-                 a lock that is still held"
-            );
-        }
+        let address = &settings.address;
         let locator = address.topology().discovery.clone().map(|seeds| Arc::new(Locator::new(seeds)));
         Self { dialer: Dialer::for_node(address), locator, ..Self::default() }
     }

@@ -9,6 +9,7 @@ use redis::{AsyncConnectionConfig, ProtocolVersion};
 
 use super::exchange::{self, Negotiated, check_role, read_info};
 use super::pushes::{Pushes, Subscription};
+use crate::hazard::{Details, Hazard};
 use crate::node::redis::address::Address;
 use crate::node::redis::connect::bounds::Unread;
 use crate::node::redis::connect::{Connected, Dialer, open_brief};
@@ -175,17 +176,14 @@ impl<'a> Visit<'a> {
 
     /// Records that the seeds' choice has led to a working primary. `None` if the node has no seeds.
     fn publish_primary(&mut self) -> Option<Discovered> {
-        let Settings { node, address, node_table, .. } = self.settings;
+        let Settings { node, node_table, .. } = self.settings;
         let locator = self.locator?.clone();
         let Named { choice, server: primary, .. } = self.named.take()?;
         // The announced host name has led to a server, so it cannot be an echoed password and is shown unmasked.
         node_table.update_group(*node, |group| group.primary = Some(primary.to_string().into()));
         if !choice.has_majority && self.is_first {
-            tracing::warn!(
-                safety = true, %node, address = %address.name(), %primary,
-                "no majority of the seeds has named this primary: if the others are down, and one that replied \
-                 has been given to another group, a lock can have two holders"
-            );
+            Hazard::SeedFailed.report(Details { primary: Some(&primary), ..self.settings.details() }, "no majority of the seeds has named this primary: if the others are down, and one that replied \
+                 has been given to another group, a lock can have two holders");
         }
         locator.handle_connected(choice, std::mem::take(&mut self.members));
         Some(Discovered { locator, primary })

@@ -194,6 +194,12 @@ impl Info {
         }
     }
 
+    /// Whether this is a Redis before 6.2. Kvrocks always reports Redis 4.0, whatever it supports.
+    pub(crate) fn is_too_old(&self) -> bool {
+        let is_redis = self.valkey.is_none() && self.kvrocks.is_none();
+        is_redis && self.redis.is_some_and(|version| version < (6, 2, 0))
+    }
+
     /// The product name and version, such as `Valkey 9.1.0`.
     pub(crate) fn version(&self) -> Option<Arc<str>> {
         let products = [("Valkey", self.valkey), ("Kvrocks", self.kvrocks), ("Redis", self.redis)];

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::info::Info;
-use super::reading::{MarkerValue, Probe};
+use crate::hazard::{Details, Hazard};
 use crate::metrics;
 use crate::node::redis::permissions::{USES, lost_feature};
 use crate::protocol::lock::message::{NodeFault, ServerMessage};
@@ -22,8 +21,6 @@ pub(crate) struct Log {
     node: NodeId,
     address: Arc<str>,
     last: Last,
-    /// Whether the server is known to lack a command that the `confirm` option needs.
-    pub(crate) lacks_confirm: bool,
     /// Whether a warning has said that the node is not connected.
     pub(crate) is_in_outage: bool,
 }
@@ -36,15 +33,12 @@ struct Last {
     missing: Vec<&'static str>,
     /// How many of them have been logged.
     logged_missing: usize,
-    evicts: Option<Arc<str>>,
     eligibility: Option<Eligibility>,
     polls: bool,
-    unmarked: bool,
     /// Whether the node had no vote after the last probe.
     is_excluded: bool,
     /// Whether the node has had a vote after any probe.
     has_voted: bool,
-    warned_of_replicas: bool,
     refuses_writes: bool,
     /// When the node was last seen to refuse writes.
     refusal_at: Option<Instant>,
@@ -54,7 +48,7 @@ struct Last {
 
 impl Log {
     pub(super) fn new(node: NodeId, address: Arc<str>) -> Self {
-        Self { node, address, last: Last::default(), lacks_confirm: false, is_in_outage: false }
+        Self { node, address, last: Last::default(), is_in_outage: false }
     }
 
     /// Logs a completed handshake. `polls` is the reason why wake-ups are unavailable, if they are.
@@ -96,39 +90,6 @@ impl Log {
         }
     }
 
-    /// Warns once about a primary with replicas whose address has no `confirm`.
-    pub(super) fn unconfirmed_replicas(&mut self, info: &Info) {
-        let replicas = info.replicas.iter().filter(|replica| !replica.is_backup()).count();
-        if replicas == 0 || std::mem::replace(&mut self.last.warned_of_replicas, true) {
-            return;
-        }
-        let advice = if self.lacks_confirm || info.replication.is_none() {
-            "this server does not support confirm; use fencing, and add confirm=0 to the query of its address"
-                .into()
-        } else {
-            format!("add confirm={} to the query of its address, or confirm=0", replicas.div_ceil(2))
-        };
-        tracing::warn!(
-            safety = true, node = %self.node, address = %self.address, replicas,
-            "this node has replicas, so a failover can give a lock two holders: {advice} to accept the risk"
-        );
-    }
-
-    /// Warns once about a server that does not report its replication, and whose address has no `confirm`.
-    pub(super) fn unknown_replicas(&mut self, is_info_forbidden: bool) {
-        let advice = if is_info_forbidden {
-            "allow INFO, or add confirm=0 to the query of its address if it has none"
-        } else {
-            "its INFO hides replication; add confirm=0 to the query of its address to accept the risk"
-        };
-        if !std::mem::replace(&mut self.last.warned_of_replicas, true) {
-            tracing::warn!(
-                safety = true, node = %self.node, address = %self.address,
-                "cannot check this node for replicas, with which a failover can give a lock two holders: {advice}"
-            );
-        }
-    }
-
     /// Logs that the node has begun or ceased to refuse writes. `refusal` is the server's reason.
     pub(super) fn writes(&mut self, refusal: Option<&ServerMessage>, now: Instant) {
         let Self { node, address, last, .. } = self;
@@ -137,11 +98,15 @@ impl Log {
             (Some(why), false) if is_recent => {
                 tracing::info!(%node, %address, %why, "this node refuses writes again");
             }
-            // Unlike the other refusals, these last until an operator acts.
-            (Some(why), false) if matches!(why.fault(), NodeFault::Full | NodeFault::DiskFailure) => {
-                tracing::warn!(safety = true, %node, %address, %why, "{REFUSES_WRITES}");
+            (Some(why), false) => {
+                let details = Details { why: Some(why), ..Details::of_node(*node, address) };
+                match why.fault() {
+                    // Unlike the other refusals, these last until an operator acts.
+                    NodeFault::Full => Hazard::MemoryFull.report(details, REFUSES_WRITES),
+                    NodeFault::DiskFailure => Hazard::WriteStopped.report(details, REFUSES_WRITES),
+                    _ => tracing::warn!(%node, %address, %why, "{REFUSES_WRITES}"),
+                }
             }
-            (Some(why), false) => tracing::warn!(%node, %address, %why, "{REFUSES_WRITES}"),
             (None, true) => tracing::info!(%node, %address, "this node accepts writes again"),
             (Some(_), true) | (None, false) => {}
         }
@@ -158,30 +123,6 @@ impl Log {
         if !is_recent && !self.last.refuses_writes {
             tracing::warn!(node = %self.node, address = %self.address, %why, "this node replied to an acquire with an error");
         }
-    }
-
-    /// Warns if the node has ended up without a marker, whatever the cause.
-    pub(super) fn marker(&mut self, probe: &Probe) {
-        let effect = match probe.marker {
-            MarkerValue::Found(_) => None,
-            MarkerValue::Absent if !probe.follows_write => return,
-            MarkerValue::Absent => Some("it refuses to store one, and does not vote until it does"),
-            MarkerValue::Unread => Some(
-                "a flush goes unnoticed and can give a lock two holders; it must allow TIME, and GET and SET of redquorum:node",
-            ),
-        };
-        if let Some(effect) = effect.filter(|_| !self.last.unmarked) {
-            tracing::warn!(safety = true, node = %self.node, address = %self.address, "this node has no marker: {effect}");
-        }
-        self.last.unmarked = effect.is_some();
-    }
-
-    /// Warns of each new policy by which the server may evict keys.
-    pub(super) fn eviction(&mut self, evicts: Option<Arc<str>>) {
-        if let Some(policy) = evicts.as_ref().filter(|_| evicts != self.last.evicts) {
-            tracing::warn!(safety = true, node = %self.node, address = %self.address, %policy, "this node may evict held locks and job records: set maxmemory-policy noeviction");
-        }
-        self.last.evicts = evicts;
     }
 
     /// Logs changes in the vote eligibility. `cause` is the evidence, if any, that has just postponed the node's vote.

@@ -16,7 +16,7 @@ use crate::node::redis::names;
 pub(in crate::node::redis) use crate::node::redis::permissions::SET_MARKER;
 use crate::node::redis::query::{Response, command, is_forbidden, query, query_some};
 use crate::node::redis::settings::Settings;
-use crate::protocol::nodes::restart::marker_date;
+use crate::protocol::nodes::restart::{Id, Marker, MarkerSeen, marker_date};
 
 /// A compare-and-set script: sets the key to `ARGV[2]` if its value is `ARGV[1]`.
 const REPLACE: &str =
@@ -104,6 +104,15 @@ pub(crate) async fn delete(
         }
     }
     Ok(false)
+}
+
+/// A reading of the marker in the protocol's terms.
+pub(crate) fn seen(value: &MarkerValue) -> MarkerSeen {
+    match value {
+        MarkerValue::Unread => MarkerSeen::Unread,
+        MarkerValue::Absent => MarkerSeen::Absent,
+        MarkerValue::Found(marker) => MarkerSeen::Found(Marker { id: Id::of(marker), since: since(marker) }),
+    }
 }
 
 /// The marker's timestamp: the number after its last colon, or `u64::MAX` if there is none.

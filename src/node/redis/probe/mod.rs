@@ -5,6 +5,7 @@
 pub(super) mod canary;
 pub(super) mod counter;
 pub(super) mod findings;
+mod hazards;
 pub(super) mod info;
 pub(super) mod lists;
 mod log;

@@ -61,6 +61,8 @@ pub enum NodeFault {
     NobodyListens,
     /// Nothing listens at the address of a Sentinel or cluster seed. Its primary may still run (rule 4).
     NoSeedListens,
+    /// The server or a proxy has ended the TLS handshake, because it does not know the name asked for.
+    UnknownTlsName,
     /// The address has no TLS, and the server hangs up, as a TLS port or a proxy without its server does.
     HangsUp,
     /// The address has TLS, and the server hangs up without an alert.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::canary::Canary;
 use super::counter::Count;
+use super::hazards::ServerHazards;
 use super::log::Log;
 use super::reading::{Plan, Probe};
 use crate::clock::Clock;
@@ -42,6 +43,7 @@ pub(crate) struct Findings {
     /// points to the new primary.
     is_demoted: bool,
     refusals: refusals::Refusals,
+    pub(crate) hazards: ServerHazards,
     pub(crate) log: Log,
 }
 
@@ -68,6 +70,7 @@ impl Findings {
             demotion: Demotion::default(),
             is_demoted: false,
             refusals: Default::default(),
+            hazards: ServerHazards::new(node, address.clone()),
             log: Log::new(node, address),
         }
     }
@@ -143,9 +146,10 @@ impl Findings {
         let earlier = std::mem::replace(&mut self.unlogged_jump, has_jumped).then_some(Evidence::ClockSet);
         self.log.note_missing(&probe.forbidden);
         if self.has_delay && !self.is_replica() {
-            self.log.marker(probe);
+            self.hazards.marker(probe);
         }
-        self.log.eviction(self.server_info.active_eviction());
+        self.hazards.version(&probe.info);
+        self.hazards.eviction(self.server_info.active_eviction());
         self.log.vote(self.memory.eligibility(), cause.filter(|_| !has_jumped).or(earlier), probe.received);
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Findings;
 use crate::node::redis::probe::marker;
 use crate::node::redis::probe::reading::{MarkerValue, Probe};
-use crate::protocol::nodes::restart::{Id, Marker, MarkerSeen, Reading, Role, Run, UPTIME_ROUNDING};
+use crate::protocol::nodes::restart::{Id, Reading, Role, Run, UPTIME_ROUNDING};
 
 impl Findings {
     pub(super) fn update_replicas(&mut self, probe: &Probe) {
@@ -13,7 +13,7 @@ impl Findings {
         let is_forbidden = probe.forbidden.contains(&"INFO");
         let is_unknown = info.may_hide_replicas() && (probe.whole || is_forbidden);
         if is_unknown && self.node_table.group(self.node).confirm.is_none() {
-            self.log.unknown_replicas(is_forbidden);
+            self.hazards.unknown_replicas(is_forbidden);
         }
         let Some(role) = info.role else { return };
         let confirm = self.node_table.update_group(self.node, |group| {
@@ -21,7 +21,7 @@ impl Findings {
             group.confirm
         });
         if confirm.flatten().is_none() && role == Role::Primary {
-            self.log.unconfirmed_replicas(info);
+            self.hazards.unconfirmed_replicas(info);
         }
     }
 
@@ -78,13 +78,7 @@ impl Findings {
             time: probe.time,
             replication: info.replication.as_ref().map(id),
             role: info.role,
-            marker: match &probe.marker {
-                MarkerValue::Unread => MarkerSeen::Unread,
-                MarkerValue::Absent => MarkerSeen::Absent,
-                MarkerValue::Found(marker) => {
-                    MarkerSeen::Found(Marker { id: Id::of(marker), since: marker::since(marker) })
-                }
-            },
+            marker: marker::seen(&probe.marker),
             run: (probe.whole || self.is_another_run(probe) || (run.id.is_none() && run.uptime.is_some()))
                 .then_some(run),
             former: info.former.as_ref().map(id),

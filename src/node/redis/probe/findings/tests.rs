@@ -445,7 +445,7 @@ fn confirm_is_advised_only_where_it_can_work() {
     {
         let (warnings, _listening) = Warnings::listen();
         let mut findings = delayed();
-        findings.log.lacks_confirm = lacks_confirm;
+        findings.hazards.lacks_confirm = lacks_confirm;
         let info = format!("slave0:ip=b,port=1,state=online,offset=7\n{id}");
         findings.handle_probe(&with_info(probe("a", "master", "x:0"), &info));
         assert_eq!(warnings.count("add confirm=1"), expected);
