@@ -20,6 +20,7 @@ mod first_connection;
 mod general;
 mod group_doctor;
 mod groups;
+mod hazards;
 mod hints;
 mod holders;
 mod jobs;

@@ -1,11 +1,18 @@
-//! The table of all checks: name, severity, required information, implementation and explanation.
+//! The table of all checks: name, severity, effect on availability, required information, implementation and explanation.
 
-use super::model::{Check, Finding, Level, Needs, Survey};
-use super::{availability, client_checks, failover_checks, group_checks, node_checks, quorum_checks};
+use super::model::{Availability, Check, Finding, Level, Needs, Survey};
+use super::{client_checks, failover_checks, group_checks, node_checks, quorum_checks};
 
 macro_rules! check {
-    ($name:literal, $level:ident, $needs:expr, $find:path, $why:literal) => {
-        Check { name: $name, level: Level::$level, why: $why, needs: $needs, find: $find }
+    ($name:literal, $level:ident, $availability:ident, $needs:expr, $find:path, $why:literal) => {
+        Check {
+            name: $name,
+            level: Level::$level,
+            availability: Availability::$availability,
+            why: $why,
+            needs: $needs,
+            find: $find,
+        }
     };
 }
 
@@ -14,6 +21,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "unreachable",
         Danger,
+        Cause,
         Needs::Nothing,
         node_checks::unreachable,
         "a node without a working connection has no vote"
@@ -21,6 +29,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "denied",
         Danger,
+        Cause,
         Needs::Connection,
         node_checks::denied,
         "a node that refuses the client has no vote"
@@ -28,6 +37,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "no-primary",
         Danger,
+        Cause,
         Needs::Nothing,
         group_checks::wrong_address,
         "only a primary stores locks; a replicated group is one node, with one address"
@@ -35,6 +45,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "unconfirmed",
         Danger,
+        Cause,
         Needs::Nothing,
         group_checks::unconfirmed,
         "a primary that no majority of its group follows may have been replaced, so its grants do not count"
@@ -42,6 +53,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "seeds-disagree",
         Danger,
+        Unaffected,
         Needs::Nothing,
         group_checks::seeds_disagree,
         "a client that reaches only some of the seeds may use another group, where the same lock is free"
@@ -49,6 +61,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "too-many-replicas",
         Danger,
+        Unaffected,
         Needs::Nothing,
         group_checks::too_many_replicas,
         "a partition could leave two primaries that are both confirmed"
@@ -56,6 +69,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "chained-replica",
         Danger,
+        Unaffected,
         Needs::Nothing,
         group_checks::chained_replica,
         "the primary does not see such a server, which could confirm a second primary after a failover"
@@ -63,6 +77,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "no-restart-delay",
         Danger,
+        Unaffected,
         Needs::Nothing,
         group_checks::no_restart_delay,
         "without the delay, a new primary grants locks that are still held"
@@ -70,6 +85,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "same-server",
         Danger,
+        Cause,
         Needs::Info("run_id"),
         quorum_checks::same_server,
         "one server under two addresses would vote twice, so that a minority could grant a lock"
@@ -77,6 +93,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "copied-data",
         Danger,
+        Cause,
         Needs::Connection,
         quorum_checks::copied_data,
         "a node that was started from another's data carries its marker: the two count as one, with one vote"
@@ -84,13 +101,15 @@ pub const CHECKS: &[Check] = &[
     check!(
         "several-servers",
         Danger,
-        Needs::Info("run_id"),
+        Cause,
+        Needs::Samples,
         node_checks::several_servers,
-        "servers that answer in turn at one address do not know of each other's locks, and have no vote"
+        "servers at one address may not know of each other's locks, so each can grant the same one"
     ),
     check!(
         "sharded-cluster",
         Danger,
+        Cause,
         Needs::Connection,
         node_checks::sharded_cluster,
         "a shard serves only some keys and redirects the others, so it cannot vote on every lock"
@@ -98,6 +117,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "replica",
         Danger,
+        Cause,
         Needs::Info("role"),
         node_checks::replica,
         "a replica may not have heard of a lock that its primary granted, and does not vote"
@@ -105,6 +125,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "eviction",
         Danger,
+        Unaffected,
         Needs::Info("maxmemory-policy"),
         node_checks::eviction,
         "eviction may delete a held lock or a job's record; another client then gets the lock, or the job runs again"
@@ -112,6 +133,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "memory-full",
         Danger,
+        Cause,
         Needs::Info("maxmemory"),
         node_checks::memory_full,
         "a full node refuses new locks: it stops voting"
@@ -119,6 +141,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "write-stopped",
         Danger,
+        Cause,
         Needs::Connection,
         node_checks::write_stopped,
         "a node that cannot write to its disk refuses every write"
@@ -126,6 +149,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "needs-replicas",
         Danger,
+        PossibleCause,
         Needs::Setting("min-replicas-to-write"),
         node_checks::needs_replicas,
         "a node that wants replicas before it writes refuses every lock while it has too few"
@@ -133,6 +157,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "lock-command-refused",
         Danger,
+        PossibleCause,
         Needs::Connection,
         node_checks::lock_command_refused,
         "no lock can be taken or released without this command"
@@ -140,6 +165,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "reply-timeout",
         Danger,
+        Cause,
         Needs::Connection,
         node_checks::reply_timeout,
         "a node that replies after the reply timeout cannot vote"
@@ -147,6 +173,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "clock-rate",
         Danger,
+        Unaffected,
         Needs::ClockRate,
         quorum_checks::clock_rate,
         "clocks that run at different rates use up the allowance for drift (1 %): a key may end before its holder expects it"
@@ -154,6 +181,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "fencing-clocks",
         Danger,
+        Unaffected,
         Needs::Time,
         quorum_checks::fencing_clocks,
         "clients that know only nodes with such clocks draw smaller fencing tokens; if nodes lose counters, a token may be smaller than the last"
@@ -161,6 +189,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "refuses-locks",
         Danger,
+        Unexplained,
         Needs::Nothing,
         unexplained_refusals,
         "a node that takes no lock has no vote"
@@ -168,6 +197,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "no-majority",
         Danger,
+        NoQuorum,
         Needs::Nothing,
         quorum_checks::no_majority,
         "fewer nodes than a quorum are fit to vote: a client that starts now gets no lock"
@@ -175,6 +205,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "step-skipped",
         Danger,
+        Unaffected,
         Needs::ClientList,
         client_checks::step_skipped,
         "in a change of nodes, clients that have no list in common may hold the same lock"
@@ -182,6 +213,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "old-version",
         Warning,
+        Unaffected,
         Needs::Info("redis_version"),
         node_checks::old_version,
         "versions before Redis 6.2, Valkey 8.0 and Kvrocks 2.14 are not tested"
@@ -189,6 +221,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "clock-offset",
         Warning,
+        Unaffected,
         Needs::Time,
         quorum_checks::clock_offset,
         "such a clock will be corrected some day; keys then end early or late, and the node does not vote for a time"
@@ -196,6 +229,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "client-clock",
         Warning,
+        Unaffected,
         Needs::Time,
         quorum_checks::client_clock,
         "fencing tokens follow the clock of the client: a clock that is behind costs a second round trip, one that is far ahead is held back"
@@ -203,6 +237,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "slow",
         Warning,
+        Unaffected,
         Needs::Connection,
         quorum_checks::slow,
         "each round trip is taken from the validity of a lock; a TTL should be at least ten of them"
@@ -210,6 +245,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "no-append-only-file",
         Warning,
+        Unaffected,
         Needs::Info("aof_enabled"),
         node_checks::no_append_only_file,
         "a node that forgets its keys does not vote after a restart, for the longest TTL; if a majority restarts, no lock is granted"
@@ -217,6 +253,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "fsync",
         Warning,
+        Unaffected,
         Needs::Setting("appendfsync"),
         node_checks::fsync,
         "a crash forgets what was not yet on disk, so that the node does not vote after a restart"
@@ -224,6 +261,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "fsync-on-rewrite",
         Warning,
+        Unaffected,
         Needs::Setting("appendfsync"),
         node_checks::fsync_on_rewrite,
         "while the file is rewritten nothing is written to disk, and a crash then forgets locks"
@@ -231,6 +269,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "aof-load-truncated",
         Warning,
+        Unaffected,
         Needs::Setting("appendfsync"),
         node_checks::aof_load_truncated,
         "a file that was cut is loaded without its end: the node forgets what it confirmed, and votes as if it had not"
@@ -238,6 +277,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "failed-replay",
         Warning,
+        Unaffected,
         Needs::Info("aof_enabled"),
         node_checks::failed_replay,
         "the node may have lost locks, fencing counters and job records, so each restart costs a restart delay"
@@ -245,6 +285,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "io-threads",
         Warning,
+        Unaffected,
         Needs::Setting("appendfsync"),
         node_checks::io_threads,
         "Redis 8 with several I/O threads may forget what it confirmed if it crashes, and votes as if it had not"
@@ -252,6 +293,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "eviction-armed",
         Warning,
+        Unaffected,
         Needs::Info("maxmemory-policy"),
         node_checks::eviction_armed,
         "once this node gets a memory limit, it may delete the keys of held locks"
@@ -259,6 +301,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "has-replicas",
         Warning,
+        Unaffected,
         Needs::Info("role"),
         node_checks::has_replicas,
         "after a failover the old primary may go on renewing a lock that its successor grants again"
@@ -266,6 +309,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "no-failover",
         Warning,
+        Unaffected,
         Needs::Nothing,
         failover_checks::no_failover,
         "if the primary fails, there are no locks until it is back"
@@ -273,6 +317,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "no-spare-replica",
         Warning,
+        Unaffected,
         Needs::Nothing,
         group_checks::no_spare_replica,
         "if one more server of this group fails, it grants no locks until that server is back"
@@ -280,6 +325,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "seed-failed",
         Warning,
+        Unaffected,
         Needs::Nothing,
         group_checks::seed_failed,
         "clients need the seeds to follow a failover, and a majority of them to outvote one that is out of date"
@@ -287,6 +333,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "replica-unchecked",
         Warning,
+        Unaffected,
         Needs::Nothing,
         group_checks::replica_unchecked,
         "after a failover, clients must be able to use this server"
@@ -294,6 +341,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "cluster",
         Warning,
+        Unaffected,
         Needs::Info("redis_version"),
         node_checks::cluster,
         "a node in cluster mode fails over to replicas, and serves only a part of the keys"
@@ -301,6 +349,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "line-command-refused",
         Warning,
+        Unaffected,
         Needs::Connection,
         node_checks::queue_command_refused,
         "locks work without this command, but lack their queue, wake-ups, fencing tokens or detection of data loss"
@@ -308,6 +357,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "no-scripts",
         Warning,
+        Unaffected,
         Needs::Connection,
         node_checks::no_scripts,
         "without scripts waiters have no order, and fenced locks get no vote of this node"
@@ -315,6 +365,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "no-tracking",
         Warning,
+        Unaffected,
         Needs::Connection,
         node_checks::no_tracking,
         "a node that cannot report a flush is checked every five seconds; until then it may grant a held lock"
@@ -322,6 +373,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "no-wake-up",
         Warning,
+        Unaffected,
         Needs::Connection,
         node_checks::no_wake_up,
         "without RESP3 no waiter can be woken: they poll instead"
@@ -329,6 +381,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "tells-password",
         Warning,
+        Unaffected,
         Needs::Setting("appendfsync"),
         node_checks::reveals_password,
         "a user that may read the settings reads the password of the default user, who may do everything"
@@ -336,6 +389,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "fencing-counter",
         Warning,
+        Unaffected,
         Needs::Scan,
         quorum_checks::fencing_counter,
         "no correct client writes such a value; on a majority of the nodes it uses up the tokens"
@@ -343,6 +397,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "few-clients-left",
         Warning,
+        Unaffected,
         Needs::Info("maxclients"),
         node_checks::few_clients_left,
         "once the connections are used up, no further client can lock"
@@ -350,6 +405,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "idle-timeout",
         Warning,
+        Unaffected,
         Needs::Setting("timeout"),
         node_checks::idle_timeout,
         "a node that closes idle connections forces clients to reconnect"
@@ -357,6 +413,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "too-young",
         Warning,
+        Delayed,
         Needs::Connection,
         node_checks::too_young,
         "the node may have forgotten a lock that is still held, and does not vote yet"
@@ -364,6 +421,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "step-open",
         Warning,
+        Unaffected,
         Needs::ClientList,
         client_checks::step_open,
         "in a change of nodes, no step may begin before all clients have taken the one before"
@@ -371,6 +429,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "other-prefix",
         Warning,
+        Unaffected,
         Needs::ClientList,
         client_checks::other_prefix,
         "a change of nodes concerns each prefix on them, but step-open and step-skipped see only this command's"
@@ -378,6 +437,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "even",
         Warning,
+        Unaffected,
         Needs::Nothing,
         quorum_checks::even,
         "an even number of nodes survives no more losses than one node less, and has one more to lose"
@@ -385,6 +445,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "one-node",
         Warning,
+        Unaffected,
         Needs::Nothing,
         quorum_checks::one_node,
         "the loss of this one node is the loss of all locks"
@@ -392,13 +453,23 @@ pub const CHECKS: &[Check] = &[
     check!(
         "other-lists",
         Note,
+        Unaffected,
         Needs::ClientList,
         client_checks::other_lists,
         "two clients exclude each other only if they have a list of nodes in common"
     ),
     check!(
+        "unused-prefix",
+        Note,
+        Unaffected,
+        Needs::ClientList,
+        client_checks::unused_prefix,
+        "clients with different prefixes do not exclude each other, even if a lock has the same name"
+    ),
+    check!(
         "group",
         Note,
+        Unaffected,
         Needs::Nothing,
         group_checks::layout,
         "a group is one node; after a failover, new locks wait for the restart delay"
@@ -406,6 +477,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "failover-ttl",
         Note,
+        Unaffected,
         Needs::Nothing,
         failover_checks::failover_ttl,
         "a held lock cannot be renewed until the failure is detected, a successor is elected and a replica confirms it"
@@ -413,6 +485,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "full-coverage",
         Note,
+        Unaffected,
         Needs::Nothing,
         failover_checks::full_coverage,
         "with this setting, a cluster refuses every command while some slot has no primary"
@@ -420,6 +493,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "min-replicas",
         Note,
+        Unaffected,
         Needs::Nothing,
         failover_checks::min_replicas,
         "a primary refuses every lock while it has fewer replicas than this, as after a failover"
@@ -427,6 +501,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "hidden-replica",
         Note,
+        Unaffected,
         Needs::Nothing,
         group_checks::hidden_replica,
         "a replica's settings apply once it is the primary; hosted services keep their replicas private"
@@ -434,6 +509,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "group-permission",
         Note,
+        Unaffected,
         Needs::Nothing,
         group_checks::optional_permissions,
         "locks work without these permissions, but cope less well with changes in the group"
@@ -441,6 +517,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "promoted",
         Note,
+        Unaffected,
         Needs::Info("role"),
         node_checks::promoted,
         "a promoted replica may not know a lock that its primary granted; clients let it vote again after the restart delay"
@@ -448,6 +525,7 @@ pub const CHECKS: &[Check] = &[
     check!(
         "versions-differ",
         Note,
+        Unaffected,
         Needs::Info("redis_version"),
         quorum_checks::versions_differ,
         "nodes of different versions are correct, but behave a little differently; an upgrade may have been forgotten"
@@ -458,7 +536,7 @@ fn unexplained_refusals(survey: &Survey) -> Vec<Finding> {
     if survey.topology_error.is_some() {
         return Vec::new();
     }
-    let others = CHECKS.iter().filter(|check| availability::CAUSES.contains(&check.name));
+    let others = CHECKS.iter().filter(|check| check.availability.explains_an_outage());
     let named: Vec<_> =
         others.flat_map(|fault| (fault.find)(survey)).filter_map(|finding| finding.node).collect();
     quorum_checks::refuses_locks(survey, &named)
@@ -470,6 +548,7 @@ pub const UNCHECKED: Check = Check {
     level: Level::Warning,
     why: "a check that you asked for, or that safety depends on, could not be made",
     needs: Needs::Nothing,
+    availability: Availability::Unaffected,
     find: |_| Vec::new(),
 };
 pub const LIMITED_ACCESS: Check = Check {
@@ -536,10 +615,10 @@ mod tests {
             (joint, &["a@aa+bb", "b@bb"], &["step-open"]),
             (joint, &["a@aa+cc"], &["step-open"]),
             (joint, &["a@aa", "b@bb"], &["step-skipped", "step-open"]),
-            (joint, &["a@aa/5c", "b@bb/5c", "c@cc/5c"], &["other-prefix"]),
-            (joint, &["a@aa+bb/5c"], &[]),
-            (None, &["a@aa/5c", "c@cc/5c"], &[]),
-            (None, &["a@aa+bb/5c"], &["other-prefix"]),
+            (joint, &["a@aa/5c", "b@bb/5c", "c@cc/5c"], &["other-prefix", "unused-prefix"]),
+            (joint, &["a@aa+bb/5c"], &["unused-prefix"]),
+            (None, &["a@aa/5c", "c@cc/5c"], &["unused-prefix"]),
+            (None, &["a@aa+bb/5c"], &["other-prefix", "unused-prefix"]),
             (joint, &["a@cc"], &["step-open", "other-lists"]),
             (None, &["a@aa", "b@bb"], &["other-lists"]),
             (None, &["a@aa", "b@bb+aa"], &["step-open"]),

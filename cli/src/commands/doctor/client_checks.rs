@@ -1,4 +1,4 @@
-//! Checks that compare the node lists of the connected clients with this command's, for a change of nodes.
+//! Checks that compare the node lists and the prefixes of the connected clients with this command's.
 
 use super::model::{Finding, Survey};
 use super::quorum_checks::quorum_finding;
@@ -131,4 +131,22 @@ pub fn other_lists(survey: &Survey) -> Vec<Finding> {
     let fix = "if they use the same locks, give them the same nodes, written in the same way";
     let description = Clients::with_this_prefix(survey).describe(Lists::Unrelated);
     description.map_or_else(Vec::new, |description| quorum_finding(description, fix))
+}
+
+pub fn unused_prefix(survey: &Survey) -> Vec<Finding> {
+    // The fingerprints are unknown if the library has rejected the list.
+    let is_known = !survey.lists.0.is_empty();
+    let others = Clients::with_another_prefix(survey).names();
+    if !is_known || others.is_empty() || !Clients::with_this_prefix(survey).0.is_empty() {
+        return Vec::new();
+    }
+
+    let own = match survey.prefix.as_str() {
+        "" => "this command has no prefix".to_owned(),
+        prefix => format!("this command has the prefix {prefix:?}"),
+    };
+    quorum_finding(
+        format!("{own}, unlike every connected client: {}", enumerate(&others, "with another prefix")),
+        "to share their locks, give every command their --prefix; if they only share the servers, do nothing",
+    )
 }

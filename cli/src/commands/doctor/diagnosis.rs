@@ -88,6 +88,7 @@ fn nodes_lacking(survey: &Survey, needs: Needs, is_requested: bool) -> Vec<usize
         }
         Needs::Time | Needs::ClockRate => server.clock.is_some(),
         Needs::ClientList => server.clients.is_some(),
+        Needs::Samples => server.is_one_of_several.is_some(),
         Needs::Scan => server.has_all_counters,
     };
     let servers = survey.servers.iter().enumerate();
@@ -127,6 +128,10 @@ fn explain<'a>(
         Needs::ClientList => (
             "CLIENT LIST is not available",
             "use a user with +client|list and +client|setname, or confirm in your deployment which nodes each client has",
+        ),
+        Needs::Samples => (
+            "no further connection has shown a marker or a replication ID",
+            "allow INFO, and check that the server has connections to spare",
         ),
         Needs::Scan => ("SCAN is refused, or there are too many keys", "use a user with +scan"),
     }

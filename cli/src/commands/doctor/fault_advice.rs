@@ -54,7 +54,12 @@ pub fn advice_on_connection(fault: NodeFault) -> Option<&'static str> {
         }
         NodeFault::TlsHangsUp => {
             "check that any proxy reaches its server, and that the port has TLS. If the server demands a client certificate, \
-             give one that it trusts with --tls-cert and --tls-key"
+             give one that it trusts with --tls-cert and --tls-key. If a proxy routes by TLS name, set \
+             tls_name=NAME in the address's query"
+        }
+        NodeFault::UnknownTlsName => {
+            "the server or its proxy routes by TLS name: put the server's host name into the \
+             address, or set tls_name=NAME in its query"
         }
         NodeFault::TlsTimeout => {
             "if the port has no TLS, write redis:// in place of rediss://. Otherwise a proxy may not reach its server, the \

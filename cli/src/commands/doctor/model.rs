@@ -39,7 +39,30 @@ pub struct Check {
     /// The consequence of the fault, shown to the user.
     pub why: &'static str,
     pub needs: Needs,
+    pub availability: Availability,
     pub find: fn(&Survey) -> Vec<Finding>,
+}
+
+/// What a check's findings say about whether locks are granted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Availability {
+    Unaffected,
+    /// They explain why a node grants no locks.
+    Cause,
+    /// The same, but they include settings under which the node still grants.
+    PossibleCause,
+    /// A node grants no locks, and no other check says why.
+    Unexplained,
+    /// Too few nodes vote.
+    NoQuorum,
+    /// A node is in its restart delay.
+    Delayed,
+}
+
+impl Availability {
+    pub fn explains_an_outage(self) -> bool {
+        matches!(self, Self::Cause | Self::PossibleCause)
+    }
 }
 
 /// One occurrence of a fault.
@@ -165,6 +188,8 @@ pub enum Needs {
     /// Clock readings that are exact enough to compare rates.
     ClockRate,
     ClientList,
+    /// Further connections, and something to tell their servers apart.
+    Samples,
     Scan,
 }
 

@@ -241,10 +241,9 @@ pub fn is_replica(server: &ServerInfo) -> bool {
 
 pub fn several_servers(survey: &Survey) -> Vec<Finding> {
     each(survey, |endpoint, server| {
-        (server.run_ids.len() > 1).then(|| {
-            let what = format!("leads to {} servers in turn", server.run_ids.len());
+        (server.is_one_of_several == Some(true)).then(|| {
             (
-                what,
+                "leads to several servers".to_owned(),
                 Fix::advice(format!(
                     "name each server by an address of its own in place of {}; {CHANGE_NODES}",
                     endpoint.name
@@ -366,10 +365,11 @@ pub fn old_version(survey: &Survey) -> Vec<Finding> {
     })
 }
 
-/// Returns the eviction policy, unless it is `noeviction`, and whether a memory limit is set.
+/// Returns the eviction policy, unless it is `noeviction`, and whether the memory may be limited. A hosted
+/// service can hide its limit.
 fn eviction_policy(server: &ServerInfo) -> Option<(&str, bool)> {
     let policy = setting(server, "maxmemory-policy").filter(|policy| *policy != "noeviction")?;
-    Some((policy, setting_number(server, "maxmemory").is_some_and(|limit| limit > 0)))
+    Some((policy, setting_number(server, "maxmemory") != Some(0)))
 }
 
 pub fn eviction(survey: &Survey) -> Vec<Finding> {

@@ -3,10 +3,9 @@
 //! The library opens the connection, but the commands are sent from here, because a normal client needs none
 //! of this information.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
 use redis::aio::{ConnectionLike, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, ConnectionInfo, RedisError, Value};
 use redquorum::{Denial, NodeFault, RedlockBuilder, ServerMessage};
@@ -31,13 +30,6 @@ const CLOCK_READINGS: usize = 5;
 
 /// Round-trip samples, of which the median is used.
 const PINGS: usize = 5;
-
-/// Extra connections opened to detect a load balancer in front of several servers. A random choice between two servers
-/// then goes unnoticed in 1 of 65,536 runs.
-const EXTRA_CONNECTIONS: usize = 16;
-
-/// How many of those are open at once. One at a time is slow on a distant server, and all at once could fill a busy one.
-const CONCURRENT_CONNECTIONS: usize = 4;
 
 /// The search for fencing counters stops after this many `SCAN` calls, or once it has found [`MAX_COUNTERS`].
 const MAX_SCAN_CALLS: usize = 100;
@@ -89,8 +81,8 @@ pub struct ServerInfo {
     pub speaks_resp3: bool,
     /// The error from `CLIENT TRACKING`, which clients use to detect a flush. `None` if it works.
     pub tracking_error: Option<ServerMessage>,
-    /// The distinct run IDs seen over all connections.
-    pub run_ids: HashSet<String>,
+    /// Whether new connections have reached another server. `None` if that could not be checked.
+    pub is_one_of_several: Option<bool>,
     pub clock: Option<Clock>,
     /// Whether an ACL, the server or a proxy withholds `TIME`, in any wording.
     pub refuses_time: bool,
@@ -130,7 +122,7 @@ impl ServerInfo {
         let lines = (0..MAX_REPLICAS).map_while(|number| self.info.get(&format!("slave{number}")));
         let is_backup = |line: &&String| {
             let has = |wanted| line.split(',').any(|field| field == wanted);
-            has("port=0") && !has("state=online")
+            has("port=0") && !has("state=online") && !has("ip=0.0.0.0")
         };
         lines.filter(is_backup).count() as u64
     }
@@ -274,23 +266,13 @@ async fn probe(endpoint: &Endpoint, config: &Config, clocks: Duration) -> Result
     server.clients =
         list.ok().filter(|list| list.contains(&format!("name={CLIENT_NAME}"))).map(|list| clients(&list));
     (server.counters, server.has_all_counters) = counters(&mut connection, &config.prefix).await;
-    server.run_ids = run_ids(endpoint, config).await;
-    server.run_ids.extend(server.info.get("run_id").cloned());
+    let within = config.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
+    server.is_one_of_several =
+        config.settings().leads_to_several_servers(&endpoint.node, &endpoint.info, &connection, within).await;
     tokio::time::sleep(clocks.saturating_sub(began.elapsed())).await;
     let second = clock(&mut connection, began).await;
     server.clock = first.zip(second).map(|(first, second)| compare(first, second));
     Ok(server)
-}
-
-/// The run IDs of the servers that new connections lead to.
-async fn run_ids(endpoint: &Endpoint, config: &Config) -> HashSet<String> {
-    let run_id = |_| async {
-        let mut connection = connect(endpoint, &endpoint.info, config).await.ok()?;
-        fields(&query::<String>(&mut connection, &["INFO", "server"]).await.ok()?).remove("run_id")
-    };
-    let found =
-        futures::stream::iter(0..EXTRA_CONNECTIONS).map(run_id).buffer_unordered(CONCURRENT_CONNECTIONS);
-    found.filter_map(std::future::ready).collect().await
 }
 
 /// Fails unless the connection is usable. A server that is loading, or forbids `PING`, can still be examined.
@@ -347,7 +329,7 @@ async fn administrator(
         is_client &= match reply {
             Ok(reply) => reply == "OK",
             // Redis 6.2 has no `ACL DRYRUN`. A user who may run `ACL LIST` is usually an administrator.
-            Err(error) if error.to_string().to_lowercase().contains("unknown") => {
+            Err(error) if lacks_subcommand(&error) || is_unknown(&endpoint.redacted(&error)) => {
                 query::<Vec<String>>(connection, &["ACL", "LIST"]).await.is_ok()
             }
             Err(_) => false,
@@ -568,6 +550,11 @@ pub fn is_denial(error: &ServerMessage) -> bool {
 /// Whether the command does not exist, for example because it was renamed.
 pub fn is_unknown(error: &ServerMessage) -> bool {
     error.fault() == NodeFault::UnknownCommand
+}
+
+/// Whether the command exists, but not its subcommand. [`is_unknown`] does not cover that.
+fn lacks_subcommand(error: &RedisError) -> bool {
+    error.detail().is_some_and(|detail| detail.to_lowercase().starts_with("unknown subcommand"))
 }
 
 /// Whether the server's state keeps it from writing, whoever asks.
