@@ -131,3 +131,19 @@ fn the_readme_program_runs_on_a_sentinel_group() {
     let quick_start = QuickStart::new(group.url());
     assert_pays(quick_start.start_program());
 }
+
+#[test]
+#[ignore = "make compat"]
+fn the_readme_program_shows_the_hazards_of_a_hosted_server() {
+    let group = Group::stable(2, 0);
+    group[0].command(&["CONFIG", "SET", "maxmemory", "1gb"]);
+    group[0].command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    let folder = compile(first_program(README));
+
+    let mut program = Command::new(folder.path().join("main"));
+    let output = program.env("REDQUORUM_NODES", group[0].url()).output().expect("started");
+
+    assert_eq!(output.stdout, b"paid invoice 4711\n");
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    assert!(warnings.contains("may evict held locks") && warnings.contains("has replicas"), "{warnings}");
+}
