@@ -213,8 +213,13 @@ fn each_fault_is_named_with_only_the_advice_that_can_help() {
             )
         },
         row(sidecar.url(), "closes each connection", "proxy", &["build_lazy", "rediss://"]),
-        row(with_tls(sidecar.url()), "closes each connection", "proxy", &["build_lazy", "--tls-cert"])
-            .trusting(&tls),
+        row(
+            with_tls(sidecar.url()),
+            "closes each connection",
+            "proxy",
+            &["build_lazy", "--tls-cert", "tls_name"],
+        )
+        .trusting(&tls),
         row(tls.url().replace("rediss:", "redis:"), "TLS", "speak TLS", &["build_lazy", "rediss://"]),
         row(with_tls(plain.url()), "no TLS", "tls-port", &["build_lazy", "rediss://", "large packets"])
             .trusting(&tls),
