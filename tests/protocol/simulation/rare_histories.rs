@@ -1,7 +1,7 @@
 //! Histories that are too rare for the fixed seeds, and that a check could mistake for a broken promise.
 
 use super::checks::invariants::Invariant;
-use super::engine::draw::Draw;
+use super::engine::draw::{Draw, PerMille};
 use super::engine::trace::Trace;
 use super::engine::world::World;
 
@@ -88,7 +88,7 @@ fn a_release_skips_a_client_whose_reservation_has_expired() {
 #[test]
 fn the_release_of_a_transferred_lock_may_reserve_the_key_for_its_own_owner() {
     let mut world = redrawn(world(356_452_466_525_855), 8_416);
-    world.plan.transfers = 1_000;
+    world.plan.transfers = PerMille(1_000);
     assert_world_passes(world, &["is o61 at n3", "n3: Promote", "resumes o61", "hand over o61: HandedOver"]);
 }
 

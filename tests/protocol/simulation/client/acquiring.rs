@@ -19,6 +19,7 @@ use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};
 use crate::simulation::checks::{queue_invariants, request_invariants};
 use crate::simulation::engine::clock::{MILLI, TrueTime};
+use crate::simulation::engine::draw::PerMille;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
@@ -120,11 +121,12 @@ impl World {
     pub fn start_request(&mut self, task: usize) {
         if let Some(parts) = self.tasks[task].parts.take() {
             self.resume(task, parts);
-        } else if !self.healed && self.draw.chance(self.plan.jobs) {
+        } else if !self.healed && self.draw.happens(self.plan.jobs) {
             self.begin_job(task);
         } else {
             let queues = self.clients[self.tasks[task].client].in_queue;
-            let waits = self.healed || self.draw.chance(if queues { self.plan.waits } else { 700 });
+            let waits =
+                self.healed || self.draw.happens(if queues { self.plan.waits } else { PerMille(700) });
             let target = self.draw_target();
             self.request(task, target, waits);
         }
@@ -134,7 +136,7 @@ impl World {
     pub fn request(&mut self, task: usize, target: Target, waits: bool) {
         let client = self.tasks[task].client;
         let queues = self.clients[client].in_queue;
-        let limited = waits && !self.healed && !self.broken.is_some_and(Bug::is_about_moving);
+        let limited = waits && !self.healed && !self.injected_bug.is_some_and(Bug::is_about_moving);
         let limit = Duration::from_nanos(self.draw.spread(MILLI, self.plan.wait));
         let now = self.client_now(client);
         let (wait, deadline) = match (waits, limited && self.draw.chance(800)) {
@@ -148,7 +150,7 @@ impl World {
         let spec = Spec {
             target: target.clone(),
             params: self.plan.params(client, ttl),
-            wait: if waits && self.broken == Some(Bug::WaitsOn) { Wait::Unlimited } else { wait },
+            wait: if waits && self.injected_bug == Some(Bug::WaitsOn) { Wait::Unlimited } else { wait },
             queues,
             backoff: Backoff::new(least, self.plan.backoff),
             fenced: !reads,
@@ -325,7 +327,7 @@ impl World {
         self.counters.add(if checks_rivals { Seen::RivalsChecked } else { Seen::SlotsProbed });
         let attempts = self.drivers.len();
         self.drive(task, |request, host| request.handle_query(&replies, host));
-        if self.broken == Some(Bug::FreeSlotIsGrant) && self.drivers.len() > attempts {
+        if self.injected_bug == Some(Bug::FreeSlotIsGrant) && self.drivers.len() > attempts {
             let quorum = self.plan.quorums[self.tasks[task].client];
             quorum.all().for_each(|node| self.grant_falsely(attempts, node));
             self.drain(attempts);
@@ -334,7 +336,7 @@ impl World {
 
     /// The caller may drop the future within this time.
     pub fn grow_impatient(&mut self, task: usize, within: u64) {
-        let patience = (!self.healed && self.draw.chance(self.plan.impatience))
+        let patience = (!self.healed && self.draw.happens(self.plan.impatience))
             .then(|| self.draw.spread(self.plan.latency / 4, within));
         self.wake_after(task, patience);
     }
@@ -361,7 +363,7 @@ impl World {
     pub fn strike_at_hand_over(&mut self, owner: usize) {
         let Some(waiter) = self.owners[owner].waiter.map(|waiter| &self.waiters[waiter]) else { return };
         let (task, over) = (waiter.task, waiter.over);
-        if !self.healed && !over && self.draw.chance(self.plan.bad_timing) {
+        if !self.healed && !over && self.draw.happens(self.plan.bad_timing) {
             let soon = self.draw.below(8 * self.plan.latency);
             self.wake_after(task, Some(soon));
         }
@@ -391,7 +393,7 @@ impl World {
             None if self.tasks[task].acquiring.waits => Seen::GuardOutlastsWait,
             None => Seen::AskedOnceInVain,
         });
-        if is_final && self.broken == Some(Bug::GoesOnAfterTheEnd) {
+        if is_final && self.injected_bug == Some(Bug::GoesOnAfterTheEnd) {
             let now = self.client_now(self.tasks[task].client);
             Request::start(AdmissionState::None, request.spec().clone(), now, &mut self.actor(task))
                 .abandon(&mut self.actor(task));

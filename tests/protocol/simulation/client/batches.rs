@@ -22,9 +22,9 @@ pub struct Batch {
 }
 
 /// How many free keys a connection needs before it batches. `None` if the nodes lack the command.
-pub fn draw_free_sets(seed: u64, broken: Option<Bug>) -> Option<u32> {
+pub fn draw_free_sets(seed: u64, injected_bug: Option<Bug>) -> Option<u32> {
     let any = Draw::new(seed ^ 0x6d73_6574_6578).pick(&[None, None, Some(0), Some(0), Some(2)]);
-    broken.map_or(any, |bug| (bug == Bug::SetRepeatedAfterRelease).then_some(0))
+    injected_bug.map_or(any, |bug| (bug == Bug::SetRepeatedAfterRelease).then_some(0))
 }
 
 impl World {
@@ -122,7 +122,8 @@ impl World {
 
     fn may_repeat(&self, set: usize) -> bool {
         let Purpose::Lease { driver, .. } = self.calls[set].purpose else { return false };
-        self.drivers[driver].lease.may_resend_writes() || self.broken == Some(Bug::SetRepeatedAfterRelease)
+        self.drivers[driver].lease.may_resend_writes()
+            || self.injected_bug == Some(Bug::SetRepeatedAfterRelease)
     }
 
     /// Writes a set again, behind all that its connection has sent since. Its lease does not learn of that.

@@ -132,7 +132,7 @@ impl World {
         let reply = self.servers[server].store.execute(operation, local);
         match operation {
             Operation::Auxiliary { key, request: Auxiliary::Revoke(_) }
-                if self.broken == Some(Bug::RevocationDeletesKey) =>
+                if self.injected_bug == Some(Bug::RevocationDeletesKey) =>
             {
                 self.servers[server].store.remove(key);
             }

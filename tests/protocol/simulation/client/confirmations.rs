@@ -53,7 +53,7 @@ impl World {
         let Some(setup) = self.groups.setup(node) else { return };
         let (now, delay) =
             (self.client_now(client), RestartDelay::new(self.plan.longest_ttl(), Drift::default()));
-        let bug = self.broken.and_then(Bug::in_confirmation);
+        let bug = self.injected_bug.and_then(Bug::in_confirmation);
         self.connections[connection].confirmations = Some(Box::new(Confirmations {
             monitor: Monitor::new(setup, client, self.plan.quorums[client], delay, bug),
             schedule: Schedule::new(PROBE_INTERVAL, now),
@@ -193,7 +193,9 @@ impl World {
         let (sent, received) = (clock.at(sent), clock.at(self.now));
         match self.confirmations(connection).followers.handle_acks(acks, sent, received) {
             _ if reply == Reply::Absent => reply,
-            Reply::Data(Data::PartlyReplicated(_)) if self.broken == Some(Bug::JobIgnoresMissingReplica) => {
+            Reply::Data(Data::PartlyReplicated(_))
+                if self.injected_bug == Some(Bug::JobIgnoresMissingReplica) =>
+            {
                 reply
             }
             verdict @ Reply::Data(_) => {

@@ -66,12 +66,12 @@ pub struct Fencing {
 }
 
 impl Fencing {
-    pub fn draw(seed: u64, plan: &Plan, broken: Option<Bug>) -> Self {
+    pub fn draw(seed: u64, plan: &Plan, injected_bug: Option<Bug>) -> Self {
         let mut draw = Draw::new(seed ^ 0x6665_6e63_696e_6721);
         let share = if plan.without_scripts { 0 } else { draw.pick(&[0, 0, 0, 500, 1_000]) };
-        let always = broken.is_some_and(|bug| bug.is_about_tokens());
-        let (guard, tame) = (plan.guard() / 1_000, draw.chance(500));
-        let tame = match broken {
+        let always = injected_bug.is_some_and(|bug| bug.is_about_tokens());
+        let (guard, tame) = (plan.restart_delay() / 1_000, draw.chance(500));
+        let tame = match injected_bug {
             Some(Bug::CandidateUncapped | Bug::AnyNumberCounts) => false,
             Some(Bug::CountersLost | Bug::ClocksApart | Bug::CappedByEachNode) => true,
             _ => tame,
@@ -91,19 +91,19 @@ impl Fencing {
             lost: false,
             spends: false,
             next_node: 0,
-            behind: broken == Some(Bug::CappedByEachNode),
+            behind: injected_bug == Some(Bug::CappedByEachNode),
             unmet,
             liar: None,
         };
-        if broken == Some(Bug::ClocksApart) {
+        if injected_bug == Some(Bug::ClocksApart) {
             fencing.tame = Some(50 * guard);
         }
         (0..plan.clients).for_each(|client| fencing.step(client));
-        let lies = broken == Some(Bug::AnyNumberCounts) || fencing.draw.chance(200);
+        let lies = injected_bug == Some(Bug::AnyNumberCounts) || fencing.draw.chance(200);
         // Of one or two nodes, none can contradict the other.
         let least = plan.quorums.iter().copied().map(least_list).min().unwrap_or(0);
         fencing.liar = (lies && least >= 3).then(|| fencing.draw.below(plan.nodes as u64) as usize);
-        fencing.spends = broken == Some(Bug::GoesOnAfterTheEnd) || fencing.draw.chance(100);
+        fencing.spends = injected_bug == Some(Bug::GoesOnAfterTheEnd) || fencing.draw.chance(100);
         fencing
     }
 
@@ -172,12 +172,12 @@ impl World {
         let lie = self.fencing.liar.and(self.fencing.tame).map(|_| END);
         let expected =
             fencing::max_plausible(wall, met.iter().copied().chain(lie), self.plan.quorums[client]);
-        let expected = expected.filter(|_| self.broken != Some(Bug::AnyNumberCounts));
+        let expected = expected.filter(|_| self.injected_bug != Some(Bug::AnyNumberCounts));
         let mut candidate = fencing::candidate(wall, met.iter().copied());
         if candidate < wall {
             self.counters.add(Seen::CandidateCapped);
         }
-        if self.broken == Some(Bug::CandidateUncapped) {
+        if self.injected_bug == Some(Bug::CandidateUncapped) {
             candidate = wall;
         }
         let retention = Retention::new(self.fencing.retention);
@@ -278,10 +278,10 @@ impl World {
     fn clocks_may_tell(&self, began: TrueTime, stood: bool) -> bool {
         let expire = self.fencing.retention < Duration::from_secs(3_600);
         let lost = self.fencing.lost || self.groups.has_failed_over;
-        if !lost && !expire || self.broken == Some(Bug::ClocksApart) {
+        if !lost && !expire || self.injected_bug == Some(Bug::ClocksApart) {
             return true;
         }
-        let guard = self.plan.guard().min(self.fencing.retention.as_nanos() as u64) / 1_000;
+        let guard = self.plan.restart_delay().min(self.fencing.retention.as_nanos() as u64) / 1_000;
         let took = (self.now - began) / 1_000;
         // Allow for clock rates that are off by half a per cent, over the restart delay and the round.
         let rates = (guard + took) / 100;
@@ -290,7 +290,7 @@ impl World {
 
     /// While the injected bug is on, a node loses its counters at times, and no restart delay protects the tokens.
     pub fn lose_counters(&mut self, node: usize) {
-        if self.broken == Some(Bug::CountersLost) {
+        if self.injected_bug == Some(Bug::CountersLost) {
             for key in &self.keys {
                 self.servers[node].store.remove_counter(key);
             }
@@ -299,7 +299,7 @@ impl World {
 
     /// Whether an injected bug leaves a raise out, and says that it was done.
     pub fn skips_raise(&self, operation: &Operation) -> bool {
-        self.broken == Some(Bug::NoRaise) && matches!(operation, Operation::Raise { .. })
+        self.injected_bug == Some(Bug::NoRaise) && matches!(operation, Operation::Raise { .. })
     }
 
     /// Counts that a lease needs a second round for its token.
@@ -401,7 +401,11 @@ fn generated_clock_skew_stays_below_the_restart_delay() {
         assert!(fencing.off.len() == plan.clients && MOST_NODES >= plan.nodes);
         if let Some(bound) = fencing.tame {
             assert!(fencing.off.iter().all(|off| off.unsigned_abs() <= bound));
-            assert!(2 * bound <= plan.guard() / 2_000, "seed {seed}, {} ms", plan.guard() / MILLI);
+            assert!(
+                2 * bound <= plan.restart_delay() / 2_000,
+                "seed {seed}, {} ms",
+                plan.restart_delay() / MILLI
+            );
         }
     }
 }

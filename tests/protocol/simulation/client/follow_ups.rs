@@ -72,7 +72,7 @@ impl World {
         let Driver { client, owner, ref lease, .. } = self.drivers[driver];
         let eligibility = |node: NodeId| self.eligibility(client, node.index());
         if is_repetition_confirmed(lease.round(), replies, was_valid, eligibility, self.client_now(client))
-            || self.broken == Some(Bug::RepetitionAlwaysConfirms)
+            || self.injected_bug == Some(Bug::RepetitionAlwaysConfirms)
         {
             self.counters.add(Seen::ReleaseConfirmedByRepetition);
             let quorum = self.plan.quorums[client];

@@ -30,7 +30,7 @@ impl World {
         }
         let forgotten = !self.may_be_read(client, node, connection);
         let answers = self.servers[line.server].answers() && !line.mute && !line.stalled;
-        if answers && (forgotten || self.broken == Some(Bug::ForgottenTooSoon)) {
+        if answers && (forgotten || self.injected_bug == Some(Bug::ForgottenTooSoon)) {
             let way = self.way(connection);
             let at = self.reply_arrival(connection, way);
             return self.schedule(at, Event::ToldOfEarlier(connection));

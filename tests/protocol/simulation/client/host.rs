@@ -233,7 +233,7 @@ impl Actor<'_> {
 
 impl NodeStates for Actor<'_> {
     fn is_usable(&self, node: NodeId) -> bool {
-        let is_hidden = matches!(self.world.broken, Some(Bug::NeverReturns | Bug::NoImmediateRetry));
+        let is_hidden = matches!(self.world.injected_bug, Some(Bug::NeverReturns | Bug::NoImmediateRetry));
         self.world.is_usable(self.client, node.index()) && !is_hidden
     }
 
@@ -323,7 +323,7 @@ impl Host for Actor<'_> {
     }
 
     fn attempts_in_flight(&self, queue: &Key) -> u32 {
-        match self.world.broken {
+        match self.world.injected_bug {
             Some(Bug::CrowdUnnoticed) => 0,
             _ => self.world.attempts_in_flight(self.client, queue),
         }
@@ -372,7 +372,8 @@ impl Host for Actor<'_> {
         let driver = self.driver(index)?;
         let result = change(&mut self.world.drivers[driver].lease);
         self.world.drain(driver);
-        if self.world.broken == Some(Bug::UndoNotAwaited) && self.world.drivers[driver].lease.end().is_some()
+        if self.world.injected_bug == Some(Bug::UndoNotAwaited)
+            && self.world.drivers[driver].lease.end().is_some()
         {
             self.world.tasks[self.task].acquiring.forgotten.push(driver);
             self.drop_lease(index);
@@ -382,7 +383,7 @@ impl Host for Actor<'_> {
 
     fn drop_lease(&mut self, index: usize) {
         let Some(driver) = self.driver(index) else { return };
-        if self.world.broken == Some(Bug::WaitsHoldingLaterKey)
+        if self.world.injected_bug == Some(Bug::WaitsHoldingLaterKey)
             && self.world.drivers[driver].valid_until.is_some()
         {
             return;
@@ -424,7 +425,7 @@ impl Host for Actor<'_> {
         let Some(owner) = self.world.tasks[self.task].acquiring.listens.take() else { return };
         let claim = self.waiter().and_then(|waiter| self.world.waiters[waiter].claim);
         let lease_listens = claim.is_some_and(|claim| self.world.drivers[claim].owner == owner);
-        if !lease_listens && self.world.broken != Some(Bug::ListensAfterRelease) {
+        if !lease_listens && self.world.injected_bug != Some(Bug::ListensAfterRelease) {
             self.world.listen_no_more(self.client, owner);
         }
     }
@@ -451,7 +452,7 @@ impl Host for Actor<'_> {
         }
         if releases {
             world.owners[owner].retired = true;
-            if world.broken == Some(Bug::LeavesWithoutRelease) {
+            if world.injected_bug == Some(Bug::LeavesWithoutRelease) {
                 return Err(NotSent::Closed);
             }
         }
@@ -481,7 +482,7 @@ impl Host for Actor<'_> {
 
     fn admission<T>(&mut self, change: impl FnOnce(&mut Admission) -> T) -> T {
         let is_cancelled = self.world.tasks[self.task].acquiring.walks_away;
-        let is_bypassed = match self.world.broken {
+        let is_bypassed = match self.world.injected_bug {
             Some(Bug::AdmitsAll) => true,
             Some(Bug::CancelKeepsTurn) => is_cancelled,
             _ => false,

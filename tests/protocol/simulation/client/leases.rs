@@ -196,7 +196,7 @@ impl World {
             self.see_validity(driver);
             while let Some(mut send) = self.drivers[driver].lease.poll_send() {
                 self.use_overwrite_ttl(driver, &mut send.operation);
-                if self.broken == Some(Bug::AsksTwice) {
+                if self.injected_bug == Some(Bug::AsksTwice) {
                     self.hand_over(driver, send.clone());
                 }
                 self.hand_over(driver, send);
@@ -235,7 +235,7 @@ impl World {
         }
         self.counters.add(Seen::PausedMidFanOut);
         self.drivers[driver].interrupted = true;
-        let longest = self.plan.guard();
+        let longest = self.plan.restart_delay();
         let pause = self.draw.spread(self.plan.latency, longest);
         self.pause(client, pause);
         self.schedule(self.now, Event::Drain(driver));
@@ -297,7 +297,7 @@ impl World {
         let listens = waiter.is_some() || self.owners[owner].has_queued_as_holder;
         if listens && lease.end().is_some() && !lease.keeps_keys() {
             let now = self.client_now(client);
-            match self.broken {
+            match self.injected_bug {
                 Some(Bug::TransferredOwnerIsRetired) => {
                     self.clients[client].cohorts.forget(lease.owner(), now)
                 }
@@ -459,7 +459,7 @@ impl World {
             return;
         }
         self.counters.add(Seen::ReleaseNotSent);
-        if self.broken != Some(Bug::CleanupForgottenAtDoor) {
+        if self.injected_bug != Some(Bug::CleanupForgottenAtDoor) {
             self.push(client, owner, cleanup);
         }
     }
@@ -540,7 +540,7 @@ impl World {
     /// Notes what the lease says about its validity, and checks it whenever it begins or grows.
     fn see_validity(&mut self, driver: usize) {
         let holder = &mut self.drivers[driver];
-        if self.broken == Some(Bug::LossIsTakenBack)
+        if self.injected_bug == Some(Bug::LossIsTakenBack)
             && holder.lease.validity().map(|validity| validity.until()) > holder.valid_until
         {
             holder.view = HolderView::default();

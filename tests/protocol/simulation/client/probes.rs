@@ -86,17 +86,20 @@ enum Fault {
 }
 
 impl Probes {
-    pub fn draw(seed: u64, plan: &Plan, broken: Option<Bug>) -> Self {
+    pub fn draw(seed: u64, plan: &Plan, injected_bug: Option<Bug>) -> Self {
         let mut draw = Draw::new(seed ^ 0x6c6f_6f6b_7321);
-        let told = match broken {
+        let told = match injected_bug {
             Some(Bug::FlushUnheard) => true,
             Some(Bug::EligibilityNeverExpires | Bug::StandstillUnnoticed) => false,
             _ => draw.chance(700),
         };
-        let share =
-            if plan.calm || broken.is_some_and(Bug::is_about_groups) { 0 } else { draw.pick(&[0, 50, 200]) };
-        let share = if broken.is_some_and(Bug::is_about_probes) { 500 } else { share };
-        let every = plan.guard() / 16;
+        let share = if plan.calm || injected_bug.is_some_and(Bug::is_about_groups) {
+            0
+        } else {
+            draw.pick(&[0, 50, 200])
+        };
+        let share = if injected_bug.is_some_and(Bug::is_about_probes) { 500 } else { share };
+        let every = plan.restart_delay() / 16;
         Self { draw, told, every, share, probes: Vec::new(), has_paused_a_clock: false }
     }
 
@@ -255,7 +258,7 @@ impl World {
     /// A node's invalidation reaches a client.
     pub fn receive_invalidation(&mut self, connection: usize) {
         let line = &self.connections[connection];
-        if line.closed || self.broken == Some(Bug::FlushUnheard) {
+        if line.closed || self.injected_bug == Some(Bug::FlushUnheard) {
             return;
         }
         let link = self.link_of(line.client, line.node);
@@ -272,7 +275,7 @@ impl World {
             return Eligibility::UNSEEN;
         }
         let regular = !self.probes.told && self.probes.share > 0;
-        if !regular || self.broken == Some(Bug::EligibilityNeverExpires) {
+        if !regular || self.injected_bug == Some(Bug::EligibilityNeverExpires) {
             return eligibility;
         }
         eligibility.as_seen(probed.at, self.probes.lasts(), self.client_now(client))
@@ -300,7 +303,7 @@ impl World {
         let id = NodeId::new(node);
         let jump = self.links[self.link_of(client, node)].memory.jump();
         let stood = jump.and_then(|jump| self.clients[client].client_clock.handle_jump(id, jump));
-        let goes_on = self.broken != Some(Bug::StandstillUnnoticed);
+        let goes_on = self.injected_bug != Some(Bug::StandstillUnnoticed);
         if let (Some(stood), true) = (stood, goes_on) {
             note!(self, "c{client}: the clock stood still for {:?}", stood.by());
             self.counters.add(Seen::ClockPaused);
@@ -356,7 +359,7 @@ impl World {
         if !self.probes.draw.chance(self.probes.share) {
             return;
         }
-        let fault = match self.broken {
+        let fault = match self.injected_bug {
             Some(Bug::FlushUnheard) => Fault::FlushAll,
             Some(Bug::OlderStateUnnoticed) => Fault::Restore,
             Some(Bug::ReplicaIsRestart | Bug::CopyUnnoticed) => Fault::Replace,
@@ -432,7 +435,7 @@ impl World {
         self.counters.add(Seen::Replaced);
         self.lose_keys(node);
         self.servers[node].is_another_run();
-        self.servers[node].is_replaced_until = self.now + 2 * self.plan.guard();
+        self.servers[node].is_replaced_until = self.now + 2 * self.plan.restart_delay();
         for connection in 0..self.connections.len() {
             if self.connections[connection].node == node {
                 self.break_connection(connection, false);

@@ -12,6 +12,7 @@ use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{Invariant, require};
 use crate::simulation::checks::queue_invariants;
 use crate::simulation::engine::clock::{MILLI, TrueTime};
+use crate::simulation::engine::draw::PerMille;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
@@ -42,7 +43,7 @@ impl World {
             else {
                 continue;
             };
-            if self.broken == Some(Bug::NeverWokenNorPolling) {
+            if self.injected_bug == Some(Bug::NeverWokenNorPolling) {
                 continue;
             }
             self.strike_at_hand_over(owner);
@@ -58,7 +59,8 @@ impl World {
     fn send_wake_up(&mut self, publication: Publication) {
         let connection = publication.connection;
         let line = &self.connections[connection];
-        let trouble = self.plan.wake_faults > 0 && !self.healed && self.draw.chance(self.plan.wake_faults);
+        let trouble =
+            self.plan.wake_faults > PerMille(0) && !self.healed && self.draw.happens(self.plan.wake_faults);
         let lost = line.closed || line.broken || line.mute || (trouble && self.draw.chance(500));
         if lost {
             note!(self, "wake-up of o{} is lost on #{connection}", publication.owner);
@@ -92,7 +94,7 @@ impl World {
         let ends = self.client_when(waiter.client, deadline);
         let soon = ends > self.now && ends < self.now + 1_500 * MILLI;
         let latency = self.plan.latency;
-        (soon && self.draw.chance(self.plan.bad_timing))
+        (soon && self.draw.happens(self.plan.bad_timing))
             .then(|| ends.saturating_sub(latency) + self.draw.below(2 * latency))
     }
 
@@ -131,13 +133,13 @@ impl World {
             return;
         }
         note!(self, "c{client} ⇐ {}: wake-up of o{owner}", NodeId::new(node));
-        if self.broken == Some(Bug::WakeUpsUnheard) {
+        if self.injected_bug == Some(Bug::WakeUpsUnheard) {
             return;
         }
         let (now, subject) = (self.client_now(client), self.owners[owner].owner);
         let cohorts = &mut self.clients[client].cohorts;
         let cleanup = cohorts.handle_wake_up(NodeId::new(node), subject, self.keys[key].clone(), now);
-        let cleanup = cleanup.filter(|_| self.broken != Some(Bug::StaleWakeUpIgnored));
+        let cleanup = cleanup.filter(|_| self.injected_bug != Some(Bug::StaleWakeUpIgnored));
         self.deliver_signals(client, false);
         if self.owners[owner].is_transferred {
             self.counters.add(Seen::WokenAfterTransfer);

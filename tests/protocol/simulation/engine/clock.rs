@@ -5,6 +5,9 @@ use redquorum::protocol::lock::Instant;
 /// Nanoseconds of true time since the history began.
 pub type TrueTime = u64;
 
+/// A span of true time, in nanoseconds.
+pub type Nanos = u64;
+
 /// One microsecond and one millisecond of it.
 pub const MICRO: u64 = 1_000;
 pub const MILLI: u64 = 1_000_000;

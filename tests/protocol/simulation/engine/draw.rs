@@ -3,6 +3,10 @@
 //! SplitMix64 (Steele, Lea, Flood: *Fast Splittable Pseudorandom Number Generators*, 2014). It uses only integers,
 //! since floating point may differ between platforms.
 
+/// A probability, in thousandths.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PerMille(pub u64);
+
 /// A stream of numbers that the seed alone determines.
 #[derive(Clone, Debug)]
 pub struct Draw(u64);
@@ -35,6 +39,11 @@ impl Draw {
     /// True in `per_mille` of a thousand cases on average.
     pub fn chance(&mut self, per_mille: u64) -> bool {
         self.below(1_000) < per_mille
+    }
+
+    /// True with this probability.
+    pub fn happens(&mut self, probability: PerMille) -> bool {
+        self.chance(probability.0)
     }
 
     /// A number from `least` to `most` in which each doubling is equally likely. It is for quantities whose order of

@@ -8,8 +8,8 @@ use redquorum::protocol::lock::message::Key;
 use redquorum::protocol::lock::{Drift, NodeId, NodeSet, Quorum, Timeouts, Ttl};
 use redquorum::protocol::nodes::restart::{Memory, RestartDelay};
 
-use super::clock::MILLI;
-use super::draw::Draw;
+use super::clock::{MILLI, Nanos};
+use super::draw::{Draw, PerMille};
 use crate::simulation::injection::bugs::Bug;
 use crate::simulation::nodes::faults::Fault;
 use crate::simulation::nodes::steps;
@@ -31,16 +31,16 @@ pub struct Plan {
     /// The TTLs that tasks ask for, the longest last.
     pub ttls: [Ttl; 3],
     pub reply_timeout: Duration,
-    /// The mean one-way latency of a message, in nanoseconds.
-    pub latency: u64,
-    /// Per mille of messages that take much longer.
-    pub slow: u64,
+    /// The mean one-way latency of a message.
+    pub latency: Nanos,
+    /// The share of messages that take much longer.
+    pub slow: PerMille,
     /// Most unanswered calls of one client on one node.
     pub backlog: usize,
-    /// Longest time between two locks of one task, in nanoseconds.
-    pub think: u64,
-    /// Per mille of acquires that are abandoned at a random moment.
-    pub impatience: u64,
+    /// Longest time between two locks of one task.
+    pub think: Nanos,
+    /// The share of acquires that are abandoned at a random moment.
+    pub impatience: PerMille,
     /// Longest pause between two attempts.
     pub backoff: Duration,
     /// The faults of this history. Each history has its own choice, since faults may hide each other.
@@ -57,36 +57,36 @@ pub struct Plan {
     pub stands_aside: bool,
     /// The most attempts that a client has in flight, in a history of `workload/overload.rs`.
     pub attempt_limit: Option<u32>,
-    /// Per mille of clients that use the queue, and of their acquires that wait at all.
-    pub in_queue: u64,
-    pub waits: u64,
-    /// Longest wait of an acquire, in nanoseconds.
-    pub wait: u64,
-    /// Per mille of clients that no node can wake, and of nodes that wake no client.
-    pub deaf: u64,
-    pub forbidden: u64,
-    /// Per mille of wake-ups that are lost, late or doubled.
-    pub wake_faults: u64,
-    /// Per mille of nodes that a client knows under a marker of its own, as after a marker was lost while some of the
+    /// The share of clients that use the queue, and of their acquires that wait at all.
+    pub in_queue: PerMille,
+    pub waits: PerMille,
+    /// Longest wait of an acquire.
+    pub wait: Nanos,
+    /// The share of clients that no node can wake, and of nodes that wake no client.
+    pub deaf: PerMille,
+    pub forbidden: PerMille,
+    /// The share of wake-ups that are lost, late or doubled.
+    pub wake_faults: PerMille,
+    /// The share of nodes that a client knows under a marker of its own, as after a marker was lost while some of the
     /// clients were connected.
-    pub other_markers: u64,
-    /// Per mille of hand-overs at which the waiter is dropped, or its wait ends.
-    pub bad_timing: u64,
-    /// Per mille of nodes that fsync every write, and so vote at once after a crash.
-    pub durable: u64,
+    pub other_markers: PerMille,
+    /// The share of hand-overs at which the waiter is dropped, or its wait ends.
+    pub bad_timing: PerMille,
+    /// The share of nodes that fsync every write, and so vote at once after a crash.
+    pub durable: PerMille,
     /// Another client deletes keys of locks. Invariants that cannot be true then are not checked.
     pub evictions: bool,
-    /// Per mille of sets whose connection has a fault at that moment.
-    pub ambush: u64,
-    /// Mean time between two faults, in nanoseconds.
-    pub fault_pause: u64,
+    /// The share of sets whose connection has a fault at that moment.
+    pub ambush: PerMille,
+    /// Mean time between two faults.
+    pub fault_pause: Nanos,
     /// The most faults of a history.
     pub most_faults: u64,
     /// The number of node operations after which all faults end.
     pub operations: u64,
-    /// Per mille of held locks that are transferred, and of requests that are for a job.
-    pub transfers: u64,
-    pub jobs: u64,
+    /// The share of held locks that are transferred, and of requests that are for a job.
+    pub transfers: PerMille,
+    pub jobs: PerMille,
     /// The most attempts in a job's period.
     pub max_attempts: Option<u32>,
     /// How many free keys a connection needs before it batches sets. `None` if it never does.
@@ -98,29 +98,29 @@ fn ttl(millis: u64) -> Ttl {
     Ttl::new(duration, Drift::default(), duration).expect("the drawn TTLs exceed the drift allowance")
 }
 
-/// Per mille of opportunities at which a history uses a feature. With an injected bug, it does so only if the bug `needs` it.
-fn share(draw: &mut Draw, broken: Option<Bug>, needs: fn(Bug) -> bool) -> u64 {
+/// The share of opportunities at which a history uses a feature. With an injected bug, it does so only if the bug `needs` it.
+fn share(draw: &mut Draw, injected_bug: Option<Bug>, needs: fn(Bug) -> bool) -> PerMille {
     let any = draw.pick(&[0, 0, 0, 150, 500]);
-    broken.map_or(any, |bug| if needs(bug) { 500 } else { 0 })
+    PerMille(injected_bug.map_or(any, |bug| if needs(bug) { 500 } else { 0 }))
 }
 
 /// Draws the nodes that are groups, from a stream of its own. Returns the number of nodes too, since a group is often
 /// the only one.
-fn draw_groups(draw: &Draw, nodes: usize, broken: Option<Bug>) -> (usize, NodeSet) {
+fn draw_groups(draw: &Draw, nodes: usize, injected_bug: Option<Bug>) -> (usize, NodeSet) {
     let mut draw = Draw::new(draw.clone().next() ^ 0x6772_6f75_7073);
-    if !broken.map_or(draw.chance(100), Bug::is_about_groups) {
+    if !injected_bug.map_or(draw.chance(100), Bug::is_about_groups) {
         return (nodes, NodeSet::EMPTY);
     }
-    let nodes = if broken.is_some() { 1 } else { draw.pick(&[1, 1, nodes.min(3), nodes]) };
+    let nodes = if injected_bug.is_some() { 1 } else { draw.pick(&[1, 1, nodes.min(3), nodes]) };
     let share = draw.pick(&[300, 1_000]);
     (nodes, (0..nodes).filter(|node| *node == 0 || draw.chance(share)).map(NodeId::new).collect())
 }
 
 impl Plan {
-    pub fn draw(draw: &mut Draw, broken: Option<Bug>) -> Self {
-        let primitive = Primitive::draw(draw, broken);
+    pub fn draw(draw: &mut Draw, injected_bug: Option<Bug>) -> Self {
+        let primitive = Primitive::draw(draw, injected_bug);
         let nodes = draw.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 5, 6, 7]);
-        let (nodes, groups) = draw_groups(draw, nodes, broken);
+        let (nodes, groups) = draw_groups(draw, nodes, injected_bug);
         let clients = draw.between(1, 5) as usize;
         let latency = draw.spread(50_000, 8 * MILLI);
         let longest = draw.spread(12 * latency / MILLI + 20, 2_000);
@@ -137,15 +137,15 @@ impl Plan {
             ttls: [ttl(shortest), ttl(shorter), ttl(longest)],
             reply_timeout: Duration::from_nanos(draw.between(4 * latency, 40 * latency).max(2 * MILLI)),
             latency,
-            slow: draw.pick(&[0, 20, 100]),
+            slow: PerMille(draw.pick(&[0, 20, 100])),
             backlog: draw.pick(&[1, 2, 6, 100]),
             think: draw.spread(MILLI, 100 * MILLI),
-            impatience: draw.pick(&[0, 50, 250]),
+            impatience: PerMille(draw.pick(&[0, 50, 250])),
             backoff: Duration::from_millis(draw.pick(&[60, 250, 500])),
             faults: Fault::draw_choice(draw),
             evictions: draw.chance(50),
-            durable: draw.pick(&[0, 500, 1_000, 1_000]),
-            ambush: draw.pick(&[0, 10, 50, 200]),
+            durable: PerMille(draw.pick(&[0, 500, 1_000, 1_000])),
+            ambush: PerMille(draw.pick(&[0, 10, 50, 200])),
             fault_pause: draw.spread(5 * MILLI, 300 * MILLI),
             most_faults: draw.between(3, 40),
             operations: draw.between(150, 350),
@@ -155,41 +155,41 @@ impl Plan {
             heals_early: true,
             stands_aside: true,
             attempt_limit: None,
-            in_queue: draw.pick(&[0, 0, 500, 900, 1_000]),
-            waits: draw.pick(&[1_000, 900, 600]),
+            in_queue: PerMille(draw.pick(&[0, 0, 500, 900, 1_000])),
+            waits: PerMille(draw.pick(&[1_000, 900, 600])),
             wait: draw.spread(20 * MILLI, 8_000 * MILLI),
-            deaf: draw.pick(&[0, 0, 200]),
-            forbidden: draw.pick(&[0, 0, 0, 200]),
-            wake_faults: draw.pick(&[0, 100, 400]),
-            bad_timing: draw.pick(&[0, 50, 200]),
-            other_markers: draw.pick(&[0, 0, 0, 300]),
-            transfers: share(draw, broken, Bug::is_about_transfers),
-            jobs: share(draw, broken, Bug::is_about_jobs),
+            deaf: PerMille(draw.pick(&[0, 0, 200])),
+            forbidden: PerMille(draw.pick(&[0, 0, 0, 200])),
+            wake_faults: PerMille(draw.pick(&[0, 100, 400])),
+            bad_timing: PerMille(draw.pick(&[0, 50, 200])),
+            other_markers: PerMille(draw.pick(&[0, 0, 0, 300])),
+            transfers: share(draw, injected_bug, Bug::is_about_transfers),
+            jobs: share(draw, injected_bug, Bug::is_about_jobs),
             max_attempts: draw.pick(&[None, Some(1), Some(2)]),
             free_sets: None,
         };
-        if broken.is_some_and(|bug| bug.is_about_moving() || bug == Bug::HeadsNeverGiveWay) {
-            plan.in_queue = 1_000;
+        if injected_bug.is_some_and(|bug| bug.is_about_moving() || bug == Bug::HeadsNeverGiveWay) {
+            plan.in_queue = PerMille(1_000);
         }
-        if broken.map_or(draw.chance(30), Bug::is_about_a_minority) {
+        if injected_bug.map_or(draw.chance(30), Bug::is_about_a_minority) {
             return plan.with_failing_minority(draw);
         }
-        if broken.map_or(groups.is_empty() && draw.chance(80), Bug::is_about_overload) {
+        if injected_bug.map_or(groups.is_empty() && draw.chance(80), Bug::is_about_overload) {
             return plan.overloaded(draw);
         }
-        if broken.is_none() && groups.is_empty() && Draw::new(draw.clone().next()).chance(40) {
+        if injected_bug.is_none() && groups.is_empty() && Draw::new(draw.clone().next()).chance(40) {
             plan = plan.with_a_hot_key();
         }
         if draw.chance(120)
             || matches!(
-                broken,
+                injected_bug,
                 Some(Bug::NewestWaiterFirst | Bug::SlotIsNotOffered | Bug::AsksBeforeDeleting)
             )
         {
             return plan.calmed(draw);
         }
         let is_drawn = groups.is_empty() && Draw::new(!draw.clone().next()).chance(40);
-        if broken.map_or(is_drawn, |bug| bug == Bug::OverwritesWithRemainder) {
+        if injected_bug.map_or(is_drawn, |bug| bug == Bug::OverwritesWithRemainder) {
             return plan.without_scripts();
         }
         let plan = Self { quorums: steps::draw(draw, nodes, plan.clients), ..plan };
@@ -210,11 +210,19 @@ impl Plan {
     /// The same without faults, and with TTLs that are long enough for a hand-over.
     fn calmed(mut self, draw: &mut Draw) -> Self {
         self.calm = true;
-        (self.slow, self.ambush, self.most_faults, self.backlog) = (0, 0, 0, 100);
-        (self.in_queue, self.deaf, self.forbidden, self.wake_faults) = (1_000, 0, 0, 0);
-        (self.evictions, self.other_markers) = (false, 0);
+        self.slow = PerMille(0);
+        self.ambush = PerMille(0);
+        self.most_faults = 0;
+        self.backlog = 100;
+        self.in_queue = PerMille(1_000);
+        self.deaf = PerMille(0);
+        self.forbidden = PerMille(0);
+        self.wake_faults = PerMille(0);
+        self.evictions = false;
+        self.other_markers = PerMille(0);
         // Both may let a lock expire, which disturbs the order.
-        (self.transfers, self.jobs) = (0, 0);
+        self.transfers = PerMille(0);
+        self.jobs = PerMille(0);
         let longest = draw.spread(16 * self.latency / MILLI + 200, 2_000);
         self.ttls = [longest / 2, longest * 3 / 4, longest].map(ttl);
         self
@@ -232,16 +240,16 @@ impl Plan {
             ttls: [ttl(draw.between(3_000, 4_000)); 3],
             latency,
             reply_timeout: Duration::from_nanos(draw.between(8 * latency, 40 * latency).max(2 * MILLI)),
-            slow: 0,
+            slow: PerMille(0),
             backlog: 100,
             think: draw.spread(50 * MILLI, 500 * MILLI),
             faults: Vec::new(),
             evictions: false,
-            ambush: 0,
+            ambush: PerMille(0),
             operations: 3_000,
-            other_markers: 0,
-            transfers: 0,
-            jobs: 0,
+            other_markers: PerMille(0),
+            transfers: PerMille(0),
+            jobs: PerMille(0),
             ..self
         }
     }
@@ -254,8 +262,8 @@ impl Plan {
             quorums: vec![self.quorums[0]; clients],
             tasks: vec![1; clients],
             keys: self.primitive.keys(1),
-            in_queue: 1_000,
-            waits: 1_000,
+            in_queue: PerMille(1_000),
+            waits: PerMille(1_000),
             wait: 2 * MILLI + 12 * self.latency,
             think: MILLI,
             operations: 3 * self.operations,
@@ -304,9 +312,9 @@ impl Plan {
 
     /// The state of a client that has not probed a node yet. With one injected bug, its restart delay covers only the
     /// shortest TTL.
-    pub fn new_memory(&self, node: usize, broken: Option<Bug>) -> Memory {
+    pub fn new_memory(&self, node: usize, injected_bug: Option<Bug>) -> Memory {
         let longest =
-            if broken == Some(Bug::RestartDelayTooShort) { self.ttls[0] } else { self.longest_ttl() };
+            if injected_bug == Some(Bug::RestartDelayTooShort) { self.ttls[0] } else { self.longest_ttl() };
         let mut memory = Memory::new(Some(RestartDelay::new(longest, Drift::default())));
         if self.groups.contains(NodeId::new(node)) {
             memory.expect_failovers();
@@ -314,19 +322,19 @@ impl Plan {
         memory
     }
 
-    /// The restart delay, in nanoseconds: the longest TTL × (1 + drift) + 2 ms.
-    pub fn guard(&self) -> u64 {
+    /// The restart delay: the longest TTL × (1 + drift) + 2 ms.
+    pub fn restart_delay(&self) -> Nanos {
         let longest = self.longest_ttl();
         (longest.duration() + Drift::default().allowance(longest)).as_nanos() as u64
     }
 
     /// A node that was silent for this long gets no new requests.
-    pub fn suspect_after(&self) -> u64 {
+    pub fn suspect_after(&self) -> Nanos {
         3 * self.reply_timeout.as_nanos() as u64
     }
 
     /// A connection whose reply has been outstanding for this long is closed.
-    pub fn close_after(&self) -> u64 {
+    pub fn close_after(&self) -> Nanos {
         self.timeouts().close_after().as_nanos() as u64
     }
 }

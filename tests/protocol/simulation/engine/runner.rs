@@ -21,7 +21,7 @@ const MOST_FAILURES: usize = 10;
 pub struct Failure {
     pub seed: u64,
     pub violation: Violation,
-    pub broken: Option<Bug>,
+    pub injected_bug: Option<Bug>,
 }
 
 /// The results of many seeds.
@@ -41,7 +41,7 @@ pub struct Run {
 }
 
 /// Runs these seeds on all cores. See [`MOST_FAILURES`].
-pub fn run_seeds(seeds: Range<u64>, broken: Option<Bug>) -> Run {
+pub fn run_seeds(seeds: Range<u64>, injected_bug: Option<Bug>) -> Run {
     assert!(!seeds.is_empty(), "no seed to run: {seeds:?}");
     let began = Instant::now();
     let next = AtomicU64::new(seeds.start);
@@ -49,7 +49,7 @@ pub fn run_seeds(seeds: Range<u64>, broken: Option<Bug>) -> Run {
     let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
     let mut total = Run::default();
     thread::scope(|scope| {
-        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(|| work(&next, &end, broken))).collect();
+        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(|| work(&next, &end, injected_bug))).collect();
         for worker in workers {
             total.merge(worker.join().expect("a history panicked"));
         }
@@ -60,18 +60,18 @@ pub fn run_seeds(seeds: Range<u64>, broken: Option<Bug>) -> Run {
 
 /// Takes seeds in turn. A core that stops ends the run for all higher seeds. So the lowest failing seed is always found,
 /// however the cores share the work.
-fn work(next: &AtomicU64, end: &AtomicU64, broken: Option<Bug>) -> Run {
+fn work(next: &AtomicU64, end: &AtomicU64, injected_bug: Option<Bug>) -> Run {
     let mut run = Run::default();
     loop {
         let seed = next.fetch_add(1, Ordering::Relaxed);
         if seed >= end.load(Ordering::Relaxed) {
             return run;
         }
-        let mut world = World::new(seed, broken, Trace::default());
+        let mut world = World::new(seed, injected_bug, Trace::default());
         if let Some(violation) = world.run() {
-            run.failures.push(Failure { seed, violation, broken });
+            run.failures.push(Failure { seed, violation, injected_bug });
             let broken_promises = run.failures.iter().filter(|it| !it.violation.invariant.is_shortfall());
-            if broken.is_some() || broken_promises.count() == MOST_FAILURES {
+            if injected_bug.is_some() || broken_promises.count() == MOST_FAILURES {
                 end.fetch_min(seed, Ordering::Relaxed);
             }
             continue;
@@ -123,9 +123,10 @@ impl Failure {
     /// The trace, the broken invariant, and the command that repeats the history.
     pub fn explain(&self) -> String {
         const LINES: usize = 150;
-        let mut world = World::new(self.seed, self.broken, Trace::new(true));
+        let mut world = World::new(self.seed, self.injected_bug, Trace::new(true));
         world.run();
-        let bug = self.broken.map(|bug| format!("REDQUORUM_BROKEN={} ", bug.name())).unwrap_or_default();
+        let bug =
+            self.injected_bug.map(|bug| format!("REDQUORUM_BROKEN={} ", bug.name())).unwrap_or_default();
         let Violation { invariant, at, detail } = &self.violation;
         format!(
             "{}\nseed {}: {invariant:?} is broken at {at} ns of true time: {detail}\nreplay: REDQUORUM_SEED={} {bug}\
@@ -139,9 +140,10 @@ impl Failure {
 
 /// One seed with its whole trace, under an injected bug if one is named.
 pub fn replay(seed: u64) {
-    let broken = std::env::var("REDQUORUM_BROKEN").ok();
-    let broken = broken.map(|name| Bug::named(&name).unwrap_or_else(|| panic!("no bug is called {name}")));
-    let mut world = World::new(seed, broken, Trace::new(true));
+    let injected_bug = std::env::var("REDQUORUM_BROKEN").ok();
+    let injected_bug =
+        injected_bug.map(|name| Bug::named(&name).unwrap_or_else(|| panic!("no bug is called {name}")));
+    let mut world = World::new(seed, injected_bug, Trace::new(true));
     let violation = world.run();
     for line in world.trace.lines() {
         println!("{line}");

@@ -9,7 +9,7 @@ use redquorum::protocol::lock::message::{Key, ServerMessage};
 use redquorum::protocol::lock::{Instant, NodeId};
 
 use super::clock::{Clock, MILLI, TrueTime, draw_clock};
-use super::draw::Draw;
+use super::draw::{Draw, PerMille};
 use super::plan::Plan;
 use super::trace::{Trace, note};
 use crate::features::Features;
@@ -219,7 +219,7 @@ pub struct World {
     pub counters: Counters,
     pub trace: Trace,
     pub words: Words,
-    pub broken: Option<Bug>,
+    pub injected_bug: Option<Bug>,
     violation: Option<Violation>,
     /// The first shortfall. It does not end the history, so that it cannot hide a broken promise.
     shortfall: Option<Violation>,
@@ -227,34 +227,34 @@ pub struct World {
 
 impl World {
     /// The world that `seed` draws, with an injected bug or none.
-    pub fn new(seed: u64, broken: Option<Bug>, trace: Trace) -> Self {
+    pub fn new(seed: u64, injected_bug: Option<Bug>, trace: Trace) -> Self {
         let mut draw = Draw::new(seed);
-        let mut plan = Plan::draw(&mut draw, broken);
-        plan.evictions &= broken.is_none();
-        plan.free_sets = batches::draw_free_sets(seed, broken);
-        if broken == Some(Bug::HeadsNeverGiveWay) {
-            plan.other_markers = 500;
+        let mut plan = Plan::draw(&mut draw, injected_bug);
+        plan.evictions &= injected_bug.is_none();
+        plan.free_sets = batches::draw_free_sets(seed, injected_bug);
+        if injected_bug == Some(Bug::HeadsNeverGiveWay) {
+            plan.other_markers = PerMille(500);
         }
-        if broken == Some(Bug::StepSkipped) {
+        if injected_bug == Some(Bug::StepSkipped) {
             plan.quorums = steps::draw_skipped(&draw, plan.nodes, plan.clients);
         }
         let node = |number| {
             Server::new(
-                node_clock(&mut draw, broken),
+                node_clock(&mut draw, injected_bug),
                 number,
-                draw.chance(plan.forbidden),
-                draw.chance(plan.durable),
+                draw.happens(plan.forbidden),
+                draw.happens(plan.durable),
             )
         };
         let mut servers: Vec<Server> = (0..plan.nodes).map(node).collect();
-        let mut fencing = Fencing::draw(seed, &plan, broken);
-        let probes = Probes::draw(seed, &plan, broken);
+        let mut fencing = Fencing::draw(seed, &plan, injected_bug);
+        let probes = Probes::draw(seed, &plan, injected_bug);
         if fencing.is_on() {
             servers.iter_mut().for_each(|it| it.clock = it.clock.begun_at(fencing.node_origin()));
         }
-        let groups = Groups::draw(seed, &plan, &mut servers, broken);
+        let groups = Groups::draw(seed, &plan, &mut servers, injected_bug);
         let client = |number| {
-            let (in_queue, deaf) = (draw.chance(plan.in_queue), draw.chance(plan.deaf));
+            let (in_queue, deaf) = (draw.happens(plan.in_queue), draw.happens(plan.deaf));
             Client::new(draw_clock(&mut draw), number, in_queue, deaf, plan.quorums[number])
         };
         let clients = (0..plan.clients).map(client).collect();
@@ -266,9 +266,9 @@ impl World {
             suspect: false,
             usable_since: Instant::default(),
             name: None,
-            other_marker: draw.chance(plan.other_markers),
+            other_marker: draw.happens(plan.other_markers),
             speed: draw.between(300, 1_200),
-            memory: plan.new_memory(node, broken),
+            memory: plan.new_memory(node, injected_bug),
             probed: Probed::default(),
             left: false,
         };
@@ -308,7 +308,7 @@ impl World {
             counters: Counters::default(),
             trace,
             words: Words { lost: "reset".into(), refused: "READONLY".into(), failed: "ERR in script".into() },
-            broken,
+            injected_bug,
             violation: None,
             shortfall: None,
             draw,
@@ -373,10 +373,11 @@ impl World {
                     | Invariant::PlaceIsKept
                     | Invariant::RevokedIsNotExtended
             );
-        let counts = self.broken.map_or(!excused && !is_lost_in_failover, |bug| bug.invariant() == invariant);
+        let counts =
+            self.injected_bug.map_or(!excused && !is_lost_in_failover, |bug| bug.invariant() == invariant);
         if counts && self.violation.is_none() {
             note!(self, "VIOLATION of {invariant:?}: {detail}");
-            let goes_on = invariant.is_shortfall() && self.broken.is_none();
+            let goes_on = invariant.is_shortfall() && self.injected_bug.is_none();
             let first = if goes_on { &mut self.shortfall } else { &mut self.violation };
             first.get_or_insert(Violation { invariant, at: self.now, detail });
         }
@@ -414,7 +415,7 @@ impl World {
             let enough = self.operations >= self.plan.operations || self.now >= LONGEST_SAFETY_PHASE;
             if enough && !self.healed {
                 self.heal();
-                let crowd = if self.plan.in_queue > 0 { QUEUE_ALLOWANCE } else { RETRY_ALLOWANCE };
+                let crowd = if self.plan.in_queue > PerMille(0) { QUEUE_ALLOWANCE } else { RETRY_ALLOWANCE };
                 // Pauses and the signs of a replaced server outlast the healing.
                 let pauses = self.clients.iter().map(|client| client.paused_until);
                 let replacements = self.servers.iter().map(|server| server.is_replaced_until);
@@ -539,7 +540,7 @@ impl World {
 
     /// One restart delay for nodes that come back late, one for keys that no client can delete, and what groups need.
     fn settling_time(&self) -> TrueTime {
-        2 * self.plan.guard() + self.groups.settling_time()
+        2 * self.plan.restart_delay() + self.groups.settling_time()
     }
 
     /// How long after the last fault the last task got its lock, beyond the settling time.
@@ -554,9 +555,9 @@ impl World {
 }
 
 /// A node's clock, with a rate within the bound unless an injected bug exceeds it.
-fn node_clock(draw: &mut Draw, broken: Option<Bug>) -> Clock {
+fn node_clock(draw: &mut Draw, injected_bug: Option<Bug>) -> Clock {
     let clock = draw_clock(draw);
-    match broken {
+    match injected_bug {
         Some(Bug::DriftBeyondBound) => Clock::new(clock.origin(), draw.between(1_020_000, 1_100_000)),
         _ => clock,
     }

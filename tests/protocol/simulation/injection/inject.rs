@@ -32,7 +32,7 @@ impl World {
     pub fn client_now(&self, client: usize) -> Instant {
         let client = &self.clients[client];
         let now = client.clock.at(self.now);
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::WallClock) => shifted(now, client.wall_shift),
             Some(Bug::ClockSleeps) => shifted(now, -(client.slept as i64)),
             _ => now,
@@ -42,7 +42,7 @@ impl World {
     /// The true moment at which the client's clock will show `reading`, if it is not stepped before.
     pub fn client_when(&self, client: usize, reading: Instant) -> TrueTime {
         let client = &self.clients[client];
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::WallClock) => client.clock.when(shifted(reading, -client.wall_shift)),
             Some(Bug::ClockSleeps) => client.clock.when(shifted(reading, client.slept as i64)),
             _ => client.clock.when(reading),
@@ -51,7 +51,7 @@ impl World {
 
     /// The result of a probe, as the client sees it.
     pub fn falsify_reading(&self, reading: Reading) -> Reading {
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::OlderStateUnnoticed) => {
                 Reading { probe_count: reading.probe_count.map(|_| u64::MAX), ..reading }
             }
@@ -68,7 +68,7 @@ impl World {
     pub fn lease_now(&self, driver: usize) -> Instant {
         let holder = &self.drivers[driver];
         let now = self.client_now(holder.client);
-        match (self.broken, holder.valid_until) {
+        match (self.injected_bug, holder.valid_until) {
             (Some(Bug::ExpiredRevived), Some(until)) if until <= now => {
                 Instant::from_nanos(until.as_nanos() - 1)
             }
@@ -82,7 +82,7 @@ impl World {
     /// The time that a cleanup queue is given.
     pub fn cleanup_now(&self, client: usize) -> Instant {
         let now = self.client_now(client);
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::CleanupsNeverEnd) => Instant::from_nanos(now.as_nanos() / SLOWLY),
             Some(Bug::CleanupsEndEarly) => now.after(self.plan.longest_ttl().duration() * 2),
             _ => now,
@@ -91,10 +91,10 @@ impl World {
 
     /// The true moment at which the cleanup queue will get `reading`.
     pub fn cleanup_when(&self, client: usize, reading: Instant) -> TrueTime {
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::CleanupsNeverEnd) => {
                 let reading = Instant::from_nanos(reading.as_nanos().saturating_mul(SLOWLY));
-                self.client_when(client, reading).min(self.now + self.plan.guard())
+                self.client_when(client, reading).min(self.now + self.plan.restart_delay())
             }
             _ => self.client_when(client, reading),
         }
@@ -103,7 +103,7 @@ impl World {
     /// The end of validity, as the holder sees it.
     pub fn falsify_validity(&self, driver: usize, told: Option<Instant>) -> Option<Instant> {
         let holder = &self.drivers[driver];
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::ValidityFromReplies) if holder.valid_until.is_none() => {
                 let took = self.client_now(holder.client).since(holder.round.started_locally);
                 told.map(|until| until.after(took))
@@ -133,7 +133,7 @@ impl World {
         let absent =
             matches!(self.calls[call].operation, Operation::Extend { .. }) && *weighed == Reply::Absent;
         let granted = Answer { reply: Reply::Granted, eligibility: Eligibility::COUNTS, ..answer };
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::UnknownCounts) if matches!(weighed, Reply::Unknown(_)) => Some(granted),
             Some(Bug::AbsentCounts) if absent => Some(granted),
             Some(Bug::HealedVotes) if matches!(self.calls[call].operation, Operation::Extend { .. }) => {
@@ -153,7 +153,7 @@ impl World {
 
     /// The owner that an injected bug uses again in place of a new one.
     pub fn reused_owner(&self, task: usize) -> Option<usize> {
-        match (self.broken?, self.tasks[task].acquiring.waiter) {
+        match (self.injected_bug?, self.tasks[task].acquiring.waiter) {
             (Bug::OwnerReused, None) => self.tasks[task].last_owner,
             (Bug::HeadKeepsItsOwner, Some(waiter)) => self.waiters[waiter].owner,
             _ => None,
@@ -162,8 +162,8 @@ impl World {
 
     /// The cleanup that the cleanup queue gets. It is unchanged, unless an injected bug treats silence as a reply.
     pub fn falsify_cleanup(&self, mut cleanup: Cleanup, now: Instant) -> Cleanup {
-        cleanup.is_reader &= self.broken != Some(Bug::ReaderCleanupIsExclusive);
-        if self.broken != Some(Bug::CleanupsEndInSilence) {
+        cleanup.is_reader &= self.injected_bug != Some(Bug::ReaderCleanupIsExclusive);
+        if self.injected_bug != Some(Bug::CleanupsEndInSilence) {
             return cleanup;
         }
         cleanup.clone().after(ConnectionId(u64::MAX), &Reply::Absent, now).unwrap_or(cleanup)
@@ -171,7 +171,7 @@ impl World {
 
     /// Whether a reply counts as one that settles a cleanup.
     pub fn settles_falsely(&self, reply: &Reply) -> bool {
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::DenialSettles) => reply.denies_ownership(),
             Some(Bug::HandOverForgotten) => *reply == Reply::Awaited,
             _ => false,
@@ -180,7 +180,7 @@ impl World {
 
     /// The reason that a cleanup queue is given when its retry was not sent.
     pub fn falsify_refusal(&self, refusal: NotSent) -> NotSent {
-        match (self.broken, refusal) {
+        match (self.injected_bug, refusal) {
             (Some(Bug::FullNodeWaits), NotSent::Backlog) => NotSent::Suspect,
             (_, refusal) => refusal,
         }
@@ -189,21 +189,21 @@ impl World {
     /// Whether a release is not sent at all.
     pub fn swallows_release(&self, owner: usize, node: NodeId) -> bool {
         let said_yes = self.owners[owner].nodes[node.index()].heard_grant;
-        self.broken == Some(Bug::UndoOnlyGrants) && !said_yes
+        self.injected_bug == Some(Bug::UndoOnlyGrants) && !said_yes
     }
 
     /// Whether a heal is not sent at all.
     pub fn swallows_heal(&self, driver: usize, operation: &Operation) -> bool {
         let Driver { round, client, .. } = self.drivers[driver];
         let is_heal = operation.creates() && round.kind == RoundKind::Extend;
-        self.broken == Some(Bug::HealsOnlyIfConfirmed)
+        self.injected_bug == Some(Bug::HealsOnlyIfConfirmed)
             && is_heal
             && !self.plan.quorums[client].is_reached_by(round.granted)
     }
 
     /// Called before a timeout. The injected bug counts nodes that have not replied as grants.
     pub fn falsify_timeout(&mut self, driver: usize) {
-        if self.broken == Some(Bug::UnknownCounts) {
+        if self.injected_bug == Some(Bug::UnknownCounts) {
             let Driver { round, client, .. } = self.drivers[driver];
             for node in self.plan.quorums[client].all() - round.answered {
                 self.grant_falsely(driver, node);
@@ -217,7 +217,7 @@ impl World {
         let (granted, quorum) = (round.granted, self.plan.quorums[client]);
         let one_short = !granted.is_empty() && !quorum.is_reached_by(granted);
         let acquiring = round.kind == RoundKind::Acquire && !round.decided;
-        if self.broken == Some(Bug::QuorumLessOne) && acquiring && one_short {
+        if self.injected_bug == Some(Bug::QuorumLessOne) && acquiring && one_short {
             let suffices = |node: &NodeId| quorum.is_reached_by(granted | NodeSet::from_iter([*node]));
             if let Some(node) = (quorum.all() - round.answered).find(suffices) {
                 self.grant_falsely(driver, node);
@@ -244,7 +244,7 @@ impl World {
 
     fn heal_regardless(&mut self, driver: usize, node: usize, call: usize) {
         let (owner, client) = (self.drivers[driver].owner, self.drivers[driver].client);
-        let over = match self.broken {
+        let over = match self.injected_bug {
             Some(Bug::HealsAfterRelease) => self.owners[owner].retired,
             Some(Bug::HealsAtOnce) => !self.drivers[driver].round.decided,
             _ => self.drivers[driver].valid_until.is_some_and(|until| until <= self.client_now(client)),
@@ -265,7 +265,7 @@ impl World {
     /// Called after a release was handed to a node. The injected bug follows it with an extension.
     pub fn falsify_release(&mut self, driver: usize, node: NodeId, call: CallId) {
         let Driver { client, owner, ref lease, .. } = self.drivers[driver];
-        if self.broken == Some(Bug::ExtendsAfterRelease) && lease.end() == Some(End::Released) {
+        if self.injected_bug == Some(Bug::ExtendsAfterRelease) && lease.end() == Some(End::Released) {
             let (key, ttl) = (lease.key().clone(), self.plan.longest_ttl());
             let extension = Operation::Extend { key, owner: self.owners[owner].owner, ttl, carry: None };
             let _ = self.send(client, node.index(), owner, extension, Purpose::Lease { driver, call }, None);

@@ -18,7 +18,7 @@ impl World {
     /// Alters a waiter's poll.
     pub fn falsify_poll(&self, client: usize, operation: &mut Operation) {
         let Operation::Queue { score, yields, .. } = operation else { return };
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::HeadsNeverGiveWay) => *yields = false,
             Some(Bug::ClientsClockOrders) if score.is_none() => {
                 *score = Some(self.client_now(client).as_nanos() / 1_000);
@@ -33,7 +33,7 @@ impl World {
 
     /// Overrides the role that the cohorts are about to give to a waiter.
     pub fn falsify_lead(&mut self, number: usize, poll: Option<Instant>) {
-        let leads = match self.broken {
+        let leads = match self.injected_bug {
             Some(Bug::EverybodyPolls) => Some(poll.unwrap_or(Instant::FAR_FUTURE)),
             Some(Bug::NeverWokenNorPolling | Bug::LeadersNeverPoll) => None,
             _ => return,
@@ -45,7 +45,7 @@ impl World {
     pub fn falsify_ranks(&self, task: usize, ranks: Ranks) -> Option<Ranks> {
         let task = &self.tasks[task];
         let has_entered = task.acquiring.waiter.is_some_and(|waiter| self.waiters[waiter].claim.is_none());
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::RanksAreKept) if has_entered => None,
             // With the ranking reversed, a node that replied seems to rank better than the waiter's own.
             Some(Bug::HeadGivesUpItsVote) if task.handles_failed_claim => Some(
@@ -58,7 +58,7 @@ impl World {
     /// Whether a signal does not reach its waiter.
     pub fn keeps_signal_back(&self, number: usize, signal: Signal) -> bool {
         let stands = NodeId::new(self.waiters[number].node);
-        match (self.broken, signal) {
+        match (self.injected_bug, signal) {
             (Some(Bug::LeadersNeverPoll), Signal::Leads(Some(_))) => true,
             (Some(Bug::NobodyIsMoved), Signal::Usable(node)) => node != stands,
             (Some(Bug::TurnsAreKept), Signal::Enter(node)) => node == stands,
@@ -68,27 +68,31 @@ impl World {
 
     /// Whether the signal that replaces an overdue leader is dropped.
     pub fn keeps_leader(&self, signal: Signal) -> bool {
-        self.broken == Some(Bug::OverdueLeadersStay)
+        self.injected_bug == Some(Bug::OverdueLeadersStay)
             && matches!(signal, Signal::Leads(Some(_)) | Signal::Nudged)
     }
 
     /// The reply that a waiter gets.
     pub fn falsify_unable(&self, mut reply: Reply) -> Reply {
         // Behind a foreign value a waiter claims every second, and those claims would lead it back as well.
-        if let (Some(Bug::NeverReturns), Reply::Queued(place)) = (self.broken, &mut reply)
+        if let (Some(Bug::NeverReturns), Reply::Queued(place)) = (self.injected_bug, &mut reply)
             && let Some(holder) =
                 place.holder.as_mut().filter(|holder| matches!(holder.value, HolderValue::Foreign(_)))
         {
             holder.value = HolderValue::Owner(Owner::from_bytes([0xee; 16]));
         }
         let is_unreached = matches!(reply, Reply::Unknown(Unknown::ConnectionLost(_)));
-        if self.broken == Some(Bug::UnreachedIsRefused) && is_unreached { Reply::QueueFull } else { reply }
+        if self.injected_bug == Some(Bug::UnreachedIsRefused) && is_unreached {
+            Reply::QueueFull
+        } else {
+            reply
+        }
     }
 
     /// Makes a failed claim show one holder on all nodes that did not refuse it, so that its waiter sees no reason to
     /// give way.
     pub fn falsify_failed_claim(&mut self, driver: usize) {
-        if self.broken != Some(Bug::HeadsNeverGiveWay) {
+        if self.injected_bug != Some(Bug::HeadsNeverGiveWay) {
             return;
         }
         let (now, holder) = (self.lease_now(driver), &mut self.drivers[driver]);
@@ -109,7 +113,7 @@ impl World {
     /// Alters the release of a lock that was acquired through a queue.
     pub fn falsify_release_in_queue(&self, driver: usize, operation: &mut Operation) {
         if let (Some(Bug::OwnQueueForgotten), Some(_), Operation::HandOver { key, owner, .. }) =
-            (self.broken, self.drivers[driver].waiter, &*operation)
+            (self.injected_bug, self.drivers[driver].waiter, &*operation)
         {
             *operation = Operation::Release { key: key.clone(), owner: *owner, asks: false };
         }
@@ -119,7 +123,7 @@ impl World {
     pub fn falsify_undo(&self, driver: usize, operation: &mut Operation) {
         let undo = self.drivers[driver].lease.end() == Some(End::NotAcquired);
         if let (Some(Bug::UndoWithoutHandOver), true, Operation::HandOver { key, owner, .. }) =
-            (self.broken, undo, &*operation)
+            (self.injected_bug, undo, &*operation)
         {
             *operation = Operation::Release { key: key.clone(), owner: *owner, asks: false };
         }
@@ -136,7 +140,7 @@ impl World {
     pub fn falsify_claim(&mut self, driver: usize) {
         let Some(waiter) = self.drivers[driver].waiter else { return };
         let over = |world: &Self| world.waiters[waiter].claim != Some(driver);
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::WakeUpIsGrant) => {
                 for node in self.plan.quorums[self.drivers[driver].client].all() {
                     if !over(self) {

@@ -8,7 +8,7 @@ use super::server::{Mood, Presence};
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{self, Invariant};
 use crate::simulation::engine::clock::MILLI;
-use crate::simulation::engine::draw::Draw;
+use crate::simulation::engine::draw::{Draw, PerMille};
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
@@ -107,7 +107,7 @@ impl World {
         if self.plan.only_a_minority_fails {
             return self.strike_minority();
         }
-        let fault = match self.broken {
+        let fault = match self.injected_bug {
             // Data loss would excuse a second start.
             Some(bug) if bug.is_about_groups() => self.draw.pick(&[Fault::Reset, Fault::Pause]),
             Some(Bug::ServerClockSteps) if self.draw.chance(200) => Fault::ServerStep,
@@ -134,7 +134,7 @@ impl World {
         let client = self.draw.below(self.clients.len() as u64) as usize;
         let connection = self.links[self.link_of(client, node)].connection;
         let server = self.find_primary(node);
-        let duration = self.draw.spread(2 * self.plan.latency, 2 * self.plan.guard());
+        let duration = self.draw.spread(2 * self.plan.latency, 2 * self.plan.restart_delay());
         self.faults += 1;
         self.lose_counters(node);
         self.forge_counter();
@@ -166,7 +166,7 @@ impl World {
             }
             Fault::Foreign if self.draw.chance(500) => {
                 let key = self.draw.below(self.keys.len() as u64) as usize;
-                let longer = if self.broken.is_some_and(Bug::is_about_moving) { 4 } else { 1 };
+                let longer = if self.injected_bug.is_some_and(Bug::is_about_moving) { 4 } else { 1 };
                 (0..self.servers.len()).for_each(|server| self.put_foreign(server, key, longer * duration));
             }
             Fault::Foreign => {
@@ -201,12 +201,12 @@ impl World {
 
     /// A connection may fail just when a set is handed to it, which is the worst moment.
     pub fn ambush(&mut self, connection: usize) {
-        if self.healed || !self.draw.chance(self.plan.ambush) {
+        if self.healed || !self.draw.happens(self.plan.ambush) {
             return;
         }
         self.faults += 1;
         let fault = self.draw.pick(&[Fault::Detour, Fault::Detour, Fault::Stall, Fault::Mute]);
-        let duration = self.draw.spread(2 * self.plan.latency, 2 * self.plan.guard());
+        let duration = self.draw.spread(2 * self.plan.latency, 2 * self.plan.restart_delay());
         note!(self, "fault: {fault:?} on #{connection}");
         self.befall_connection(fault, connection, duration);
     }
@@ -358,7 +358,7 @@ impl World {
         self.healed = true;
         self.healed_at = self.now;
         self.plan.latency = (self.plan.latency / 4).max(1);
-        self.plan.slow = 0;
+        self.plan.slow = PerMille(0);
         // A request that renews some keys while it asks for another needs room for both. Real clients have room for thousands.
         if matches!(self.plan.primitive, Primitive::Multi | Primitive::ReadWrite) {
             self.plan.backlog = self.plan.backlog.max(2 * self.keys.len());

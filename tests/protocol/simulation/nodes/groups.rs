@@ -85,7 +85,7 @@ impl Group {
 
 impl Groups {
     /// Draws the groups, and adds their replicas to `servers`.
-    pub fn draw(seed: u64, plan: &Plan, servers: &mut Vec<Server>, broken: Option<Bug>) -> Self {
+    pub fn draw(seed: u64, plan: &Plan, servers: &mut Vec<Server>, injected_bug: Option<Bug>) -> Self {
         let mut draw = Draw::new(seed ^ 0x7265_706c_6963_6173);
         let skew = if plan.groups.is_empty() { 0 } else { draw.pick(&[0, 0, 500, 5_000]) * MILLI };
         let mut group = |node: usize| {
@@ -94,7 +94,7 @@ impl Groups {
                 keeps_dead_links: draw.chance(500),
                 has_permissions: draw.chance(700),
                 released_client: draw.chance(200).then_some(0),
-                ..if broken == Some(Bug::GroupNeedsOneAck) { Setup::FIVE } else { size }
+                ..if injected_bug == Some(Bug::GroupNeedsOneAck) { Setup::FIVE } else { size }
             };
             let mut members = vec![node];
             for number in 1..setup.servers {
@@ -258,7 +258,7 @@ impl World {
         let (servers, current) = (servers.clone(), *current);
         let [member, other] = [(); 2].map(|()| draw.below(servers.len() as u64) as usize);
         match draw.below(12) {
-            _ if self.broken.is_some() => self.fail_over(node, member),
+            _ if self.injected_bug.is_some() => self.fail_over(node, member),
             0..5 => self.fail_over(node, member),
             5 => self.change(node, Change::Follow(member, current)),
             6 | 7 => {

@@ -17,6 +17,7 @@ use crate::simulation::checks::invariants::{self, Invariant};
 use crate::simulation::client::confirmations::Confirmations;
 use crate::simulation::client::probes::Probed;
 use crate::simulation::engine::clock::{MILLI, TrueTime};
+use crate::simulation::engine::draw::PerMille;
 use crate::simulation::engine::trace::note;
 use crate::simulation::engine::world::{Event, World};
 use crate::simulation::injection::bugs::Bug;
@@ -232,7 +233,7 @@ impl World {
         creates: bool,
         is_first_release: bool,
     ) -> Result<usize, NotSent> {
-        let narrow = creates || self.broken == Some(Bug::FullNodeWaits);
+        let narrow = creates || self.injected_bug == Some(Bug::FullNodeWaits);
         let most = if narrow { self.plan.backlog } else { 2 * self.plan.backlog };
         let link = &self.links[self.link_of(client, node)];
         let refusal = match link.connection {
@@ -262,7 +263,7 @@ impl World {
         let line = &mut self.connections[self.calls[call].connection];
         let at = self.now + way;
         line.last_arrival = line.last_arrival.max(at);
-        let at = if self.broken == Some(Bug::OrderNotKept) { at } else { line.last_arrival };
+        let at = if self.injected_bug == Some(Bug::OrderNotKept) { at } else { line.last_arrival };
         self.schedule(at, Event::Arrive(call));
     }
 
@@ -271,7 +272,7 @@ impl World {
         let line = &self.connections[connection];
         let mean = self.plan.latency * self.links[self.link_of(line.client, line.node)].speed / 1_000;
         let usual = mean * self.draw.between(500, 1_500) / 1_000;
-        if self.plan.slow > 0 && self.draw.chance(self.plan.slow) {
+        if self.plan.slow > PerMille(0) && self.draw.happens(self.plan.slow) {
             return usual * self.draw.between(2, 30);
         }
         usual
@@ -336,7 +337,7 @@ impl World {
     /// Any reply clears suspicion.
     pub fn becomes_usable(&mut self, client: usize, node: usize) {
         let link = self.link_of(client, node);
-        if self.links[link].suspect && self.broken != Some(Bug::SuspectForEver) {
+        if self.links[link].suspect && self.injected_bug != Some(Bug::SuspectForEver) {
             self.links[link].suspect = false;
             note!(self, "c{client}: {} is usable again", NodeId::new(node));
             self.node_is_usable(client, node);
@@ -359,7 +360,8 @@ impl World {
             self.connections[connection].last_executable += more as u32;
         }
         // A node may believe that a client is connected long after the connection ended on the way.
-        let noticed = if self.draw.chance(700) { 0 } else { self.draw.spread(MILLI, 2 * self.plan.guard()) };
+        let noticed =
+            if self.draw.chance(700) { 0 } else { self.draw.spread(MILLI, 2 * self.plan.restart_delay()) };
         self.schedule(self.now + noticed, Event::Deafen(connection));
         let heard = self.draw.between(0, 2 * self.plan.latency);
         note!(self, "#{connection} breaks");
@@ -397,7 +399,7 @@ impl World {
     pub fn release_stuck(&mut self, connection: usize, late: bool) {
         self.connections[connection].stalled = false;
         let stuck = std::mem::take(&mut self.connections[connection].stuck);
-        let longest = 2 * self.plan.guard();
+        let longest = 2 * self.plan.restart_delay();
         let lateness = if late && !stuck.is_empty() { self.draw.spread(MILLI, longest) } else { 0 };
         for call in stuck {
             let way = self.way(connection);
@@ -450,7 +452,7 @@ impl World {
         (self.links[link].connection, self.links[link].server) = (Some(connection), server);
         self.name_node(link, client);
         self.subscribe(connection);
-        if self.broken != Some(Bug::SuspectForEver) {
+        if self.injected_bug != Some(Bug::SuspectForEver) {
             self.links[link].suspect = false;
         }
         note!(self, "c{client}: connected to {} (s{server}) by #{connection}", NodeId::new(node));
@@ -465,7 +467,7 @@ impl World {
     fn read_node(&mut self, link: usize) {
         let (client, server) = (link / self.plan.nodes, self.links[link].server);
         if self.draw.chance(100) {
-            self.links[link].memory = self.plan.new_memory(link % self.plan.nodes, self.broken);
+            self.links[link].memory = self.plan.new_memory(link % self.plan.nodes, self.injected_bug);
             // As in the real client, an earlier pause is applied before any reading of the corrected clock.
             if let Some(pause) = self.clients[client].client_clock.paused() {
                 self.links[link].memory.handle_pause(pause);
@@ -490,7 +492,7 @@ impl World {
 
     /// The eligibility that the node would have as an independent server.
     pub fn server_eligibility(&self, client: usize, node: usize) -> Eligibility {
-        match self.broken {
+        match self.injected_bug {
             Some(Bug::MemoryLossUnguarded) => Eligibility::COUNTS,
             _ => self.seen(client, node, self.links[self.link_of(client, node)].memory.eligibility()),
         }

@@ -10,6 +10,7 @@ use super::faults::Fault;
 use super::network::Purpose;
 use crate::simulation::checks::counters::Seen;
 use crate::simulation::checks::invariants::{Invariant, require};
+use crate::simulation::engine::draw::PerMille;
 use crate::simulation::engine::plan::Plan;
 use crate::simulation::engine::world::World;
 use crate::simulation::injection::bugs::Bug;
@@ -24,10 +25,10 @@ impl Plan {
             without_scripts: true,
             primitive: Primitive::Lock,
             keys: Primitive::Lock.keys(1),
-            in_queue: 0,
-            jobs: 0,
-            transfers: 700,
-            slow: 200,
+            in_queue: PerMille(0),
+            jobs: PerMille(0),
+            transfers: PerMille(700),
+            slow: PerMille(200),
             operations: 3 * self.operations,
             ..self
         }
@@ -42,7 +43,7 @@ impl World {
 
     /// Does to a lease's operation what a connection without scripts does.
     pub fn use_overwrite_ttl(&self, driver: usize, operation: &mut Operation) {
-        if self.plan.without_scripts && self.broken != Some(Bug::OverwritesWithRemainder) {
+        if self.plan.without_scripts && self.injected_bug != Some(Bug::OverwritesWithRemainder) {
             operation.raise_ttl(self.drivers[driver].lease.overwrite_ttl());
         }
     }

@@ -283,7 +283,7 @@ impl World {
     /// Whether a request is two commands, between which other clients' commands may run.
     fn is_divided(&self, server: usize, call: usize) -> bool {
         match self.calls[call].operation {
-            Operation::SetFenced { .. } => self.broken != Some(Bug::TokenOfAllNodes),
+            Operation::SetFenced { .. } => self.injected_bug != Some(Bug::TokenOfAllNodes),
             Operation::Release { asks: true, .. } => self.servers[server].deletes_natively,
             _ => false,
         }
@@ -296,7 +296,7 @@ impl World {
             Operation::SetFenced { key, owner, ttl, .. } => {
                 self.execute_instead(server, call, Operation::Set { key, owner, ttl })
             }
-            _ if self.broken == Some(Bug::AsksBeforeDeleting) => self.ask(server, call),
+            _ if self.injected_bug == Some(Bug::AsksBeforeDeleting) => self.ask(server, call),
             _ => self.execute(server, call),
         };
         self.calls[call].reply = Some(reply);
@@ -315,7 +315,9 @@ impl World {
             self.count(server, call, first)
         } else {
             let (deleted, asked) = match first {
-                asked if self.broken == Some(Bug::AsksBeforeDeleting) => (self.execute(server, call), asked),
+                asked if self.injected_bug == Some(Bug::AsksBeforeDeleting) => {
+                    (self.execute(server, call), asked)
+                }
                 deleted => (deleted, self.ask(server, call)),
             };
             let was_ours = matches!(deleted, Reply::Granted | Reply::Awaited);
@@ -342,7 +344,7 @@ impl World {
         };
         let place = &mut self.servers[server];
         let taken = place.store.offer_candidate(&key, candidate, retention, place.clock.at(self.now));
-        let taken = match self.broken {
+        let taken = match self.injected_bug {
             Some(Bug::CandidateAlwaysTaken) => Some(Reply::Fenced(FencingToken::new(candidate))),
             _ => taken,
         };
@@ -408,13 +410,13 @@ impl World {
         // A reader that comes from the gate's queue, or heals its key, may pass the gate.
         let is_attempt = matches!(self.calls[call].purpose, Purpose::Lease { driver, call: FIRST_CALL } if self.drivers[driver].bypasses.is_some());
         let is_gated = is_attempt && meets_writer(&mut place.store, operation, &self.keys[0], local);
-        let released = match self.broken {
+        let released = match self.injected_bug {
             Some(Bug::HandsOverToReleased) => self.retired_before(owner),
             _ => None,
         };
         let place = &mut self.servers[server];
         let reply =
-            inject::execute(self.broken, &mut place.store, operation, &self.plan.ttls, released, local);
+            inject::execute(self.injected_bug, &mut place.store, operation, &self.plan.ttls, released, local);
         let (after, left) = seen(holder_for(&mut place.store, key, subject, local));
         let wake_ups = place.store.take_wake_ups();
 

@@ -70,7 +70,7 @@ impl World {
             runner: task.to_string(),
             utc_offset: None,
         };
-        let outages = Wait::AtMost(Duration::from_nanos(self.draw.below(self.plan.guard())));
+        let outages = Wait::AtMost(Duration::from_nanos(self.draw.below(self.plan.restart_delay())));
         let backoff = Backoff::new(Duration::from_nanos(4 * self.plan.latency), self.plan.backoff);
         let retries = JobRetries::new(outages, self.client_now(self.tasks[task].client), backoff);
         let job = Job::new(&self.keys[key], b"", params);
@@ -84,7 +84,7 @@ impl World {
 
     /// The remaining validity of a job's lock, as its holder sees it.
     fn job_validity(&mut self, task: usize) -> Duration {
-        if self.broken == Some(Bug::JobRunsWithoutLock) {
+        if self.injected_bug == Some(Bug::JobRunsWithoutLock) {
             return self.plan.longest_ttl().duration();
         }
         let now = self.client_now(self.tasks[task].client);
@@ -106,7 +106,7 @@ impl World {
         self.tasks[task].state = State::RunningJob;
         self.wake_after(task, None);
         let client = self.tasks[task].client;
-        let ignores_replicas = self.broken == Some(Bug::JobIgnoresReplicas);
+        let ignores_replicas = self.injected_bug == Some(Bug::JobIgnoresReplicas);
         let context = Context {
             quorum: self.plan.quorums[client],
             groups: if ignores_replicas {
@@ -177,7 +177,7 @@ impl World {
         match failed.failure {
             _ if failed.is_final() => self.think(task),
             Failure::Contended => {
-                let owner = (self.broken == Some(Bug::JobRunsWithoutLock)).then_some(&b"none"[..]);
+                let owner = (self.injected_bug == Some(Bug::JobRunsWithoutLock)).then_some(&b"none"[..]);
                 self.advance_job(task, |job, context| job.handle_lock(owner, context));
             }
             Failure::TooYoung { until } if until != Instant::FAR_FUTURE => {
@@ -217,8 +217,11 @@ impl World {
             Invariant::JobStartsOnlyIfDue,
             require(is_due || is_excused, || format!("starts after {period:?}")),
         );
-        let longest =
-            if self.draw.chance(900) || self.healed { 8 * self.plan.latency } else { self.plan.guard() };
+        let longest = if self.draw.chance(900) || self.healed {
+            8 * self.plan.latency
+        } else {
+            self.plan.restart_delay()
+        };
         let work = self.draw.below(longest);
         self.after(task, work, Next::EndWork);
     }

@@ -30,7 +30,7 @@ const FIRST_HEAL: u64 = 205 * MILLI;
 impl World {
     /// Makes a minority of the nodes fail, and schedules the next fault.
     pub fn strike_minority(&mut self) {
-        let ttl = self.plan.guard();
+        let ttl = self.plan.restart_delay();
         let first = self.draw.below(self.plan.nodes as u64) as usize;
         let mut next = self.now + ttl;
         for offset in 0..self.draw.between(1, self.plan.nodes as u64 / 2) as usize {
@@ -115,9 +115,9 @@ impl World {
             self.counters.add(Seen::RaceWon);
         }
         let ttl = holder.lease.longest_ttl();
-        let is_renewed = self.broken != Some(Bug::LossReleasesKeys);
+        let is_renewed = self.injected_bug != Some(Bug::LossReleasesKeys);
         self.tasks[task].renewal = Some(if is_renewed { renewal } else { Renewal::checks_only(ttl) });
-        self.tasks[task].holds_until = self.now + self.draw.below(4 * self.plan.guard());
+        self.tasks[task].holds_until = self.now + self.draw.below(4 * self.plan.restart_delay());
         self.schedule_renewal(task, driver);
     }
 
@@ -130,7 +130,7 @@ impl World {
         };
         let due = match renewal.due(&self.drivers[driver].lease) {
             Due::Extension(at) | Due::Verdict(at) => self.client_when(self.tasks[task].client, at),
-            Due::Nothing => self.now + self.plan.guard() / 10,
+            Due::Nothing => self.now + self.plan.restart_delay() / 10,
         };
         let due = due.min(self.tasks[task].holds_until);
         self.wake_after(task, due.saturating_sub(self.now).max(1));

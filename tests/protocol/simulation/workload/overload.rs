@@ -87,7 +87,7 @@ impl World {
                 task.state == State::Acquiring && now < task.acquiring.deadline && !self.is_unpolled(waiter);
             waits.then(|| (waiter, (task.client, request.spec().target.clone())))
         };
-        let Some((own, kind)) = place(&self.tasks[leaving]).filter(|_| self.broken.is_none()) else {
+        let Some((own, kind)) = place(&self.tasks[leaving]).filter(|_| self.injected_bug.is_none()) else {
             return leaving;
         };
         let mut members: Vec<(usize, usize)> = (0..self.tasks.len())

@@ -33,10 +33,10 @@ pub enum Primitive {
 }
 
 impl Primitive {
-    pub fn draw(draw: &mut Draw, broken: Option<Bug>) -> Self {
+    pub fn draw(draw: &mut Draw, injected_bug: Option<Bug>) -> Self {
         let semaphore = Self::Semaphore(draw.pick(&[1, 2, 2, 3, 4]));
         let any = draw.pick(&[Self::Lock, Self::Lock, Self::Lock, Self::Multi, semaphore, Self::ReadWrite]);
-        broken.map_or(any, Bug::primitive)
+        injected_bug.map_or(any, Bug::primitive)
     }
 
     /// The keys of the history, in the order in which requests take them. A semaphore's queue comes last.

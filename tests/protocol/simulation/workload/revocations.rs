@@ -26,7 +26,7 @@ impl World {
         let record = &self.owners[owner];
         if let Ok(value) = revocation::target(self.plan.quorums[client], replies, &record.owner.whole()) {
             let mut nodes = self.plan.quorums[client].all();
-            if self.broken == Some(Bug::OneTombstoneSuffices) {
+            if self.injected_bug == Some(Bug::OneTombstoneSuffices) {
                 nodes = nodes.take(1).collect();
             }
             let revoke = Operation::Auxiliary {
@@ -38,7 +38,7 @@ impl World {
     }
 
     pub fn revocation_answered(&mut self, client: usize, owner: usize, replies: &[Reply]) {
-        let is_confirmed = match self.broken {
+        let is_confirmed = match self.injected_bug {
             Some(Bug::OneTombstoneSuffices) => {
                 replies.iter().any(|reply| matches!(reply, Reply::Data(Data::Revoked(_))))
             }

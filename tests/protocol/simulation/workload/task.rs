@@ -184,7 +184,7 @@ impl World {
     fn work_after_loss(&mut self, task: usize, driver: usize) {
         self.counters.add(Seen::WorkedAfterLoss);
         self.lost_early.push(driver);
-        if self.broken == Some(Bug::LossReleasesKeys) {
+        if self.injected_bug == Some(Bug::LossReleasesKeys) {
             let now = self.lease_now(driver);
             self.drivers[driver].lease.abandon(now);
         }
@@ -229,7 +229,7 @@ impl World {
 
     pub fn new_renewal(&mut self, driver: usize) -> Renewal {
         let (random, lease) = (self.draw.next() as u32, &self.drivers[driver].lease);
-        if self.plan.heals_early && self.broken != Some(Bug::RaceWinnerHealsLate) {
+        if self.plan.heals_early && self.injected_bug != Some(Bug::RaceWinnerHealsLate) {
             Renewal::new(lease, lease.longest_ttl(), random)
         } else {
             Renewal::within_request(lease, random)
@@ -309,7 +309,7 @@ impl World {
         }
         let is_plain =
             matches!(self.tasks[task].acquiring.target, Some(Target::Lock(_))) || holder.parts.is_some();
-        if is_plain && !self.healed && !holder.loss_reported && self.draw.chance(self.plan.transfers) {
+        if is_plain && !self.healed && !holder.loss_reported && self.draw.happens(self.plan.transfers) {
             return self.prepare_transfer(task, driver);
         }
         if self.draw.chance(250) && !self.healed {
@@ -340,7 +340,7 @@ impl World {
         let holder = &mut self.drivers[driver];
         holder.min_hold = holder.valid_until;
         self.features[self.owners[holder.owner].key].insert(Feature::MinimumHold);
-        if self.broken != Some(Bug::CloseReleasesMinimumHold) {
+        if self.injected_bug != Some(Bug::CloseReleasesMinimumHold) {
             holder.lease.hold_until(holder.valid_until.unwrap_or_default());
         }
         self.owners[holder.owner].nodes.iter_mut().for_each(|node| node.left_to_ttl = true);

@@ -107,7 +107,7 @@ impl World {
         let parts = Parts {
             owner,
             longest_ttl: lease.longest_ttl(),
-            is_portable: lease.is_portable() || self.broken == Some(Bug::WritesInFlightIgnored),
+            is_portable: lease.is_portable() || self.injected_bug == Some(Bug::WritesInFlightIgnored),
             may_be_rewritten: lease.may_be_rewritten(),
             has_uncounted_key: lease.has_uncounted_key(),
             token: lease.fencing_token(),
@@ -136,7 +136,8 @@ impl World {
         let idle: Vec<_> = (0..self.tasks.len()).filter(is_idle).collect();
         if !idle.is_empty() && !self.healed {
             let task = self.draw.pick(&idle);
-            let longest = if self.draw.chance(800) { 4 * self.plan.latency } else { self.plan.guard() };
+            let longest =
+                if self.draw.chance(800) { 4 * self.plan.latency } else { self.plan.restart_delay() };
             let delay = self.draw.below(longest);
             self.tasks[task].parts = Some(parts);
             self.wake_after(task, delay);
