@@ -16,6 +16,9 @@ pub const NEVER: Duration = Duration::from_secs(600);
 /// The deadline of every wait for an event. It only ends a test that would hang, and judges no speed.
 pub const SOON: Duration = Duration::from_secs(10);
 
+/// How long [`votes`] waits for a node beyond the quorum, which may be silent on purpose.
+const LATE_REPLY: Duration = Duration::from_secs(1);
+
 /// The startup timeout of a client whose `build` is expected to fail.
 pub const FAIL_FAST: Duration = Duration::from_secs(1);
 
@@ -154,30 +157,45 @@ pub async fn until_votes(redlock: &Redlock, mut wanted: impl FnMut(&[Outcome]) -
     }
 }
 
-/// Every node's outcome for an acquire of a new key, including late replies. The key is gone afterwards.
+/// Every node's outcome for an acquire of a new key, including late replies.
+///
+/// If all nodes grant, it also waits for the release to reach the nodes beyond the quorum.
 pub async fn votes(redlock: &Redlock) -> Vec<Outcome> {
     static NEXT: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
     let next = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     let key = format!("votes-{}-{next}", std::process::id());
     let report = match redlock.try_acquire(&key).await {
-        Ok(mut guard) => {
-            // The round ends when a majority has replied. The extension after it reads the late replies, and
-            // has a round of its own.
-            let mut report = guard.report();
-            for _ in 0..40 {
-                if !report.nodes().iter().any(|node| node.outcome == Outcome::Pending) {
-                    break;
-                }
-                tokio::time::sleep(ms(2)).await;
-                let _ = guard.extend(TTL).await;
-                report = guard.report();
-            }
+        Ok(guard) => {
+            // The round ends when a majority has replied.
+            let is_pending = |outcome: &Outcome| *outcome == Outcome::Pending;
+            let mut poller = Poller::new(LATE_REPLY);
+            while count(&guard.report(), is_pending) > 0 && poller.again().await {}
+            let report = guard.report();
+
             let _ = guard.release().await;
+            // Of fewer than three nodes, the release has waited for all.
+            if report.nodes().len() >= 3 && report.granted() == report.nodes().len() {
+                until_free_on_all(redlock, &key).await;
+            }
             report
         }
         Err(error) => error.report().cloned().unwrap_or_else(|| panic!("no report: {error}")),
     };
     report.nodes().iter().map(|node| node.outcome.clone()).collect()
+}
+
+/// Waits until each node shows `key` as free. A node may forbid inspections, or reply after the
+/// client's timeout, so this gives up after [`LATE_REPLY`].
+async fn until_free_on_all(redlock: &Redlock, key: &str) {
+    let mut poller = Poller::new(LATE_REPLY);
+    loop {
+        let seen = soon(redlock.inspect(key)).await.expect("a key");
+        let is_free =
+            seen.nodes().iter().all(|node| node.state.as_ref().is_ok_and(|state| state.holder.is_none()));
+        if is_free || !poller.again().await {
+            return;
+        }
+    }
 }
 
 /// How many nodes' outcomes are of a kind.
@@ -254,10 +272,5 @@ pub fn quorum_value(cluster: &ServerSet, key: &str) -> Option<String> {
 
 /// The memory that this process uses, in bytes. Zero on systems without Linux's `/proc`.
 pub fn resident() -> u64 {
-    let Ok(status) = std::fs::read_to_string("/proc/self/status") else { return 0 };
-    let kib = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
-        .and_then(|rest| rest.split_whitespace().next());
-    kib.and_then(|kib| kib.parse::<u64>().ok()).expect("a number of KiB") * 1024
+    harness::resident_bytes(std::process::id()).unwrap_or(0)
 }

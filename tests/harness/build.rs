@@ -1,4 +1,5 @@
-//! Compiles the libraries that the harness preloads into servers, and a program for tests of signals.
+//! Compiles the libraries that tests preload into servers and the CLI, and a program that logs
+//! signals.
 
 use std::env;
 use std::process::Command;
@@ -8,6 +9,7 @@ const LIBRARY: &[&str] = &["-shared", "-fPIC"];
 fn main() {
     compile("backdate.c", LIBRARY, "backdate.so", "BACKDATE_LIBRARY");
     compile("no_jemalloc.c", LIBRARY, "no_jemalloc.so", "NO_JEMALLOC_LIBRARY");
+    compile("stop_at_tty.c", LIBRARY, "stop_at_tty.so", "STOP_AT_TTY_LIBRARY");
     compile("signal_log.c", &[], "signal_log", "SIGNAL_LOG_PROGRAM");
 }
 

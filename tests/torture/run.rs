@@ -454,13 +454,8 @@ fn watch_memory(process: u32) -> MemoryWatch {
     let (over, seen) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
     let (stop, notes) = (over.clone(), seen.clone());
     let watching = thread::spawn(move || {
-        let resident = || {
-            let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-            let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-            Some(line.split_whitespace().next()?.parse::<u64>().ok()? * 1_024)
-        };
         while !stop.load(Ordering::Relaxed) {
-            notes.lock().expect("a list").extend(resident());
+            notes.lock().expect("a list").extend(harness::resident_bytes(process));
             thread::sleep(ms(1_000));
         }
     });

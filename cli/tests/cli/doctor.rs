@@ -1,7 +1,7 @@
 //! `doctor` reports each kind of fault injected into real servers, and nothing else.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::doctor_fixes::pasted;
-use crate::routing::balancer;
 use crate::support::*;
 use harness::{Mode, Quirk, Server, ServerSet, StandIn};
 
@@ -466,7 +465,8 @@ fn promoted_replicas_and_load_balancers_are_reported() {
     cluster[2].command(&["REPLICAOF", "NO", "ONE"]);
     assert_found(&cluster.urls(), &[], exit::WARNING, &["promoted", "too-young"]);
 
-    let url = balancer(vec![cluster[1].port(), fourth.port()]);
+    let balancer = harness::Proxy::balancer(&[&cluster[1], &fourth]);
+    let url = balancer.url();
     let (code, found, value) = diagnose(&[cluster[0].url(), url, cluster[2].url()], &[]);
     assert!(code == exit::DANGER && found.contains("several-servers"), "{value:#}");
 }
@@ -505,8 +505,7 @@ fn clock_offset_and_drift_are_reported() {
     let cluster = good_set();
     // The markers are made by nodes whose clocks are right.
     assert_found(&cluster.urls(), &[], 0, &[]);
-    let ahead =
-        |index: usize, seconds: f64, rate: f64| ClockProxy::start(&cluster[index], seconds, rate).url();
+    let ahead = |index: usize, seconds: f64, rate: f64| shifted_clock(&cluster[index], seconds, rate);
     let with = |url: String| vec![cluster[0].url(), cluster[1].url(), url];
     assert_found(&with(ahead(2, 30.0, 0.0)), &[], exit::WARNING, &["clock-offset"]);
     assert_found(&with(ahead(2, -30.0, 0.0)), &[], exit::WARNING, &["clock-offset"]);
@@ -528,7 +527,7 @@ fn clock_offset_and_drift_are_reported() {
 #[test]
 fn the_clock_rate_of_a_single_node_is_compared_with_this_machine() {
     let cluster = ServerSet::start_with(1, |_| good());
-    let fast = ClockProxy::start(&cluster[0], 0.0, 0.2).url();
+    let fast = shifted_clock(&cluster[0], 0.0, 0.2);
     let reports =
         |url| diagnose(&[url], &["--clocks", "1s", "--only", "clock-rate"]).1.contains("clock-rate");
     assert!(!reports(cluster[0].url()));
@@ -581,58 +580,20 @@ fn the_list_flag_shows_every_check() {
     assert!(names.iter().all(|name| shown.contains(name)));
 }
 
-/// A proxy that rewrites only the replies to TIME.
-struct ClockProxy {
-    port: u16,
-}
+/// The url of a proxy whose `TIME` is `ahead` by so many seconds, and gains `rate` seconds a second.
+fn shifted_clock(server: &Server, ahead: f64, rate: f64) -> String {
+    const SHIFTED_TIME: &str = "local time = redis.call('TIME') \
+        local micros = time[2] + ARGV[1] \
+        return { tostring(time[1] + math.floor(micros / 1e6)), tostring(micros % 1e6) }";
 
-impl ClockProxy {
-    /// It lives as long as the test process.
-    fn start(server: &Server, ahead: f64, rate: f64) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let (port, target, began) =
-            (listener.local_addr().expect("bound").port(), server.port(), Instant::now());
-        thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let Ok(upstream) = TcpStream::connect(("127.0.0.1", target)) else { return };
-                let _ = (client.set_nodelay(true), upstream.set_nodelay(true));
-                let (mut to, mut from) =
-                    (upstream.try_clone().expect("a socket"), client.try_clone().expect("a socket"));
-                thread::spawn(move || {
-                    let _ = std::io::copy(&mut from, &mut to);
-                    let _ = to.shutdown(std::net::Shutdown::Both);
-                });
-                thread::spawn(move || {
-                    let (mut client, mut upstream, mut bytes) = (client, upstream, [0; 65_536]);
-                    while let Ok(length @ 1..) = upstream.read(&mut bytes) {
-                        let off = ahead + began.elapsed().as_secs_f64() * rate;
-                        if client.write_all(&shifted(&bytes[..length], off)).is_err() {
-                            return;
-                        }
-                    }
-                });
-            }
-        });
-        Self { port }
-    }
-
-    fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}", self.port)
-    }
-}
-
-/// A reply to TIME is two strings, of which the first has ten digits.
-fn shifted(bytes: &[u8], off: f64) -> Vec<u8> {
-    let text = String::from_utf8_lossy(bytes);
-    let time = text.strip_prefix("*2\r\n$10\r\n").and_then(|rest| {
-        let mut lines = rest.split("\r\n");
-        let (seconds, _, micros) = (lines.next()?, lines.next()?, lines.next()?);
-        Some(seconds.parse::<f64>().ok()? + micros.parse::<f64>().ok()? / 1e6)
-    });
-    let Some(time) = time else { return bytes.to_vec() };
-    let micros = ((time + off) * 1e6) as u64;
-    let (seconds, rest) = (micros / 1_000_000, (micros % 1_000_000).to_string());
-    format!("*2\r\n$10\r\n{seconds}\r\n${}\r\n{rest}\r\n", rest.len()).into_bytes()
+    let began = Instant::now();
+    harness::command_proxy(server, move |words| {
+        if !words[0].eq_ignore_ascii_case(b"TIME") {
+            return words;
+        }
+        let micros = (ahead + began.elapsed().as_secs_f64() * rate) * 1e6;
+        ["EVAL", SHIFTED_TIME, "0", &format!("{micros:.0}")].map(Vec::from).into()
+    })
 }
 
 /// In a change of nodes, the doctor names the clients that have not taken its step.

@@ -188,6 +188,7 @@ fn plants() -> impl Iterator<Item = (usize, &'static Plant)> {
 
 /// Fixes every third fault, each third in another shell, on servers with a configuration file and without.
 fn fix_a_third(third: usize) {
+    harness::no_late_replies("hundreds of round trips in a row");
     let shells = shells();
     for (number, plant) in plants().filter(|(number, _)| number % 3 == third) {
         fix(plant, shells[number % shells.len()], number % 2 == 0);

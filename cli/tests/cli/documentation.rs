@@ -140,6 +140,7 @@ fn run_output_matches_the_manual() {
 
 #[test]
 fn status_output_matches_the_manual() {
+    harness::no_late_node("the manual shows three nodes that reply within the time that `status` waits");
     let home = Home::with(ServerSet::start(3));
     let holder = home.held();
     let waiter = spawn(cli(&home.cluster, &["run", "nightly-report", "--", "true"]));

@@ -5,9 +5,8 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::thread;
 
 use harness::Quirk::{Lacks, Omits, Rejects, Reports};
-use harness::{Group, Network, Server, StandIn};
+use harness::{Group, Network, Proxy, Server, StandIn};
 
-use crate::routing::balancer;
 use crate::support::*;
 
 /// Whether `doctor` reports a danger for this check.
@@ -41,12 +40,12 @@ fn doctor_does_not_take_the_run_ids_of_proxies_for_several_servers() {
 #[test]
 fn doctor_reports_a_balancer_before_servers_with_one_marker() {
     let group = Group::stable(2, 0);
-    assert!(is_danger(balancer(vec![group[0].port(), group[1].port()]), "several-servers"));
+    assert!(is_danger(Proxy::balancer(&[&group[0], &group[1]]).url(), "several-servers"));
 
     let (original, copy, scratch) = (good().start(), good().start(), Scratch::new());
     original.back_up(&scratch.path("data"));
     copy.restore(&scratch.path("data"));
-    assert!(is_danger(balancer(vec![original.port(), copy.port()]), "several-servers"));
+    assert!(is_danger(Proxy::balancer(&[&original, &copy]).url(), "several-servers"));
 }
 
 #[test]
@@ -84,8 +83,8 @@ fn run_warns_of_several_servers_and_goes_on() {
     let script =
         "for _ in $(seq 300); do grep -q hazard=several-servers \"$0\" && exit; sleep 0.1; done; exit 1";
 
-    let mut run =
-        cli_with(&[balancer(vec![first.port(), second.port()])], &["run", "job", "--", "sh", "-c", script]);
+    let balancer = Proxy::balancer(&[&first, &second]);
+    let mut run = cli_with(&[balancer.url()], &["run", "job", "--", "sh", "-c", script]);
     let status = run.arg(&log).stderr(std::fs::File::create(&log).expect("a file")).status();
 
     assert!(status.expect("started").success(), "{:?}", std::fs::read_to_string(log));

@@ -3,7 +3,7 @@
 
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
@@ -108,33 +108,18 @@ fn a_slowly_loading_executable_does_not_run_after_redquorum_is_killed() {
 #[test]
 fn a_command_does_not_start_after_its_lock_has_expired() {
     let cluster = ServerSet::start(1);
-    // With a standard error that is full and not read, the CLI waits for 10 ms at that point.
-    let (_reader, full) = std::io::pipe().expect("a pipe");
-    let mut filling = Command::new("timeout");
-    filling.args(["0.3", "cat", "/dev/zero"]).stdout(full.try_clone().expect("a pipe"));
-    filling.status().expect("it is filled");
-    // The moment is hit in half of the runs.
-    let (mut run, mut refused) = (0, 0);
-    while refused < 3 {
-        run += 1;
-        assert!(run <= 100, "it hardly ever stood still at that place");
-        let scratch = Scratch::new();
-        let trace = scratch.path("trace");
-        let args = ["run", "-v", "--wait", "0", "--ttl", "1s", "job", "--", "sh", "-c", ": > $0"];
-        let mut command = cli(&cluster, &args);
-        command.arg(&trace);
-        let mut cli = command.stderr(full.try_clone().expect("a pipe")).spawn().expect("the tool runs");
-        let pid = nix::unistd::Pid::from_raw(i32::try_from(cli.id()).expect("a process id"));
-        eventually("the lock is held", || cluster[0].exists("job") || !matches!(cli.try_wait(), Ok(None)));
-        sleep(Duration::from_millis(run % 4));
-        let _ = nix::sys::signal::kill(pid, Signal::SIGSTOP);
-        eventually("the lock ends", || !cluster[0].exists("job"));
-        let ended = SystemTime::now();
-        let _ = nix::sys::signal::kill(pid, Signal::SIGCONT);
+    let scratch = Scratch::new();
+    let mut command = cli(&cluster, &["run", "--ttl", "2s", "job", "--", "touch"]);
+    // `run` opens its terminal between those two steps.
+    command.arg(scratch.path("ran")).env("LD_PRELOAD", harness::STOP_AT_TTY);
+    let running = spawn(command);
+    let status = format!("/proc/{}/status", running.pid());
+    eventually("it is paused", || std::fs::read_to_string(&status).expect("it runs").contains("T (stopped)"));
 
-        let status = cli.wait().expect("it ends");
-        let began = std::fs::metadata(&trace).and_then(|found| found.modified()).ok();
-        assert!(began.is_none_or(|began| began < ended), "run {run}: the command began without the lock");
-        refused += u32::from(began.is_none() && status.code() == Some(exit::LOST));
-    }
+    eventually("the lock ends", || !cluster[0].exists("job"));
+    running.signal(Signal::SIGCONT);
+
+    let output = running.end();
+    assert!(!scratch.path("ran").exists(), "the command began without the lock: {output:?}");
+    assert_eq!(code(&output), exit::LOST, "{output:?}");
 }

@@ -1,8 +1,5 @@
 //! Addresses that lead through a tunnel, to several servers, or to copies of one server.
 
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::thread;
-
 use harness::{Certificate, Proxy, Server};
 
 use crate::support::*;
@@ -30,31 +27,13 @@ fn the_commands_verify_a_tunnels_tls_name() {
     assert!(report["findings"].to_string().contains("--sni elsewhere.example"), "{report:#}");
 }
 
-/// Starts a load balancer that gives its connections to these ports in turn, and returns its address.
-pub fn balancer(ports: Vec<u16>) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let url = format!("redis://{}", listener.local_addr().expect("bound"));
-    thread::spawn(move || {
-        for (client, port) in listener.incoming().flatten().zip(ports.into_iter().cycle()) {
-            let server = TcpStream::connect(("127.0.0.1", port)).expect("connect");
-            for (from, into) in [(&client, &server), (&server, &client)] {
-                let (mut from, mut into) = (from.try_clone().expect("one"), into.try_clone().expect("one"));
-                thread::spawn(move || {
-                    std::io::copy(&mut from, &mut into).map(|_| into.shutdown(Shutdown::Both))
-                });
-            }
-        }
-    });
-    url
-}
-
 /// A random choice between two servers gives one of them twelve connections in a row in 1 of 2,048 runs.
 #[test]
 fn doctor_compares_at_least_twelve_connections() {
     let (usual, rare) = (good().start(), good().start());
-    let ports = [vec![usual.port(); 11], vec![rare.port()]].concat();
+    let balancer = Proxy::balancer(&[vec![&usual; 11], vec![&rare]].concat());
 
-    let (code, found, report) = diagnose(&[balancer(ports)], &["--only", "several-servers"]);
+    let (code, found, report) = diagnose(&[balancer.url()], &["--only", "several-servers"]);
 
     assert!(code == exit::DANGER && found.contains("several-servers"), "{report:#}");
 }

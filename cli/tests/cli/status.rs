@@ -19,15 +19,17 @@ fn parsed(output: &std::process::Output) -> Value {
 #[test]
 fn status_distinguishes_free_from_held() {
     let cluster = ServerSet::start(3);
+    // The quorum now needs each node that can keep the queue.
+    cluster[2].kill9();
     let free = run_to_end(cli(&cluster, &["status", "--free", "job"]));
     assert_eq!(code(&free), 0, "{free:?}");
     assert!(out(&free).contains("free"), "{}", out(&free));
 
     let holder = spawn(cli(&cluster, &["run", "job", "--", "sleep", "60"]));
-    eventually("the lock is held", || cluster.iter().all(|server| server.exists("job")));
+    eventually("the lock is held", || cluster[..2].iter().all(|server| server.exists("job")));
     let waiter = spawn(cli(&cluster, &["run", "job", "--", "true"]));
     eventually("it waits in the queue", || {
-        cluster.iter().any(|server| server.exists("{job}:redquorum:line"))
+        cluster[..2].iter().any(|server| server.exists("{job}:redquorum:line"))
     });
 
     let held = run_to_end(cli(&cluster, &["--json", "status", "job"]));
@@ -118,7 +120,9 @@ fn free_or_held_requires_a_majority_of_eligible_nodes() {
 /// A key without a TTL is reported with a command that deletes it, whether a majority or one node has it.
 #[test]
 fn a_key_without_a_ttl_is_reported_with_a_delete_command() {
-    let cluster = ServerSet::start(3);
+    // `status` waits for all of the three nodes that are left.
+    let cluster = ServerSet::start(5);
+    cluster[3..].iter().for_each(Server::kill9);
     let scratch = Scratch::new();
     for nodes in [3, 1] {
         let key = "it's *mine*\u{7}";
@@ -138,7 +142,7 @@ fn a_key_without_a_ttl_is_reported_with_a_delete_command() {
         let next = |server: &Server| drop(server.command(&["SET", key, "next", "PX", "60000"]));
         cluster.iter().take(nodes).for_each(next);
         assert_eq!(deleted(), 0);
-        cluster.command(&["DEL", key]);
+        cluster[..3].iter().for_each(|server| drop(server.command(&["DEL", key])));
         assert!(out(&run_to_end(cli(&cluster, &["status", key]))).contains("free"));
     }
 }

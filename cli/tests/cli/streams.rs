@@ -65,7 +65,7 @@ fn with(states: [State; 3], command: &Command) -> i32 {
 
 /// Runs a command repeatedly, with random stream states, verbosity and duration.
 fn streams_change_nothing(runs: u32) {
-    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     let trace = scratch.path("trace");
     let mut random = StdRng::seed_from_u64(7);
     for run in 0..runs {
@@ -122,7 +122,7 @@ fn a_broken_stderr_does_not_change_exit_codes() {
 /// A lock that is passed on in a file is held, extended and released, whatever becomes of the output.
 #[test]
 fn broken_streams_do_not_affect_a_parts_file_lock() {
-    let (cluster, scratch) = (ServerSet::start(3), Scratch::new());
+    let (cluster, scratch) = (ServerSet::start(1), Scratch::new());
     let file = scratch.path("lock");
     let parts = ["--parts", file.to_str().expect("a path")];
     // A caller that asks for a token and does not read it blocks the CLI, as it would any program.

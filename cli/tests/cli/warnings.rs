@@ -3,7 +3,17 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::support::*;
-use harness::{Server, ServerSet};
+use harness::{Proxy, Server, ServerSet};
+
+/// Proxies that let all other nodes connect well before those in `last`. A job waits only briefly for
+/// the nodes beyond its quorum, and does not compare its list on those that it has missed.
+fn connecting_last(cluster: &ServerSet, last: &[usize]) -> Vec<Proxy> {
+    let proxies = cluster.proxies();
+    for node in last {
+        proxies[*node].slow_connect(std::time::Duration::from_secs(1));
+    }
+    proxies
+}
 
 #[test]
 fn run_and_acquire_warn_about_eviction() {
@@ -81,7 +91,8 @@ fn a_key_ttl_above_the_restart_delay_causes_a_warning() {
 #[test]
 fn an_outdated_node_list_is_refused_in_a_fleet_of_short_jobs() {
     let (cluster, stop) = (ServerSet::start(4), AtomicBool::new(false));
-    let urls = cluster.urls();
+    let proxies = connecting_last(&cluster, &[1, 2]);
+    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
     let run = |urls: &[String]| run_to_end(cli_with(urls, &["run", "job", "--", "true"]));
     assert_eq!(code(&run(&urls[1..])), 0);
 
@@ -113,7 +124,8 @@ fn nodes_check_flag_does_not_record_a_node_list() {
 #[test]
 fn node_lists_that_share_only_a_minority_cause_a_warning_before_the_job_starts() {
     let cluster = ServerSet::start(5);
-    let urls = cluster.urls();
+    let proxies = connecting_last(&cluster, &[0, 1, 3, 4]);
+    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
     let run = |urls: &[String]| {
         let output = run_to_end(cli_with(urls, &["run", "job", "--", "sh", "-c", "echo working >&2"]));
         assert_eq!(code(&output), 0, "{output:?}");
@@ -130,7 +142,8 @@ fn node_lists_that_share_only_a_minority_cause_a_warning_before_the_job_starts()
 #[test]
 fn migrating_with_the_next_nodes_flag_causes_no_warning() {
     let cluster = ServerSet::start(5);
-    let urls = cluster.urls();
+    let proxies = connecting_last(&cluster, &[0, 1, 3, 4]);
+    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
     let next = urls[2..].join(",");
     for (urls, flags) in [(&urls[..3], &[][..]), (&urls[..3], &["--next-nodes", &next]), (&urls[2..], &[])] {
         let output = run_to_end(cli_with(urls, &[flags, &["run", "job", "--", "true"]].concat()));

@@ -48,14 +48,14 @@ impl Group {
         down_after_ms: &str,
         place: impl Fn(usize, ServerBuilder) -> ServerBuilder,
     ) -> Self {
-        let servers = ServerSet::start_with(servers, |index| place(index, Self::member()));
+        let servers = ServerSet::group_members(servers, |index| place(index, Self::member()));
         let mut group = Self { sentinels: Vec::new(), servers: servers.into_servers() };
         group[1..].iter().for_each(|replica| replica.follow(&group[0]));
         eventually_blocking(SETTLE_TIMEOUT, "the replicas are in sync", || {
             group[0].synced_replicas() == group.len() - 1
         });
         group.sentinels =
-            ServerSet::start_with(sentinels, |index| place(index, Server::builder().sentinel()))
+            ServerSet::group_members(sentinels, |index| place(index, Server::builder().sentinel()))
                 .into_servers();
         let (port, quorum) = (group[0].port().to_string(), (sentinels / 2 + 1).to_string());
         for sentinel in &group.sentinels {

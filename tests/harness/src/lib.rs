@@ -8,12 +8,15 @@
 //! time affects its faults.
 
 mod application_data;
+mod command_proxy;
 mod faketime;
 mod group;
 mod isolation;
 mod kvrocks;
+mod late_node;
 mod log_capture;
 mod matrix;
+mod memory;
 mod miscount;
 mod name_server;
 mod network;
@@ -32,12 +35,15 @@ mod tls;
 use std::path::Path;
 
 pub use application_data::ApplicationData;
+pub use command_proxy::command_proxy;
 pub use faketime::{faketime, set_clock, stop_clock, with_clock_in};
 pub use group::Group;
 pub use isolation::alone;
 pub use kvrocks::Kvrocks;
+pub use late_node::{no_late_node, no_late_replies};
 pub use log_capture::LogCapture;
 pub use matrix::server_where;
+pub use memory::resident_bytes;
 pub use miscount::Miscount;
 pub use name_server::{Lookups, NameServer};
 pub use network::{Network, PacketLoss};
@@ -55,6 +61,9 @@ pub use tls::Certificate;
 
 /// The path of a program whose two processes record the signals that they get. See `signal_log.c`.
 pub const SIGNAL_LOG: &str = env!("SIGNAL_LOG_PROGRAM");
+
+/// The path of a library for `LD_PRELOAD`, which stops a process when it first opens `/dev/tty`.
+pub const STOP_AT_TTY: &str = env!("STOP_AT_TTY_LIBRARY");
 
 /// The workspace root, in which cargo, make and the scripts run.
 pub fn top() -> &'static Path {

@@ -3,8 +3,9 @@
 //! It forwards opaque bytes, and parses reply boundaries ([`ReplyFramer`]) only to count replies. So
 //! everything except `drop_next_replies`, `miscount` and `replace_replies` also works with TLS.
 //!
-//! **Only `miscount` and `replace_replies` produce a stream that a real network could not produce.** Otherwise a
-//! connection that has lost bytes is reset instead of carrying later ones.
+//! **Only `miscount`, `replace_replies` and `move_connections_to` produce a stream that a real
+//! network could not produce.** Otherwise a connection that has lost bytes is reset instead of
+//! carrying later ones.
 
 use std::collections::VecDeque;
 use std::future::{pending, ready};
@@ -46,6 +47,8 @@ pub enum Mode {
     Jitter(Duration),
     /// Reads at most this many bytes a second from each connection. The rest waits in the sender's socket.
     Throttle(u32),
+    /// Forwards each byte in a write of its own.
+    ByteByByte,
     /// Discards them. A connection that has lost bytes is reset when a later byte would be forwarded. A close
     /// is still forwarded.
     Drop,
@@ -99,6 +102,14 @@ impl Proxy {
     /// Starts a proxy in front of whatever listens on a port of this machine, without TLS.
     pub fn before(port: u16) -> Self {
         Self::between(port, |port| format!("redis://127.0.0.1:{port}"))
+    }
+
+    /// Starts a load balancer, which gives its connections to these servers in turn.
+    pub fn balancer(servers: &[&Server]) -> Self {
+        let proxy = Self::start(servers[0]);
+        *proxy.shared.balanced.lock().expect("no panic") =
+            servers.iter().map(|server| server.port()).collect();
+        proxy
     }
 
     fn between(server: u16, url: impl FnOnce(u16) -> String) -> Self {
@@ -160,7 +171,7 @@ impl Proxy {
         self.drop_next_replies(0);
         self.shared.miscount.cancel();
         *self.shared.replacer.lock().expect("no panic") = None;
-        self.modes.send_replace(Modes::default());
+        self.modes.send_modify(|modes| *modes = Modes { moves: modes.moves, ..Modes::default() });
         self.accept();
     }
 
@@ -224,6 +235,13 @@ impl Proxy {
         upstream.store(server.port(), Relaxed);
     }
 
+    /// Like [`leads_to`](Self::leads_to), but open connections move too, without their clients noticing.
+    /// Bytes in flight are lost.
+    pub fn move_connections_to(&self, server: &Server) {
+        self.leads_to(server);
+        self.modes.send_modify(|modes| modes.moves += 1);
+    }
+
     fn order(&self, order: Order) {
         let (done, wait) = std_mpsc::channel();
         let orders = self.orders.as_ref().expect("open until drop");
@@ -236,6 +254,11 @@ impl Proxy {
     /// How many round trips a client has begun while replies were delayed.
     pub fn round_trips(&self) -> u64 {
         self.shared.round_trips.load(Relaxed)
+    }
+
+    /// A counter that rises when [`Mode::Hold`] holds back a request on a connection that was open.
+    pub fn held_requests(&self) -> u64 {
+        self.shared.held_requests.load(Relaxed)
     }
 
     /// The traffic counters so far.
@@ -267,11 +290,19 @@ struct Modes {
     connect_delay: Duration,
     /// Connections with a lower number are held.
     held_connections: u64,
+    /// How often the open connections were moved to another server.
+    moves: u64,
 }
 
 impl Default for Modes {
     fn default() -> Self {
-        Self { requests: Mode::Pass, replies: Mode::Pass, connect_delay: Duration::ZERO, held_connections: 0 }
+        Self {
+            requests: Mode::Pass,
+            replies: Mode::Pass,
+            connect_delay: Duration::ZERO,
+            held_connections: 0,
+            moves: 0,
+        }
     }
 }
 
@@ -292,6 +323,9 @@ struct Shared {
     /// The port of the server before it, and how many more connections go there.
     former_upstream: AtomicU16,
     former_connections: AtomicU64,
+    /// The ports that replace `upstream` in turn, if any.
+    balanced: Mutex<Vec<u16>>,
+    held_requests: AtomicU64,
     accepted: AtomicU64,
     open: AtomicU64,
     requests: Counter,
@@ -401,10 +435,32 @@ impl Connection {
         let held = |modes: &Modes| modes.requests == Mode::Hold;
         self.modes.wait_for(|modes| !held(modes)).await.map_err(io::Error::other)?;
 
+        let mut modes = self.modes.clone();
+        loop {
+            let moves = modes.borrow().moves;
+            tokio::select! {
+                biased;
+                Ok(()) = async { modes.wait_for(|modes| modes.moves != moves).await.map(drop) } => {}
+                result = self.forward() => return result,
+            }
+        }
+    }
+
+    fn upstream_port(&self) -> u16 {
+        let balanced = self.shared.balanced.lock().expect("no panic");
+        if !balanced.is_empty() {
+            return balanced[self.number as usize % balanced.len()];
+        }
+
         let Shared { upstream, former_upstream, former_connections, .. } = &*self.shared;
         let is_former = former_connections.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
         let port = if is_former { former_upstream } else { upstream };
-        let upstream = SocketAddr::from((Ipv4Addr::LOCALHOST, port.load(Relaxed)));
+        port.load(Relaxed)
+    }
+
+    /// Connects to the server, and forwards both directions.
+    async fn forward(&mut self) -> io::Result<()> {
+        let upstream = SocketAddr::from((Ipv4Addr::LOCALHOST, self.upstream_port()));
         let server = self.server.insert(TcpStream::connect(upstream).await?);
         server.set_nodelay(true)?;
         self.client.set_nodelay(true)?;
@@ -478,10 +534,12 @@ impl<'a> Pump<'a> {
     async fn run(mut self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<()> {
         let mut buffer = vec![0; 64 * 1024];
         let (mut reading, mut writing) = (true, true);
+        let mut is_hold_counted = false;
         loop {
             // Marks the present mode as seen, so that `changed` below waits for the next.
             self.modes.mark_unchanged();
             let held = self.mode() == Mode::Hold;
+            let counts_hold = held && !is_hold_counted && self.direction == Direction::Requests;
             let due = self.queue.front().map(|(due, _)| *due);
             let room = self.queue.len() < QUEUE_BOUND;
             if due.is_none() && !reading && !held {
@@ -492,16 +550,25 @@ impl<'a> Pump<'a> {
             }
             let size = match self.mode() {
                 Mode::Throttle(rate) => ((THROTTLE_SLICE * rate).as_secs() as usize).clamp(1, buffer.len()),
+                Mode::ByteByByte => 1,
                 _ => buffer.len(),
             };
             let read_from = self.read_from;
             let read = async {
                 at(Some(read_from)).await;
-                from.read(&mut buffer[..size]).await
+                // Held bytes stay in the socket.
+                if held { from.peek(&mut buffer[..1]).await } else { from.read(&mut buffer[..size]).await }
             };
             tokio::select! {
-                changed = self.modes.changed() => changed.map_err(io::Error::other)?,
-                read = read, if reading && room && !held => match read {
+                changed = self.modes.changed() => {
+                    changed.map_err(io::Error::other)?;
+                    is_hold_counted = false;
+                }
+                read = read, if reading && room && (!held || counts_hold) => match read {
+                    _ if held => {
+                        is_hold_counted = true;
+                        self.shared.held_requests.fetch_add(1, Relaxed);
+                    }
                     // Treat a reset as a close, so that the queued bytes are still delivered.
                     Ok(0) | Err(_) => reading = false,
                     Ok(n) => self.take(&buffer[..n])?,
@@ -589,7 +656,11 @@ impl<'a> Pump<'a> {
                 self.read_from = from + Duration::from_secs(bytes.len() as u64) / rate;
                 Duration::ZERO
             }
-            Mode::Pass | Mode::Hold => Duration::ZERO,
+            Mode::Hold if self.direction == Direction::Requests => {
+                self.shared.held_requests.fetch_add(1, Relaxed);
+                Duration::ZERO
+            }
+            Mode::Pass | Mode::ByteByByte | Mode::Hold => Duration::ZERO,
         };
         self.queue.push_back((Instant::now() + delay, bytes.to_vec()));
         Ok(())

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::thread;
 use std::time::Duration;
 
-use crate::{Poller, Proxy, Server, ServerBuilder, eventually};
+use crate::{Poller, Proxy, Server, ServerBuilder, eventually, late_node};
 
 /// N independent servers. Derefs to a slice of [`Server`].
 pub struct ServerSet {
@@ -32,6 +32,13 @@ impl ServerSet {
 
     /// Starts `n` servers, the i-th configured by `build(i)`.
     pub fn start_with(n: usize, build: impl Fn(usize) -> ServerBuilder) -> Self {
+        let mut set = Self::group_members(n, build);
+        late_node::apply(&mut set.servers);
+        set
+    }
+
+    /// Starts servers that together form one node, so that none of them is the late node of a lock.
+    pub(crate) fn group_members(n: usize, build: impl Fn(usize) -> ServerBuilder) -> Self {
         let servers = thread::scope(|scope| {
             let starting: Vec<_> = (0..n)
                 .map(|i| {

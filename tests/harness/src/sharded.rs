@@ -24,7 +24,7 @@ impl Sharded {
         }
         let ports: Vec<_> = (0..4).map(|_| Port::reserve().expect("a port")).collect();
         let bus = |server: usize| ports[server].number().to_string();
-        let servers = ServerSet::start_with(4, |server| member(&ports[server]));
+        let servers = ServerSet::group_members(4, |server| member(&ports[server]));
         let slot = slot(&servers[0]);
         servers[0].command(&["CLUSTER", "ADDSLOTS", &slot.to_string()]);
         servers[3].command(&[

@@ -2,13 +2,13 @@
 //!
 //! A stand-in shows what the client does with such replies. It does not show that a service gives them.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::io;
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use crate::Server;
+use crate::{Server, command_proxy};
 
 /// One way in which a server differs from Redis. A list of them is a profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,50 +89,22 @@ impl Drop for StandIn {
 
 fn relay(client: &TcpStream, upstream: u16, profile: &Mutex<&[Quirk]>) -> io::Result<()> {
     let profile = || *profile.lock().expect("no panic");
-    let server = &TcpStream::connect((Ipv4Addr::LOCALHOST, upstream))?;
-    client.set_nodelay(true)?;
-    server.set_nodelay(true)?;
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            let _ = relay_replies(server, client, profile().contains(&Quirk::MessagesAsArrays));
-            client.shutdown(Shutdown::Both)
-        });
-        let (mut requests, mut server) = (BufReader::new(client), server);
-        while let Some(mut command) = read_command(&mut requests) {
-            rewrite(&mut command, profile());
-            server.write_all(&redis::Cmd::new().arg(command).get_packed_command())?;
-        }
-        server.shutdown(Shutdown::Both)
-    })
-}
+    let edit_command = |words: Vec<Vec<u8>>| {
+        let mut command =
+            words.into_iter().map(|word| String::from_utf8(word).ok()).collect::<Option<_>>()?;
+        rewrite(&mut command, profile());
+        Some(command.into_iter().map(String::into_bytes).collect())
+    };
 
-fn relay_replies(mut server: &TcpStream, mut client: &TcpStream, as_arrays: bool) -> io::Result<()> {
-    let mut buffer = vec![0; 1 << 16];
-    while let length @ 1.. = server.read(&mut buffer)? {
-        let bytes = &mut buffer[..length];
-        for at in (0..length).filter(|_| as_arrays) {
+    let as_arrays = profile().contains(&Quirk::MessagesAsArrays);
+    let edit_replies = |bytes: &mut [u8]| {
+        for at in (0..bytes.len()).filter(|_| as_arrays) {
             if bytes[at..].starts_with(b">3\r\n$7\r\nmessage") {
                 bytes[at] = b'*';
             }
         }
-        client.write_all(bytes)?;
-    }
-    Ok(())
-}
-
-/// The next command, whose arguments must be UTF-8.
-fn read_command(from: &mut impl BufRead) -> Option<Vec<String>> {
-    fn length(from: &mut impl BufRead) -> Option<usize> {
-        from.lines().next()?.ok()?.get(1..)?.parse().ok()
-    }
-    (0..length(from)?)
-        .map(|_| {
-            let mut argument = vec![0; length(from)? + 2];
-            from.read_exact(&mut argument).ok()?;
-            argument.truncate(argument.len() - 2);
-            String::from_utf8(argument).ok()
-        })
-        .collect()
+    };
+    command_proxy::relay(client, upstream, edit_command, edit_replies)
 }
 
 const INTEGER_TIME: &str =

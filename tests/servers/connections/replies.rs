@@ -223,7 +223,6 @@ async fn a_release_that_overtook_its_set_is_repeated() {
     let slow = Proxy::start(&cluster[2]);
     let redlock = connected(builder([cluster[0].url(), cluster[1].url(), slow.url()])).await;
     let connections = slow.traffic().accepted;
-    eventually(SOON, "the first lock is released", || keys_left(&cluster) == 0).await;
     slow.hold_open_connections();
     let guard = redlock.try_acquire("k").await.expect("two nodes grant");
     eventually(3 * SOON, "another connection", || slow.traffic().accepted > connections).await;

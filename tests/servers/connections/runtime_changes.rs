@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use clients::{NEVER, SOON, acquired, builder, client, connected, ms, soon, without_timeouts};
-use harness::{Server, ServerSet, eventually};
+use harness::{ServerSet, eventually};
 use redquorum::AcquireError;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -80,8 +80,9 @@ async fn locking_in_opposite_orders_times_out() {
     b.release().await.expect("still ours");
 }
 
-/// A client whose process has no descriptor left. It does nothing in the test run itself.
+/// A client whose process has no descriptor left.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "the child process of another test"]
 async fn child_process_exhausts_its_file_descriptors() {
     let Ok(nodes) = std::env::var("REDQUORUM_SURROUNDED_NODES") else { return };
     let redlock = connected(builder(nodes.split(','))).await;
@@ -129,6 +130,7 @@ async fn the_client_recovers_from_file_descriptor_exhaustion() {
     command.args([
         "--exact",
         "connections::runtime_changes::child_process_exhausts_its_file_descriptors",
+        "--ignored",
         "--nocapture",
     ]);
     command.env("REDQUORUM_SURROUNDED_NODES", cluster.urls().join(","));
@@ -139,44 +141,16 @@ async fn the_client_recovers_from_file_descriptor_exhaustion() {
     eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0).await;
 }
 
-/// A proxy that delivers bytes one by one, in both directions. Returns its port.
-fn drip(server: &Server) -> u16 {
-    use std::io::{Read, Write};
-    use std::net::{TcpListener, TcpStream};
-    fn pass(mut from: TcpStream, mut to: TcpStream) {
-        let mut byte = [0];
-        while let Ok(1) = from.read(&mut byte) {
-            if to.write_all(&byte).is_err() {
-                break;
-            }
-        }
-        let _ = to.shutdown(std::net::Shutdown::Both);
-    }
-    let (listener, server) = (TcpListener::bind(("127.0.0.1", 0)).expect("a port"), server.port());
-    let port = listener.local_addr().expect("an address").port();
-    std::thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let Ok(server) = TcpStream::connect(("127.0.0.1", server)) else { continue };
-            for end in [&client, &server] {
-                end.set_nodelay(true).expect("an option");
-            }
-            let (here, there) =
-                (client.try_clone().expect("a socket"), server.try_clone().expect("a socket"));
-            std::thread::spawn(move || pass(client, server));
-            std::thread::spawn(move || pass(there, here));
-        }
-    });
-    port
-}
-
 /// A network that delivers bytes one by one makes the client slow, and has no other effect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replies_may_arrive_one_byte_at_a_time() {
     let cluster = ServerSet::start(1);
-    let urls: Vec<_> = cluster.iter().map(|server| format!("redis://127.0.0.1:{}", drip(server))).collect();
+    let proxy = harness::Proxy::start(&cluster[0]);
+    proxy.requests(harness::Mode::ByteByByte);
+    proxy.replies(harness::Mode::ByteByByte);
     // Another client loads the scripts, which would take a system call for each of their bytes.
     client(cluster.urls()).await;
-    let redlock = connected(without_timeouts(urls).connect_timeout(NEVER)).await;
+    let redlock = connected(without_timeouts([proxy.url()]).connect_timeout(NEVER)).await;
     let holder = redlock.acquire(KEY).await.expect("free");
     let waiter = tokio::spawn(redlock.lock(KEY).into_future());
     clients::until_waiting(&redlock, KEY, 1).await;

@@ -138,8 +138,16 @@ async fn a_lock_with_a_long_ttl_survives_a_crash() {
     let first = builder(group.url()).ttl(ttl).without_restart_delay().build().await.expect("connected");
     let holder = builder(group.url()).ttl(ttl).build().await.expect("connected");
     let parts = first.acquire("k").await.expect("free").into_parts().await.expect("held");
-    tokio::time::sleep(ms(3_200)).await;
-    let mut guard = holder.resume(parts).await.expect("resumed");
+    // Extensions count only from a few seconds into the term.
+    let mut poller = harness::Poller::new(ttl);
+    let mut guard = loop {
+        match holder.resume(parts.clone()).await {
+            Err(error @ redquorum::ResumeError::Unconfirmed { .. }) => {
+                assert!(poller.again().await, "{error:#}")
+            }
+            resumed => break resumed.expect("resumed"),
+        }
+    };
 
     group[0].kill9();
 

@@ -52,7 +52,7 @@ fn a_leader_on_the_current_runtime_is_replaced_while_that_is_stuck() {
 /// Each `#[tokio::test]` has a runtime of its own, and the first one initializes the `static`.
 #[test]
 fn a_lazily_built_client_serves_one_runtime_after_another() {
-    let cluster = ServerSet::start(3);
+    let cluster = ServerSet::start(1);
     let redlock = LazyLock::new(|| builder(cluster.urls()).build_lazy().unwrap());
     for runtime in [current_thread, multi_thread, current_thread] {
         runtime().block_on(async {

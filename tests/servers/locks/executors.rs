@@ -152,7 +152,7 @@ fn using_a_client_from_an_ended_runtime_explains_the_error() {
     let guard = first.block_on(redlock.acquire(KEY)).unwrap();
     let waiting = redlock.clone();
     let waiter = thread::spawn(move || pollster::block_on(async { waiting.lock(KEY).wait_forever().await }));
-    thread::sleep(Duration::from_millis(200));
+    first.block_on(clients::until_waiting(&redlock, KEY, 1));
     drop(first);
 
     let said = home().block_on(redlock.acquire("other")).unwrap_err();
@@ -211,11 +211,15 @@ fn block_on_during_runtime_shutdown_returns_an_error() {
             let handle = home.handle().clone();
             thread::spawn(move || handle.block_on(lock.into_future()))
         });
+        home.block_on(clients::until_waiting(&redlock, &key, 2));
+        let connections = server.total_connections_received();
         let handle = home.handle().clone();
         let changing = redlock.clone();
         let url = server.url().replace("redis://", "redis://default@");
         let changer = thread::spawn(move || handle.block_on(changing.change_nodes([url], [])));
-        thread::sleep(Duration::from_millis(100));
+        eventually_blocking(SOON, "the change has begun", || {
+            server.total_connections_received() > connections
+        });
 
         drop(home);
 

@@ -164,9 +164,11 @@ async fn exhausted_counters_are_an_error() {
         eventually(SOON, "nothing is left", || cluster.iter().all(|server| !server.exists("k"))).await;
     }
     // Waiting does not help, so the client does not wait, nor enter the queue.
-    let holder = redlock.try_acquire("k").await.expect("without a token");
+    let holder = clients::held_on_all(&redlock, "k").await;
+    let commands = || cluster.iter().map(clients::lock_commands).sum::<u64>();
+    let before = commands();
     let waits = tokio::spawn(redlock.lock("k").fenced().wait_forever().into_future());
-    tokio::time::sleep(ms(50)).await;
+    eventually(SOON, "the waiter has asked", || commands() > before).await;
     holder.release().await.expect("a quorum confirms");
     for waited in [waits.await.expect("no panic"), redlock.lock("k").fenced().wait_forever().await] {
         assert!(matches!(waited, Err(AcquireError::TokensExhausted { .. })), "{waited:?}");
@@ -181,6 +183,7 @@ async fn exhausted_counters_are_an_error() {
 /// counter is raised by it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forged_counter_on_one_node_does_not_exhaust_tokens() {
+    harness::no_late_replies("hundreds of round trips in a row");
     let cluster = ServerSet::start(5);
     let redlock = client(cluster.urls()).await;
     let mut last = token(&redlock, "k").await;
@@ -351,7 +354,7 @@ async fn unfenced_holders_leave_counters_alone() {
         // A waiter is handed the lock.
         let waits = redlock.clone();
         let waiter = tokio::spawn(async move { waits.acquire("k").await });
-        tokio::time::sleep(ms(20)).await;
+        clients::until_waiting(&redlock, "k", 1).await;
         guard.release().await.expect("a quorum confirms");
         waiter.await.expect("no panic").expect("handed over").release().await.expect("a quorum confirms");
     }

@@ -142,7 +142,7 @@ async fn extremely_long_waits_are_accepted() {
     redlock.acquire("k").await.expect("acquired").release().await.expect("released");
     let guard = redlock.lock("k").wait(Duration::MAX).await.expect("acquired");
     let waiter = tokio::spawn(redlock.lock("k").wait(Duration::from_secs(u64::MAX)).into_future());
-    tokio::time::sleep(ms(100)).await;
+    clients::until_waiting(&redlock, "k", 1).await;
     guard.release().await.expect("released");
 
     let next = tokio::time::timeout(SOON, waiter).await.expect("in time").expect("no panic");

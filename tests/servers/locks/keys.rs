@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use clients::{SOON, builder, client, keys_left, lock_commands, ms};
+use clients::{SOON, builder, client, connected, keys_left, lock_commands, ms};
 use harness::{Server, ServerSet, eventually};
 use redis::Value;
 use redquorum::{AcquireError, InvalidRequest};
@@ -15,7 +15,6 @@ fn exists(server: &Server, key: &[u8]) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn application_data_is_never_touched() {
     let cluster = ServerSet::start(3);
-    let redlock = client(cluster.urls()).await;
     let data: [&[&str]; 5] = [
         &["HSET", "hash", "field", "data"],
         &["RPUSH", "list", "data"],
@@ -29,16 +28,17 @@ async fn application_data_is_never_touched() {
     let dump = |key: &str| cluster.iter().map(|server| server.command(&["DUMP", key])).collect::<Vec<_>>();
 
     for command in data {
+        let redlock = client(cluster.urls()).await;
         let (key, before) = (command[1], dump(command[1]));
         let refused = redlock.try_acquire(key).await;
         assert!(matches!(refused, Err(AcquireError::Held { .. })), "{key}: {refused:?}");
         // An acquire of a held lock uses a script, which finds the same data.
         let waited = redlock.lock(key).wait(ms(150)).await;
         assert!(waited.as_ref().is_err_and(|error| error.is_contention()), "{key}: {waited:?}");
-        tokio::time::sleep(ms(50)).await;
+        assert!(redlock.close(SOON).await, "the nodes have executed all that it sent");
+        assert_eq!(redlock.pending_cleanups(), 0, "{key}");
         assert_eq!(dump(key), before, "{key}");
     }
-    eventually(SOON, "no outcome is open", || redlock.pending_cleanups() == 0).await;
 }
 
 /// If one node uses a key for other data, only that node's vote is lost.
@@ -58,9 +58,9 @@ async fn application_data_on_one_node_blocks_only_that_nodes_vote() {
 
 /// A prefix keeps locks apart from data: the key on the servers is prefix and name, and nothing more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn different_prefixes_give_independent_locks() {
+async fn a_prefix_keeps_a_lock_apart_from_data() {
     let cluster = ServerSet::with_prefix(3, "lock:");
-    let redlock = builder(cluster.urls()).prefix("lock:").build().await.expect("nodes");
+    let redlock = connected(builder(cluster.urls()).prefix("lock:")).await;
     cluster.command(&["HSET", "k", "field", "data"]);
 
     let guard = redlock.try_acquire("k").await.expect("acquired");
@@ -70,6 +70,19 @@ async fn different_prefixes_give_independent_locks() {
     guard.release().await.expect("released");
     cluster.no_key("lock:k", SOON).await;
     assert!(cluster.iter().all(|server| server.exists("k")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn different_prefixes_give_independent_locks() {
+    let cluster = ServerSet::with_prefix(1, "lock:");
+    let plain = client(cluster.urls()).await;
+    let prefixed = connected(builder(cluster.urls()).prefix("lock:")).await;
+
+    let first = plain.try_acquire("k").await.expect("free");
+    let _second = prefixed.try_acquire("k").await.expect("another lock");
+    first.release().await.expect("released");
+
+    assert_eq!(clients::lock_keys(&cluster[0]), ["lock:k"]);
 }
 
 /// The value under the key is only the owner, as 32 upper-case hex digits. Any other client can compare it, and none uses

@@ -221,8 +221,12 @@ async fn a_release_is_confirmed_although_its_connections_close() {
         let guard = clients::held_on_all(&redlock, "k").await;
         proxies.iter().for_each(|proxy| lose(proxy, harness::Mode::Drop));
 
+        let dropped = |proxy: &Proxy| {
+            let harness::Traffic { requests, replies, .. } = proxy.traffic();
+            requests.received + replies.received > requests.forwarded + replies.forwarded
+        };
         let close = async {
-            tokio::time::sleep(ms(50)).await;
+            eventually(SOON, "each release or its reply is lost", || proxies.iter().all(dropped)).await;
             for proxy in &proxies {
                 proxy.pass();
                 proxy.reset();

@@ -232,6 +232,7 @@ fn guards_that_are_dropped_at_the_end_of_main_are_released() {
 /// The commands of simultaneous tries interleave on a real server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn one_of_three_tries_wins_two_free_keys() {
+    harness::no_late_replies("hundreds of round trips in a row");
     for nodes in [1, 3] {
         let servers = ServerSet::start(nodes);
         let clients = join_all((0..3).map(|_| client(servers.urls()))).await;

@@ -254,6 +254,7 @@ async fn waiters_keep_their_order_while_the_queue_node_briefly_refuses_writes() 
 /// A flushed node's new marker ranks it better or worse. So some queues move, and some stay where no newcomer would go.
 #[tokio::test]
 async fn releases_still_wake_waiters_after_a_flush_has_changed_the_ranking() {
+    harness::no_late_replies("hundreds of round trips in a row");
     let cluster = ServerSet::start(3);
     let (holder, other) = (client(cluster.urls()).await, client(cluster.urls()).await);
     let mut locks = Vec::new();
@@ -282,6 +283,7 @@ async fn releases_still_wake_waiters_after_a_flush_has_changed_the_ranking() {
 /// For about one key in twelve, the new marker turns the last node of the ranking into the first.
 #[tokio::test]
 async fn a_release_wakes_a_waiter_on_a_node_that_kept_no_queue_at_the_grant() {
+    harness::no_late_replies("hundreds of round trips in a row");
     let cluster = ServerSet::start(3);
     let redlock = client(cluster.urls()).await;
     let keys: Vec<_> = (0..100).map(|number| format!("k{number}")).collect();

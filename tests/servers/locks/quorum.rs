@@ -115,8 +115,15 @@ async fn of_two_clients_with_half_of_the_nodes_each_one_gets_the_lock() {
             let both_asked =
                 || cluster.iter().zip(&before).all(|(server, before)| sets(server) >= before + 2);
             eventually(SOON, "both clients have asked each node", both_asked).await;
-            // The pause before a retry follows the round trip, and must let the other client's release arrive.
-            tokio::time::sleep(ms(600)).await;
+
+            // A retry reaches the other client's half only after that client's release.
+            let halves = cluster.values("k");
+            for index in 0..n {
+                proxies[usize::from(index < n / 2)][index].requests(Mode::Hold);
+            }
+            proxies.iter().flatten().for_each(|proxy| proxy.replies(Mode::Pass));
+            let are_released = || cluster.values("k").iter().zip(&halves).all(|(now, first)| now != first);
+            eventually(SOON, "both clients have released their halves", are_released).await;
             proxies.iter().flatten().for_each(Proxy::pass);
         };
         let (one, other, ()) =
@@ -154,6 +161,7 @@ async fn seven_nodes_need_four_grants() {
 /// Many contended cycles over seven nodes, some of them down, end without a hang.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contended_cycles_over_seven_nodes_do_not_hang() {
+    harness::no_late_replies("hundreds of round trips in a row");
     let rounds: usize = harness::repeats(50, 500);
     let cluster = Arc::new(ServerSet::start(4));
     let dead: Arc<Vec<_>> = Arc::new((0..3).map(|_| dead(&cluster[0])).collect());

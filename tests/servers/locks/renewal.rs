@@ -128,11 +128,15 @@ async fn keys_with_a_brace_are_released_in_cluster_mode() {
     let redlock = client(cluster.urls()).await;
     for key in ["user:{}", "a}b"] {
         let guard = redlock.try_acquire(key).await.expect("free");
+        // Its request may be refused for its slots, which the server counts only as an error.
+        let requests =
+            || (clients::lock_commands(&cluster[0]), cluster[0].info("stats", "total_error_replies"));
+        let before = requests();
         let waiting = tokio::spawn({
             let redlock = redlock.clone();
             async move { redlock.lock(key).wait(SOON).await }
         });
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        eventually(SOON, "the waiter has asked", || requests() != before).await;
         guard.release().await.unwrap_or_else(|error| panic!("{key}: {error:#}"));
         let next = waiting.await.expect("no panic").unwrap_or_else(|error| panic!("{key}: {error:#}"));
         next.release().await.unwrap_or_else(|error| panic!("{key}: {error:#}"));

@@ -172,8 +172,9 @@ async fn extending_restores_the_key_on_a_node_that_lost_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_lock_is_never_revived() {
     let cluster = ServerSet::start(3);
-    let (redlock, rival) = (client(cluster.urls()).await, client(cluster.urls()).await);
+    let rival = client(cluster.urls()).await;
     for rival_in_the_gap in [false, true] {
+        let redlock = client(cluster.urls()).await;
         let mut guard = redlock.lock("k").ttl(ms(500)).await.expect("acquired");
         tokio::time::sleep(ms(600)).await;
         assert!(!guard.is_valid());
@@ -190,7 +191,7 @@ async fn an_expired_lock_is_never_revived() {
         assert!(matches!(again, Err(ExtendError::Expired { .. })), "{again:?}");
         assert!(!guard.is_valid() && guard.remaining().is_zero());
         drop(guard);
-        tokio::time::sleep(ms(50)).await;
+        assert!(redlock.close(SOON).await, "the nodes have executed all that it sent");
         cluster.no_key("k", ms(0)).await;
     }
 }
@@ -208,7 +209,7 @@ async fn a_late_extension_leaves_the_next_holder_alone() {
 
     assert!(matches!(extended, Err(ExtendError::Expired { .. })), "{extended:?}");
     drop(guard);
-    tokio::time::sleep(ms(100)).await;
+    assert!(redlock.close(SOON).await, "the nodes have executed all that it sent");
     assert_eq!(quorum_value(&cluster, "k"), value);
     assert!(theirs.is_valid());
 }

@@ -1,10 +1,8 @@
 //! Nodes that roll back, lose their data together, are replaced behind their address, or have a clock jump.
 //! No client counts their grants while a lock that they may have lost can still be held.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use clients::{SOON, a_moment, all_count, connected, ms, soon, until_status, without_timeouts};
@@ -138,7 +136,7 @@ fn a_promotion_while_no_client_runs_is_detected() {
         harness::skip_version("Redis 6.2 hands scripts on to replicas");
         return;
     }
-    let address = VirtualAddress::of(primary, false);
+    let address = Proxy::start(primary);
     let build = || delayed([address.url()]).ttl(longer).on_current_runtime();
     running.block_on(aged(&cluster, longer.mul_f64(1.01)));
     let (known, guard) = stopped.block_on(async {
@@ -150,7 +148,7 @@ fn a_promotion_while_no_client_runs_is_detected() {
         (known, guard)
     });
 
-    address.moves_to(replica);
+    move_address(&address, replica);
     let seconds = [(); 2].map(|()| running.block_on(async { built(build).await.try_acquire("k").await }));
 
     assert!(guard.is_valid(), "the test took too long");
@@ -303,78 +301,14 @@ async fn a_paused_client_probes_before_counting_grants() {
     redlock.try_acquire("k").await.expect("nothing was forgotten").release().await.expect("released");
 }
 
-/// A virtual address that can move: it leads to one server at a time.
-struct VirtualAddress {
-    port: u16,
-    upstream: Arc<Mutex<u16>>,
-    open: Arc<Mutex<Vec<TcpStream>>>,
-}
-
-impl VirtualAddress {
-    /// `keeps`: whether the clients' connections stay open when the address moves, as with a proxy that has connections of
-    /// its own to the server.
-    fn of(server: &Server, keeps: bool) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let port = listener.local_addr().expect("bound").port();
-        let (upstream, open) = (Arc::new(Mutex::new(server.port())), Arc::<Mutex<Vec<TcpStream>>>::default());
-        let (to, known) = (upstream.clone(), open.clone());
-        std::thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let (to, known) = (to.clone(), known.clone());
-                std::thread::spawn(move || carry(client, &to, &known, keeps));
-            }
-        });
-        Self { port, upstream, open }
-    }
-
-    fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}", self.port)
-    }
-
-    fn moves_to(&self, server: &Server) {
-        *self.upstream.lock().expect("whole") = server.port();
-        for connection in self.open.lock().expect("whole").drain(..) {
-            let _ = connection.shutdown(Shutdown::Both);
-        }
-    }
-}
-
-/// Carries bytes between a client and the server to which the address leads. When the address moves, the connection to the
-/// server ends. The client's ends too, unless it is kept.
-fn carry(client: TcpStream, to: &Mutex<u16>, open: &Mutex<Vec<TcpStream>>, keeps: bool) {
-    client.set_read_timeout(Some(ms(1))).expect("a timeout");
-    let mut client = client;
-    loop {
-        let port = *to.lock().expect("whole");
-        let Ok(mut server) = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))) else { return };
-        server.set_read_timeout(Some(ms(1))).expect("a timeout");
-        open.lock().expect("whole").push(server.try_clone().expect("a handle"));
-        let moved = loop {
-            match (pass(&mut client, &mut server), pass(&mut server, &mut client)) {
-                (false, _) => return,
-                (_, false) => break *to.lock().expect("whole") != port,
-                _ => {}
-            }
-        };
-        if !(keeps && moved) {
-            let _ = client.shutdown(Shutdown::Both);
-            return;
-        }
-    }
-}
-
-/// Passes on all bytes that have come. Returns whether the sender may send more.
-fn pass(from: &mut TcpStream, to: &mut TcpStream) -> bool {
-    let mut bytes = [0; 65_536];
-    match from.read(&mut bytes) {
-        Ok(0) => false,
-        Ok(read) => to.write_all(&bytes[..read]).is_ok(),
-        Err(error) => matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut),
-    }
+/// Moves a virtual address to another server, which ends its connections.
+fn move_address(address: &Proxy, server: &Server) {
+    address.leads_to(server);
+    address.reset();
 }
 
 /// Two clients for which the node behind the address counts.
-async fn holder_and_rival(address: &VirtualAddress) -> (Redlock, Redlock) {
+async fn holder_and_rival(address: &Proxy) -> (Redlock, Redlock) {
     let build = || delayed([address.url()]).ttl(3 * TTL);
     let (holder, rival) = (built(build).await, built(build).await);
     for redlock in [&holder, &rival] {
@@ -403,7 +337,7 @@ async fn refused_until(rival: &Redlock, deadline: Instant) {
 async fn a_promoted_replica_at_the_same_address_does_not_vote_at_once() {
     let (primary, replica) =
         (Server::builder().just_started().aof().start(), Server::builder().aof().start());
-    let address = VirtualAddress::of(&primary, false);
+    let address = Proxy::start(&primary);
     aged(std::slice::from_ref(&replica), DELAY).await;
     let (holder, rival) = holder_and_rival(&address).await;
     replica.command(&["REPLICAOF", "127.0.0.1", &primary.port().to_string()]);
@@ -411,14 +345,20 @@ async fn a_promoted_replica_at_the_same_address_does_not_vote_at_once() {
     assert!(marker.is_some());
     eventually(SOON, "in step", || replica.get("redquorum:node") == marker).await;
     // Wait for a probe while the replica is connected, so that it has the probe counter too.
-    tokio::time::sleep(PROBE_INTERVAL + ms(500)).await;
+    for redlock in [&holder, &rival] {
+        let knows_replica =
+            || redlock.nodes().remove(0).group.is_some_and(|group| !group.replicas.is_empty());
+        eventually(PROBE_INTERVAL + SOON, "a probe has seen the replica", knows_replica).await;
+    }
+    let counters = |server: &Server| server.command(&["HGETALL", "redquorum:beat"]);
+    eventually(SOON, "the replica has the counters", || counters(&replica) == counters(&primary)).await;
     replica.command(&["REPLICAOF", "NO", "ONE"]);
 
     a_moment(PROBE_INTERVAL).await;
     let guard = holder.acquire("k").await.expect("free");
     let deadline = Instant::now() + guard.remaining();
     a_moment(TTL).await;
-    address.moves_to(&replica);
+    move_address(&address, &replica);
     primary.kill9();
     refused_until(&rival, deadline).await;
 }
@@ -429,7 +369,7 @@ async fn a_promoted_replica_at_the_same_address_does_not_vote_at_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_migrated_by_replication_does_not_vote_at_once() {
     let primary = Server::builder().just_started().aof().args(["--repl-diskless-sync-delay", "0"]).start();
-    let address = VirtualAddress::of(&primary, false);
+    let address = Proxy::start(&primary);
     aged(std::slice::from_ref(&primary), DELAY).await;
     let (holder, rival) = holder_and_rival(&address).await;
     let looks = || primary.command(&["HVALS", "redquorum:beat"]);
@@ -449,7 +389,7 @@ async fn a_node_migrated_by_replication_does_not_vote_at_once() {
     new.command(&["REPLICAOF", "NO", "ONE"]);
     let guard = holder.acquire("k").await.expect("free");
     let deadline = Instant::now() + guard.remaining();
-    address.moves_to(&new);
+    move_address(&address, &new);
     primary.kill9();
 
     refused_until(&rival, deadline).await;
@@ -459,11 +399,11 @@ async fn a_node_migrated_by_replication_does_not_vote_at_once() {
 /// count its vote either.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_clients_learn_of_data_loss_that_others_detected() {
-    type Forget = fn(&Server, &Server, &VirtualAddress);
+    type Forget = fn(&Server, &Server, &Proxy);
     let forget: [(&str, Forget); 3] = [
         ("other data in its place", |node, _, _| drop(node.command(&["SWAPDB", "0", "1"]))),
         ("an old snapshot", |node, _, _| drop(node.command(&["DEBUG", "RELOAD", "NOSAVE"]))),
-        ("a promoted replica", |_, replica, address| address.moves_to(replica)),
+        ("a promoted replica", |_, replica, address| move_address(address, replica)),
     ];
     let rounds = forget.map(|(what, forget)| async move {
         let longer = 5 * TTL;
@@ -474,7 +414,7 @@ async fn new_clients_learn_of_data_loss_that_others_detected() {
             allowed.unwrap_or_else(|_| Server::builder().just_started().start())
         };
         let (node, replica) = (start(), start());
-        let address = VirtualAddress::of(&node, false);
+        let address = Proxy::start(&node);
         let build = |database: u32| delayed([format!("{}/{database}", address.url())]).ttl(longer);
         let (known, other) = (built(|| build(0)).await, built(|| build(1)).await);
         replica.command(&["REPLICAOF", "127.0.0.1", &node.port().to_string()]);
@@ -578,13 +518,15 @@ async fn a_durable_node_restored_from_a_backup_is_detected() {
     assert!(all_count(&[old.nodes()[0].vote]), "its own state, and it was seen: {}", old.nodes()[0].vote);
     let fresh = built(build).await;
     assert!(is_too_young(&fresh.nodes()[0].vote), "a newcomer cannot know");
-    drop(fresh);
+    fresh.close(SOON).await;
+    eventually(SOON, "only the old client probes", || server.connected_clients() == 1).await;
 
     let folder = tempfile::tempdir().expect("a folder");
     let backup = folder.path().join("backup");
     server.back_up(&backup);
-    // Waits for a probe after the copy.
-    tokio::time::sleep(PROBE_INTERVAL + ms(500)).await;
+    let probes = server.commandstats("hincrby");
+    eventually(PROBE_INTERVAL + SOON, "a probe after the copy", || server.commandstats("hincrby") > probes)
+        .await;
     a_moment(PROBE_INTERVAL).await;
     let guard = old.acquire("k").await.expect("free");
     let deadline = Instant::now() + guard.remaining();
@@ -720,21 +662,21 @@ async fn changing_credentials_does_not_end_a_nodes_restart_delay() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_that_alternate_behind_one_connection_have_no_vote() {
     let (one, other) = (Server::builder().just_started().start(), Server::start());
-    let address = VirtualAddress::of(&one, true);
+    let address = Proxy::start(&one);
     aged(std::slice::from_ref(&other), DELAY).await;
     let redlock = counting(SOON, || delayed([address.url()])).await;
     let marker = one.get("redquorum:node").expect("marked");
     other.command(&["SET", "redquorum:node", &marker]);
 
     a_moment(PROBE_INTERVAL).await;
-    address.moves_to(&other);
+    address.move_connections_to(&other);
     until_status(&redlock, PROBE_INTERVAL + SOON, "another run is a restart", |votes| {
         is_too_young(&votes[0])
     })
     .await;
     // The probe's last command. A reply that was lost in the move would close the connection.
     eventually(SOON, "the look is over", || other.commandstats("hincrby") > 0).await;
-    address.moves_to(&one);
+    address.move_connections_to(&one);
     eventually(PROBE_INTERVAL + SOON, "several servers are told", || {
         redlock.nodes()[0].vote.to_string().contains("several servers")
     })

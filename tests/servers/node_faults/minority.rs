@@ -19,8 +19,13 @@ async fn client(urls: Vec<String>) -> Redlock {
 
 /// Acquires on the first three of five servers only, like the winner of a race.
 async fn on_a_bare_quorum(servers: &ServerSet, request: LockRequest) -> LockGuard {
-    servers[3..].iter().for_each(|server| _ = server.command(&["SET", "k", "rival", "PX", "700"]));
-    request.await.unwrap()
+    servers[3..].iter().for_each(|server| _ = server.command(&["SET", "k", "rival"]));
+    let guard = request.await.unwrap();
+    let have_replied =
+        || clients::count(&guard.report(), |outcome| *outcome == redquorum::Outcome::Pending) == 0;
+    harness::eventually(SOON, "the other two have refused", have_replied).await;
+    servers[3..].iter().for_each(|server| _ = server.command(&["PEXPIRE", "k", "700"]));
+    guard
 }
 
 /// Restarts a server without blocking the test's tasks.

@@ -106,6 +106,7 @@ async fn acquire_and_release_are_refused_while_background_saves_fail() {
     assert_eq!(report.nodes().iter().filter(|node| names(&node.outcome, "MISCONF")).count(), 2, "{report}");
     let Err(AcquireError::NoQuorum { report, .. }) = &refused else { panic!("{refused:?}") };
     assert!(report.to_string().contains("MISCONF"), "{report}");
+    eventually(SOON, "the third node has the release", || !cluster[2].exists("k")).await;
     eventually(SOON, "the third node is rolled back", || !cluster[2].exists("other")).await;
     assert!(cluster[0].exists("k") && !cluster[2].exists("k"));
 
@@ -170,7 +171,7 @@ async fn an_evicted_key_is_restored_on_a_minority_and_is_a_loss_on_a_majority() 
     assert_eq!(cluster[2].get("k"), value, "the last key stays until the guard is dropped");
     let theirs = rival.try_acquire("k").await.expect("a majority has evicted the key");
     drop(guard);
-    tokio::time::sleep(ms(100)).await;
+    assert!(redlock.close(SOON).await, "the nodes have executed all that it sent");
     assert!(quorum_value(&cluster, "k").is_some() && theirs.is_valid());
 }
 
@@ -315,8 +316,7 @@ fn without_holders(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_misreported_version_never_grants_a_held_lock() {
     let cluster = ServerSet::start(1);
-    let url =
-        format!("redis://127.0.0.1:{}", crate::server_kinds::no_scripts::proxy(&cluster[0], without_holders));
+    let url = harness::command_proxy(&cluster[0], without_holders);
     for in_queue in [true, false] {
         let building = builder([url.clone()]);
         let building = if in_queue { building } else { building.without_wait_queue() };

@@ -209,7 +209,7 @@ async fn clients_with_both_node_lists_are_not_starved() {
     let builder = |nodes| redquorum::Redlock::builder().nodes(nodes);
     for single in [old, new] {
         let one = connected(builder(single)).await;
-        let both = builder(old).next_nodes(new).build().await.expect("nodes");
+        let both = connected(builder(old).next_nodes(new)).await;
         let total = std::cell::Cell::new(0);
         let shares = [&one, &one, &both, &both].map(async |redlock| {
             let mut share = 0;

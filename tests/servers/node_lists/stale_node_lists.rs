@@ -106,7 +106,8 @@ async fn a_client_with_an_outdated_list_is_refused() {
 
     // Once the others have ended, their entries get old. The client waits for that.
     working.close(SOON).await;
-    nodes(&cluster, OLD).build().await.expect("no other client");
+    let (logs, _capturing) = LogCapture::start();
+    build_with_old_list(&cluster, cluster[2].url(), &logs).await.expect("no other client");
     assert!(logs.text().contains(WAITS), "{}", logs.text());
 }
 

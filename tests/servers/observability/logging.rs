@@ -1,26 +1,23 @@
 //! The client's warnings about its nodes: one for each state change, with plausible numbers and relevant
 //! hints.
 
-use std::io::copy;
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::net::TcpListener;
 use std::time::Duration;
 
 use clients::{SOON, ms};
 use futures::future::join_all;
-use harness::{LogCapture, Server, eventually};
+use harness::{LogCapture, Port, Proxy, Server, eventually};
 use redquorum::{NodeVote, Redlock};
 
 /// Short, so that restart delays are short.
 const TTL: Duration = Duration::from_secs(2);
 
-/// The probe interval.
-const LOOK: Duration = Duration::from_secs(5);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The warnings about one server.
-fn warnings(heard: &str, server: &Server) -> Vec<String> {
+fn warnings(log: &str, server: &Server) -> Vec<String> {
     let of_it = format!("address=127.0.0.1:{} ", server.port());
-    let about_it = heard.lines().filter(|line| line.starts_with("WARN ") && line.contains(&of_it));
+    let about_it = log.lines().filter(|line| line.starts_with("WARN ") && line.contains(&of_it));
     about_it.map(str::to_owned).collect()
 }
 
@@ -70,7 +67,7 @@ async fn each_node_state_change_logs_one_warning() {
         changed.iter().all(|(server, ..)| server.uptime() >= TTL + ms(2_100))
     })
     .await;
-    let (logs, listening) = LogCapture::start();
+    let (logs, capturing) = LogCapture::start();
     let build =
         |server: &Server| Redlock::builder().node(server.url()).ttl(TTL).reply_timeout(TTL * 3 / 4).build();
     let clients = join_all(changed.iter().map(|(server, ..)| build(server))).await;
@@ -86,7 +83,7 @@ async fn each_node_state_change_logs_one_warning() {
         tokio::time::sleep(ms(5)).await;
     }
     // Allow for one extra probe.
-    tokio::time::sleep(LOOK + ms(1_000)).await;
+    tokio::time::sleep(PROBE_INTERVAL + ms(1_000)).await;
     eventually(2 * SOON, "they count again", all_count).await;
     let is_logged = |server: &Server| {
         logs.text()
@@ -94,55 +91,21 @@ async fn each_node_state_change_logs_one_warning() {
             .any(|line| line.contains("votes again") && line.ends_with(&format!(":{}", server.port())))
     };
     let flushed = changed.iter().filter(|(.., change)| matches!(change, Change::Command(_)));
-    eventually(LOOK + SOON, "their return is logged", || {
+    eventually(PROBE_INTERVAL + SOON, "their return is logged", || {
         flushed.clone().all(|(server, ..)| is_logged(server))
     })
     .await;
-    drop(listening);
+    drop(capturing);
 
-    let heard = logs.text();
+    let log = logs.text();
     for (server, aof, change) in &changed {
-        let warned = warnings(&heard, server);
+        let warned = warnings(&log, server);
         assert_eq!(warned.len(), change.warnings(*aof), "{change:?}, append-only: {aof}: {warned:#?}");
     }
-    let remaining = heard.lines().filter_map(|line| line.split_once(" remaining=")?.1.split(' ').next());
+    let remaining = log.lines().filter_map(|line| line.split_once(" remaining=")?.1.split(' ').next());
     for left in remaining {
         let short = left.strip_suffix('s').and_then(|seconds| seconds.parse::<f64>().ok());
         assert!(left == "not" || left.ends_with("ms") || short.is_some_and(|left| left < 3.0), "{left}");
-    }
-}
-
-/// A proxy that first forwards to a server, and later closes all open and new connections.
-struct Leaves {
-    port: u16,
-    open: Arc<Mutex<Option<Vec<TcpStream>>>>,
-}
-
-impl Leaves {
-    fn in_front_of(server: &Server) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let (port, to) = (listener.local_addr().expect("bound").port(), server.port());
-        let open = Arc::new(Mutex::new(Some(Vec::new())));
-        let known = open.clone();
-        std::thread::spawn(move || {
-            for client in listener.incoming().flatten() {
-                let Some(open) = &mut *known.lock().expect("whole") else { continue };
-                let server = TcpStream::connect(("127.0.0.1", to)).expect("connected");
-                for (from, into) in [(&client, &server), (&server, &client)] {
-                    let (mut from, mut into) =
-                        (from.try_clone().expect("a handle"), into.try_clone().expect("one"));
-                    std::thread::spawn(move || copy(&mut from, &mut into));
-                }
-                open.extend([client, server]);
-            }
-        });
-        Self { port, open }
-    }
-
-    fn leave(&self) {
-        for stream in self.open.lock().expect("whole").take().into_iter().flatten() {
-            let _ = stream.shutdown(Shutdown::Both);
-        }
     }
 }
 
@@ -151,24 +114,24 @@ impl Leaves {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_previously_working_server_gets_no_tls_hint() {
     let server = Server::start();
-    let (left, never) = (Leaves::in_front_of(&server), Leaves::in_front_of(&server));
-    never.leave();
-    let redlock = Redlock::builder()
-        .node(format!("redis://127.0.0.1:{}", left.port))
-        .node(format!("redis://127.0.0.1:{}", never.port))
-        .build_lazy()
-        .expect("lazy");
-    let trouble = |node: usize| redlock.nodes()[node].health.to_string();
-    eventually(SOON, "it is connected", || trouble(0) == "up").await;
+    // A proxy without a server behind it accepts connections, and closes them.
+    let unused = Port::reserve().expect("a port");
+    let (worked, never_worked) = (Proxy::start(&server), Proxy::before(unused.number()));
+    for proxy in [&worked, &never_worked] {
+        proxy.slow_connect(ms(50));
+    }
+    let redlock = Redlock::builder().nodes([worked.url(), never_worked.url()]).build_lazy().expect("lazy");
+    let health = |node: usize| redlock.nodes()[node].health.to_string();
+    eventually(SOON, "it is connected", || health(0) == "up").await;
 
-    left.leave();
+    server.kill9();
     eventually(SOON, "it was tried again", || {
-        trouble(0).starts_with("down") && !trouble(0).contains("closed by")
+        health(0).starts_with("down") && !health(0).contains("closed by")
     })
     .await;
 
-    assert!(!trouble(0).contains("TLS"), "{}", trouble(0));
-    eventually(SOON, "the hint", || trouble(1).contains("does the port speak TLS?")).await;
+    assert!(!health(0).contains("TLS"), "{}", health(0));
+    eventually(SOON, "the hint", || health(1).contains("does the port speak TLS?")).await;
 }
 
 #[tokio::test]
@@ -179,7 +142,7 @@ async fn a_server_that_shuts_down_during_the_first_handshake_gets_no_tls_hint() 
         let _client = listener.accept();
         drop(listener);
     });
-    let (logs, _listening) = LogCapture::start();
+    let (logs, _capturing) = LogCapture::start();
 
     let _redlock = Redlock::builder().node(format!("redis://{address}")).build_lazy().expect("lazy");
 
@@ -193,16 +156,16 @@ async fn a_server_that_shuts_down_during_the_first_handshake_gets_no_tls_hint() 
 async fn each_missing_permission_is_logged_once() {
     let server = Server::start();
     let documented = crate::security::access::documented_rules();
-    let rights: Vec<_> = documented.iter().filter_map(|rule| rule.strip_prefix('+')).collect();
+    let permissions: Vec<_> = documented.iter().filter_map(|rule| rule.strip_prefix('+')).collect();
     // Without this permission a client cannot connect to another database, which is another error.
-    let without = rights.iter().copied().filter(|right| *right != "select").chain([""]);
-    for (number, right) in without.enumerate() {
+    let without = permissions.iter().copied().filter(|permission| *permission != "select").chain([""]);
+    for (number, permission) in without.enumerate() {
         let user = format!("app{number}");
-        let rules = documented.iter().filter(|rule| rule.strip_prefix('+') != Some(right));
+        let rules = documented.iter().filter(|rule| rule.strip_prefix('+') != Some(permission));
         let command: Vec<_> =
             ["ACL", "SETUSER", &user].into_iter().chain(rules.map(String::as_str)).collect();
         server.command(&command);
-        let (logs, listening) = LogCapture::start();
+        let (logs, capturing) = LogCapture::start();
         let redlock = Redlock::builder()
             .node(server.url_with(Some(&user), Some("secret"), 0))
             .prefix("app:")
@@ -213,35 +176,43 @@ async fn each_missing_permission_is_logged_once() {
             .expect("a node");
         let up = || redlock.nodes()[0].health == redquorum::Health::Up;
         let connections = || logs.text().matches(" message=connected ").count();
+        let permission_warnings = || {
+            let is_relevant =
+                |line: &&str| line.contains("works without them") || line.contains("cannot wake waiters");
+            logs.text().lines().filter(is_relevant).map(str::to_owned).collect::<Vec<_>>()
+        };
+        if !permission.is_empty() {
+            eventually(SOON, &format!("a warning about {permission}"), || !permission_warnings().is_empty())
+                .await;
+        }
+
+        // What the second connection has found is logged before the third is.
         for count in [1, 2] {
             eventually(SOON, "it is connected", || up() && connections() >= count).await;
-            tokio::time::sleep(ms(20)).await;
             server.command(&["CLIENT", "KILL", "USER", &user]);
         }
-        drop(listening);
+        eventually(SOON, "it is connected again", || connections() >= 3).await;
+        drop(capturing);
 
-        let heard = logs.text();
-        let about = ["works without them", "cannot wake waiters"];
-        let said = heard.lines().filter(|line| about.iter().any(|about| line.contains(about)));
-        let said: Vec<_> = said.collect();
-        if right.is_empty() {
-            assert_eq!(said, [""; 0]);
+        let warned = permission_warnings();
+        if permission.is_empty() {
+            assert_eq!(warned, [""; 0]);
             continue;
         }
-        let name = match right {
+        let name = match permission {
             "client|caching" => "CLIENT TRACKING".to_owned(),
             "config|get" => "CONFIG".to_owned(),
-            "subscribe" | "publish" => format!("'{right}'"),
-            right => right.replace('|', " ").to_uppercase(),
+            "subscribe" | "publish" => format!("'{permission}'"),
+            permission => permission.replace('|', " ").to_uppercase(),
         };
-        let of_it = said.iter().filter(|line| line.contains(&name)).count();
-        assert_eq!(of_it, 1, "{right}: {said:#?}");
-        let whole = right == "subscribe"
-            || right == "publish"
-            || said[0].contains(&format!("{name} ("))
-            || said[0].contains(&name) && said[0].contains('(');
-        assert!(whole, "{right}: what is lost: {said:#?}");
-        assert_eq!(said.len(), 1, "{right}: {said:#?}");
+        let of_it = warned.iter().filter(|line| line.contains(&name)).count();
+        assert_eq!(of_it, 1, "{permission}: {warned:#?}");
+        let names_feature = permission == "subscribe"
+            || permission == "publish"
+            || warned[0].contains(&format!("{name} ("))
+            || warned[0].contains(&name) && warned[0].contains('(');
+        assert!(names_feature, "{permission}: what is lost: {warned:#?}");
+        assert_eq!(warned.len(), 1, "{permission}: {warned:#?}");
     }
 }
 
@@ -249,7 +220,7 @@ async fn each_missing_permission_is_logged_once() {
 async fn a_client_warns_once_of_jobs_on_nodes_without_an_append_only_file() {
     for (has_file, accepts, warnings) in [(false, false, 1), (false, true, 0), (true, false, 0)] {
         let server = if has_file { Server::builder().aof().start() } else { Server::start() };
-        let (logs, _listening) = LogCapture::start();
+        let (logs, _capturing) = LogCapture::start();
         let redlock = clients::client([server.url()]).await;
 
         for period in ["monday", "tuesday"] {

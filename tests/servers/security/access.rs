@@ -307,8 +307,12 @@ async fn the_documented_permissions_are_enough() {
     let (first, second) = futures::future::select(waiter, second).await.factor_first();
     first.expect("no panic").expect("handed over").release().await.expect("released");
     drop(second.await);
-    // Waits for the next probe of each server.
-    tokio::time::sleep(ms(5_200)).await;
+    // Each probe ends with this command, and both clients probe.
+    let probes = |server: &Server| server.commandstats("hincrby");
+    let before: Vec<_> = cluster.iter().map(probes).collect();
+    for (server, before) in cluster.iter().zip(before) {
+        eventually(2 * SOON, "the next probes", || probes(server) >= before + 2).await;
+    }
 
     for node in one.nodes() {
         assert_eq!(node.vote, redquorum::NodeVote::Counts, "{node}");
@@ -619,7 +623,7 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
 
     let prefix = format!("{without_eval}:");
     let redlock = connected(builder(urls(&without_eval, 0)).prefix(&prefix)).await;
-    let guard = redlock.lock("forgotten").ttl(ms(1_000)).without_waiting().await.expect("free");
+    let guard = clients::held_on_all(&redlock, "forgotten").await;
     cluster.command(&["SCRIPT", "FLUSH"]);
     let released = guard.release().await;
     match &released {
@@ -630,6 +634,11 @@ async fn each_documented_permission_is_needed_for_its_stated_feature() {
         other => panic!("{other:?}"),
     }
     assert!(cluster.iter().any(|server| refused(server, &without_eval).contains("eval")));
+
+    // A key that the release has left has a TTL, which the test cuts short.
+    let key = format!("{prefix}forgotten");
+    assert!(cluster.iter().all(|server| server.pttl(&key).is_none_or(|left| left <= TTL)));
+    cluster.command(&["PEXPIRE", &key, "1"]);
     let again = builder(urls(&without_eval, 0)).prefix(&prefix).build().await.expect("nodes");
     again.lock("forgotten").wait(SOON).await.expect("the TTL frees it").release().await.expect("released");
 }

@@ -6,7 +6,7 @@ use clients::{SOON, TTL, builder, connected, held_on_all, ms};
 use harness::{Server, ServerSet, eventually, server_where};
 use redquorum::{LockGuard, Redlock};
 
-use super::no_scripts::{has_set_ifeq, proxy};
+use super::no_scripts::has_set_ifeq;
 
 /// The nodes on which the giver's commands are late. The third has a fault of its own.
 const LATE_NODES: usize = 2;
@@ -64,7 +64,7 @@ impl Transfer {
         let mut urls = servers.urls();
         for (url, server) in urls.iter_mut().zip(servers.iter()).take(LATE_NODES) {
             let barrier = barrier.clone();
-            *url = format!("redis://127.0.0.1:{}", proxy(server, move |words| barrier.pass(words)));
+            *url = harness::command_proxy(server, move |words| barrier.pass(words));
         }
         let giver = connected(builder(urls).reply_timeout(ms(2_000))).await;
         let taker = connected(builder(servers.urls())).await;

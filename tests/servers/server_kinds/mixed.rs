@@ -109,6 +109,7 @@ async fn a_lock_works_across_mixed_server_versions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_queue_works_on_every_server_version() {
     const WAITERS: usize = 4;
+    harness::no_late_replies("hundreds of round trips in a row");
     let Some(lines) = lines() else { return };
     let cluster = mixed(&lines, lines.len().max(5));
     // With long timeouts: a client without a reply in time would wait at another node, or in no queue.
@@ -151,6 +152,7 @@ async fn the_queue_works_on_every_server_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
+    harness::no_late_replies("hundreds of round trips in a row");
     let Some(lines) = lines() else { return };
     let (able, unable): (Vec<_>, Vec<_>) = lines.iter().partition(|line| line.names_holders());
     let (Some(unable), true) = (unable.first(), !able.is_empty()) else {
@@ -160,7 +162,7 @@ async fn a_contention_error_names_the_holder_even_if_some_nodes_lack_set_get() {
     let of = |i: usize| if i < 2 { unable } else { able[i % able.len()] };
     let cluster = ServerSet::start_with(5, |i| Server::builder().binary(&of(i).program));
     let (one, other) = tokio::join!(client(cluster.urls()), client(cluster.urls()));
-    let guard = one.try_acquire("k").await.expect("free");
+    let guard = one.lock("k").keep_alive().await.expect("free");
     cluster.key_on_all("k", SOON).await;
     let value = quorum_value(&cluster, "k");
 
@@ -299,8 +301,9 @@ async fn a_late_evalsha_after_a_script_flush_is_resent_as_eval() {
     let urls: Vec<_> = proxies.iter().map(|proxy| proxy.url()).collect();
     let redlock = connected(builder(urls).reply_timeout(2 * SOON)).await;
     // All requests to the nodes are held until the nodes have lost their scripts.
-    let meanwhile_flushed = async || {
-        tokio::time::sleep(ms(100)).await;
+    let held = || proxies.iter().map(harness::Proxy::held_requests).sum::<u64>();
+    let meanwhile_flushed = async |held_before| {
+        eventually(SOON, "a request is at a proxy", || held() > held_before).await;
         cluster.command(&["SCRIPT", "FLUSH"]);
         proxies.iter().for_each(|proxy| proxy.pass());
     };
@@ -308,16 +311,16 @@ async fn a_late_evalsha_after_a_script_flush_is_resent_as_eval() {
 
     let mut guard = redlock.lock("k").fenced().await.expect("free");
     hold();
-    let (extended, ()) = tokio::join!(guard.extend(2 * TTL), meanwhile_flushed());
+    let (extended, ()) = tokio::join!(guard.extend(2 * TTL), meanwhile_flushed(held()));
     extended.expect("extended");
     let longer = |server: &Server| server.pttl("k").is_some_and(|left| left > TTL);
     eventually(SOON, "extended on all nodes", || cluster.iter().all(longer)).await;
     hold();
     let refused = redlock.lock("k").wait(ms(500)).into_future();
-    let (refused, ()) = tokio::join!(refused, meanwhile_flushed());
+    let (refused, ()) = tokio::join!(refused, meanwhile_flushed(held()));
     assert!(refused.as_ref().is_err_and(AcquireError::is_contention), "{refused:?}");
     hold();
-    let (released, ()) = tokio::join!(guard.release(), meanwhile_flushed());
+    let (released, ()) = tokio::join!(guard.release(), meanwhile_flushed(held()));
     released.expect("released");
     cluster.no_key("k", SOON).await;
 

@@ -2,8 +2,6 @@
 //! own commands. If these are missing too, no lock is set.
 
 use std::future::IntoFuture;
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
@@ -43,7 +41,7 @@ fn urls(cluster: &ServerSet, way: Refused) -> Vec<String> {
             server.command(&rules);
             server.url_with(Some("app"), Some("pw"), 0)
         }
-        Refused::ByProxy => format!("redis://127.0.0.1:{}", proxy(server, refuse_scripts)),
+        Refused::ByProxy => harness::command_proxy(server, refuse_scripts),
     };
     cluster.iter().map(url).collect()
 }
@@ -58,65 +56,6 @@ fn refuse_scripts(words: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     let is_script = words[0].eq_ignore_ascii_case(b"eval") || words[0].eq_ignore_ascii_case(b"evalsha");
     let refusal = [&b"EVAL"[..], b"return redis.error_reply('ERR script is not on the list')", b"0"];
     if is_script { refusal.map(<[u8]>::to_vec).into() } else { words }
-}
-
-/// Passes on what `change` makes of each command. Returns its port.
-pub(crate) fn proxy(
-    server: &Server,
-    change: impl Fn(Vec<Vec<u8>>) -> Vec<Vec<u8>> + Clone + Send + 'static,
-) -> u16 {
-    let (listener, to) = (TcpListener::bind("127.0.0.1:0").expect("a port"), server.port());
-    let port = listener.local_addr().expect("bound").port();
-    std::thread::spawn(move || {
-        for mut client in listener.incoming().flatten() {
-            let mut server = TcpStream::connect(("127.0.0.1", to)).expect("connected");
-            let (mut answers, mut back) =
-                (server.try_clone().expect("a handle"), client.try_clone().expect("a handle"));
-            for stream in [&server, &client] {
-                stream.set_nodelay(true).expect("set");
-            }
-            std::thread::spawn(move || std::io::copy(&mut answers, &mut back));
-            let change = change.clone();
-            std::thread::spawn(move || {
-                while let Some(words) = command(&mut client) {
-                    let words = change(words);
-                    let mut packed = format!("*{}\r\n", words.len()).into_bytes();
-                    for word in words {
-                        packed.extend(format!("${}\r\n", word.len()).bytes());
-                        packed.extend([&word[..], b"\r\n"].concat());
-                    }
-                    if server.write_all(&packed).is_err() {
-                        return;
-                    }
-                }
-                let _ = server.shutdown(std::net::Shutdown::Both);
-            });
-        }
-    });
-    port
-}
-
-/// The next command of a client. `None` at the end.
-fn command(client: &mut TcpStream) -> Option<Vec<Vec<u8>>> {
-    let count = number(client)?;
-    let words = (0..count).map(|_| {
-        let mut word = vec![0; number(client)? + 2];
-        client.read_exact(&mut word).ok()?;
-        word.truncate(word.len() - 2);
-        Some(word)
-    });
-    words.collect()
-}
-
-/// The number in the next line, behind its first character.
-fn number(client: &mut TcpStream) -> Option<usize> {
-    let mut line = Vec::new();
-    while !line.ends_with(b"\r\n") {
-        let mut byte = [0];
-        client.read_exact(&mut byte).ok()?;
-        line.push(byte[0]);
-    }
-    String::from_utf8(line).ok()?.trim()[1..].parse().ok()
 }
 
 fn numbers() -> (usize, usize) {
@@ -236,7 +175,7 @@ async fn one_node_without_scripts_does_not_affect_the_others() {
         let mut guard = redlock.lock("k").wait(SOON).await.expect("two nodes suffice");
         guard.extend(clients::TTL).await.expect("extended");
         let waiter = tokio::spawn(redlock.lock("k").wait(SOON).into_future());
-        tokio::time::sleep(ms(20)).await;
+        clients::until_waiting(&redlock, "k", 1).await;
         guard.release().await.expect("released");
         waiter.await.expect("no panic").expect("its turn comes").release().await.expect("released");
         let mut fenced = redlock.lock("f").fenced().wait(SOON).await.expect("two nodes suffice");
@@ -263,14 +202,17 @@ async fn a_resent_extension_does_not_shorten_a_later_one() {
 
     // After two round trips, the first extension has shown that scripts are forbidden. The long one is then sent without
     // a script, while the short one still waits for its second refusal.
+    let sent = proxy.traffic().requests.received;
     let short_then_long = async {
+        eventually(SOON, "the first extension is sent", || proxy.traffic().requests.received > sent).await;
         tokio::time::sleep(ROUND_TRIP / 2).await;
         let _ = tokio::time::timeout(ROUND_TRIP * 7 / 4, guard.extend(SOON)).await;
         guard.extend(2 * clients::TTL).await
     };
     let (first, long) = tokio::join!(other.extend(clients::TTL), short_then_long);
     first.and(long).expect("extended");
-    tokio::time::sleep(ROUND_TRIP).await;
+    // Its reply comes after that of any command which was resent.
+    other.release().await.expect("released");
 
     let on_server = server.pttl("k").expect("a TTL");
     assert!(on_server >= guard.remaining(), "{on_server:?} for {guard:?}");

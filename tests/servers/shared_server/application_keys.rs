@@ -42,6 +42,7 @@ async fn use_name(redlock: &Redlock, name: &str) {
 /// On all nodes the key refuses each request. On one, the request succeeds, and heals and releases around it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_for_an_applications_key_leave_it_unchanged() {
+    harness::no_late_replies("hundreds of round trips in a row");
     for nodes in [3, 1] {
         on_each_kind_of_server(async |servers, redlock| {
             let data = ApplicationData::fill(&servers[..nodes]);
