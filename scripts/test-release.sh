@@ -20,6 +20,15 @@ check_examples() {
     scripts/compat.sh examples
 }
 
+# Each position and each kind of delay once. `REDQUORUM_LATE_NODE` has two more combinations.
+check_late_node() {
+    local late status=0
+    for late in first:connect last:reply; do
+        REDQUORUM_LATE_NODE=$late scripts/test.sh --test cli --test servers --profile late-node || status=1
+    done
+    return $status
+}
+
 # Each feature alone, and all together. `make lint` has `runtime`.
 check_features() {
     local features
@@ -66,5 +75,7 @@ result=passed
 echo "Waiting for the static checks, which write to $target/static-checks.log."
 wait $! || result=FAILED
 cat "$target/static-checks.log"
+# Alone, because the compilers would take the CPU time that tests with deadlines need.
+(run_steps check late_node) || result=FAILED
 echo "The checks for a release $result in $SECONDS s."
 [ $result = passed ]
