@@ -50,11 +50,11 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1s")]
     pub clocks: Duration,
 
-    /// Runs only these checks, separated by commas; exits with 1 if one cannot be made. For monitoring,
-    /// `availability` selects all that keeps a node from granting locks
+    /// Runs only these checks, separated by commas; exits with 1 if one cannot be made
     ///
-    /// `availability` tries keys of its own, so its user needs all keys under the prefix. If an ACL allows only your locks' names, it
-    /// exits with 2 although your locks work. Nor can it tell whether an ACL forbids those names.
+    /// For monitoring, `availability` selects the checks for faults that keep a node from granting
+    /// locks. It tries keys of its own, and not the names of your locks. So its ACL user needs
+    /// every key under the prefix. Otherwise it exits with 2, even if your locks work.
     #[arg(long, value_name = "FAULT", value_delimiter = ',', value_parser = PossibleValuesParser::new(names(CHECKS.iter()).chain([availability::NAME])), hide_possible_values = true)]
     pub only: Vec<String>,
 
