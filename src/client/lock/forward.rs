@@ -2,7 +2,10 @@
 
 /// Defines each option as a call of the method with the same name on the request in `$field`.
 macro_rules! forward_options {
-    (to self.$field:ident; $($(#[$doc:meta])* pub fn $name:ident($($argument:ident: $type:ty)?);)*) => {$(
+    (
+        to self.$field:ident;
+        $($(#[$doc:meta])* pub fn $name:ident(self $(, $argument:ident: $type:ty)?) -> Self;)*
+    ) => {$(
         $(#[$doc])*
         pub fn $name(mut self, $($argument: $type)?) -> Self {
             self.$field = self.$field.$name($($argument)?);

@@ -38,7 +38,33 @@ impl Offer {
     }
 }
 
+/// What a poll finds in a semaphore's slots.
+enum SlotSearch {
+    /// This slot has already been offered to the polling waiter.
+    OwnOffer(u8),
+    /// The slots that nobody has, and the offers that keep other slots from being free.
+    Found { free: Vec<u8>, offers: Vec<Holder> },
+}
+
 impl WaitQueue {
+    /// Withholds the slot that the request's earlier owner has failed to claim, for as long as that
+    /// claim took. Other nodes may still have a holder's key there.
+    fn withhold_failed_offers(&mut self, request: &PollRequest, now: u64) {
+        for offer in self.offers.values_mut().filter(|offer| Some(offer.owner) == request.earlier) {
+            let pause = now.saturating_sub(offer.began).max(MIN_PAUSE).min(request.hand_over.as_millis());
+            *offer = Offer { client: None, began: now, ends: now + pause, ..*offer };
+        }
+    }
+
+    /// Removes the slot's offer if it is this owner's. Returns whether it was.
+    fn withdraw_offer(&mut self, slot: u8, owner: Owner) -> bool {
+        let is_owners = self.offers.get(&slot).is_some_and(|offer| offer.owner == owner);
+        if is_owners {
+            self.offers.remove(&slot);
+        }
+        is_owners
+    }
+
     /// The slot's current offer. An expired offer is removed, and its client is marked as
     /// unresponsive.
     fn offered(&mut self, slot: u8, now: u64) -> Option<Offer> {
@@ -98,6 +124,7 @@ impl Store {
         reply
     }
 
+    /// Enters the waiter into the queue, and offers the free slots to the first waiters.
     fn poll_slots(
         &mut self,
         queue: &mut WaitQueue,
@@ -107,37 +134,20 @@ impl Store {
     ) -> Reply {
         let at = millis(now);
         let member = (request.owner, request.client);
-        let permits = semaphore.slots().len();
         queue.polls_expire = millis(now.after(QUEUE_TTL));
         let was_in_use = queue.is_in_use();
-        for offer in queue.offers.values_mut().filter(|offer| Some(offer.owner) == request.earlier) {
-            let pause = at.saturating_sub(offer.began).max(MIN_PAUSE).min(request.hand_over.as_millis());
-            *offer = Offer { client: None, began: at, ends: at + pause, ..*offer };
-        }
+        queue.withhold_failed_offers(request, at);
 
-        let mut free = Vec::new();
-        let mut holders = Vec::new();
-        for step in 0..permits {
-            if request.score.is_none() && free.len() > queue.order.len() {
-                break;
-            }
-            let slot = ((first_slot(request.owner) + step) % permits) as u8;
-            let holder = self.holder(&semaphore.slot(slot), now);
-            if holder.as_ref().is_some_and(|holder| holder.value != HolderValue::NotALock) {
-                continue;
-            }
-            match queue.offered(slot, at) {
-                Some(offer) if (offer.owner, offer.client) == (request.owner, Some(request.client)) => {
-                    if let Some(poll) = queue.last_polls.get_mut(&request.client) {
-                        poll.at = Some(at);
-                        poll.polls = request.polls;
-                    }
-                    return Reply::Offered { slot, score: None };
+        let (free, mut holders) = match self.search_slots(queue, semaphore, request, now) {
+            SlotSearch::Found { free, offers } => (free, offers),
+            SlotSearch::OwnOffer(slot) => {
+                if let Some(poll) = queue.last_polls.get_mut(&request.client) {
+                    poll.at = Some(at);
+                    poll.polls = request.polls;
                 }
-                Some(offer) => holders.push(offer.as_holder(at)),
-                None => free.extend(holder.is_none().then_some(slot)),
+                return Reply::Offered { slot, score: None };
             }
-        }
+        };
 
         let Some(entered) = queue.enter(request, self.max_queued, now) else { return Reply::QueueFull };
         let score = queue.scores.get(&member).copied();
@@ -152,6 +162,8 @@ impl Store {
                 _ => {}
             }
         }
+
+        // Report the holder that ends first. Only the first waiter needs to know exactly.
         let place = queue.position(member, entered, was_in_use, now);
         let mut position = Position { ahead: None, unfinished: budget == 0, ..place };
         if !position.unfinished {
@@ -161,6 +173,43 @@ impl Store {
                 holders.into_iter().min_by_key(|holder| holder.remaining.unwrap_or(Duration::MAX));
         }
         Reply::Queued(position)
+    }
+
+    /// Looks for the waiter's own offer, and for free slots.
+    fn search_slots(
+        &mut self,
+        queue: &mut WaitQueue,
+        semaphore: &Semaphore,
+        request: &PollRequest,
+        now: Instant,
+    ) -> SlotSearch {
+        let at = millis(now);
+        let permits = semaphore.slots().len();
+        let mut free = Vec::new();
+        let mut offers = Vec::new();
+
+        for step in 0..permits {
+            // A new waiter has no offer to look for, so one free slot for each waiter is enough.
+            if request.score.is_none() && free.len() > queue.order.len() {
+                break;
+            }
+            let slot = ((first_slot(request.owner) + step) % permits) as u8;
+            let holder = self.holder(&semaphore.slot(slot), now);
+            // The script's `MGET` misses a key of another type, so its offer is still read.
+            if holder.as_ref().is_some_and(|holder| holder.value != HolderValue::NotALock) {
+                continue;
+            }
+
+            match queue.offered(slot, at) {
+                Some(offer) if offer.owner == request.owner && offer.client == Some(request.client) => {
+                    return SlotSearch::OwnOffer(slot);
+                }
+                Some(offer) => offers.push(offer.as_holder(at)),
+                None if holder.is_none() => free.push(slot),
+                None => {}
+            }
+        }
+        SlotSearch::Found { free, offers }
     }
 
     /// Offers a free slot to the first live waiter that can use it, as `offer.lua` does.
@@ -204,53 +253,99 @@ impl Store {
     pub(super) fn hand_over_slot(
         &mut self,
         key: &Key,
-        member: Member,
+        (owner, client): Member,
         length: Ttl,
         now: Instant,
     ) -> Option<Reply> {
         let (name, slot) = Semaphore::of_slot(key)?;
         let mut queue = self.queues.remove(&name)?;
         queue.expire(millis(now));
-        let was_queued = queue.remove(member).is_some();
-        queue.leave(member.1, was_queued.into());
-        let own: Vec<_> =
-            queue.offers.iter().filter(|(_, offer)| offer.owner == member.0).map(|(slot, _)| *slot).collect();
-        if own.contains(&slot) {
-            queue.offers.remove(&slot);
-        } else if !was_queued && let Some(semaphore) = Semaphore::of_waiter(&name, member.0) {
-            for other in own {
-                queue.offers.remove(&other);
-                let mut budget = self.max_skipped;
-                self.offer(&mut queue, (&semaphore.slot(other), other), length, &mut budget, None, now);
-            }
+
+        let was_queued = queue.remove((owner, client)).is_some();
+        queue.leave(client, was_queued.into());
+        let had_offer = queue.withdraw_offer(slot, owner);
+        if !was_queued
+            && !had_offer
+            && let Some(semaphore) = Semaphore::of_waiter(&name, owner)
+        {
+            self.pass_on_unseen_offers(&mut queue, &semaphore, owner, length, now);
         }
-        let holder = self.holder(key, now);
-        let is_own = holder.as_ref().is_some_and(|holder| holder.value == HolderValue::Owner(member.0));
-        let is_taken = holder.is_some() && !is_own;
-        let mut is_offered = false;
-        if !is_taken && self.waiting(key, now) == 0 {
-            if is_own {
-                queue.renew_offer(slot, length, millis(now));
-            }
-            is_offered = queue.offered(slot, millis(now)).is_some_and(|offer| offer.client.is_some());
-            if !is_offered {
-                queue.offers.remove(&slot);
-                let mut budget = self.max_skipped;
-                is_offered = self.offer(&mut queue, (key, slot), length, &mut budget, None, now).is_some();
-            }
-        }
-        let others_wait = !queue.order.is_empty() && !is_permit_waiter(&member.0);
+
+        let reply = self.release_slot(&mut queue, (key, slot), owner, length, now);
         self.store_queue(&name, queue);
-        if is_taken && others_wait && self.waiting(key, now) == 0 {
-            return Some(Reply::HeldWithWaiters(Holder { remaining: None, ..holder? }));
+        reply
+    }
+
+    /// A waiter that leaves may have an offer for another slot, which it has not seen yet.
+    fn pass_on_unseen_offers(
+        &mut self,
+        queue: &mut WaitQueue,
+        semaphore: &Semaphore,
+        owner: Owner,
+        length: Ttl,
+        now: Instant,
+    ) {
+        let offers = queue.offers.iter().filter(|(_, offer)| offer.owner == owner);
+        let slots: Vec<_> = offers.map(|(slot, _)| *slot).collect();
+        for slot in slots {
+            queue.offers.remove(&slot);
+            let mut budget = self.max_skipped;
+            self.offer(queue, (&semaphore.slot(slot), slot), length, &mut budget, None, now);
         }
-        (is_offered && is_own && self.remove(key)).then_some(Reply::HandedOver)
+    }
+
+    /// Offers the slot if it is free or the owner's. Returns as [`Self::hand_over_slot`] does.
+    fn release_slot(
+        &mut self,
+        queue: &mut WaitQueue,
+        (key, slot): (&Key, u8),
+        owner: Owner,
+        length: Ttl,
+        now: Instant,
+    ) -> Option<Reply> {
+        // The waiters in the slot's own queue come first.
+        if self.waiting(key, now) > 0 {
+            return None;
+        }
+
+        match self.holder(key, now) {
+            None => {
+                self.keep_or_make_offer(queue, (key, slot), length, now);
+                None
+            }
+            Some(holder) if holder.value == HolderValue::Owner(owner) => {
+                queue.renew_offer(slot, length, millis(now));
+                let is_offered = self.keep_or_make_offer(queue, (key, slot), length, now);
+                (is_offered && self.remove(key)).then_some(Reply::HandedOver)
+            }
+            // Only a request that has not queued needs to learn that others wait.
+            Some(_) if queue.order.is_empty() || is_permit_waiter(&owner) => None,
+            Some(holder) => Some(Reply::HeldWithWaiters(Holder { remaining: None, ..holder })),
+        }
+    }
+
+    /// Keeps the slot's offer if its waiter can still use it, and otherwise offers the slot to the
+    /// next waiter. Returns whether the slot now has an offer.
+    fn keep_or_make_offer(
+        &mut self,
+        queue: &mut WaitQueue,
+        (key, slot): (&Key, u8),
+        length: Ttl,
+        now: Instant,
+    ) -> bool {
+        if queue.offered(slot, millis(now)).is_some_and(|offer| offer.client.is_some()) {
+            return true;
+        }
+
+        queue.offers.remove(&slot);
+        let mut budget = self.max_skipped;
+        self.offer(queue, (key, slot), length, &mut budget, None, now).is_some()
     }
 
     /// Wakes the readers at the head of the gate's queue, as `wake_readers.lua` does. The first is
     /// left to the ordinary hand-over.
-    pub(super) fn wake_readers(&mut self, gate: &Key, own: Member, now: Instant) {
-        if self.holder(gate, now).is_some_and(|holder| holder.value != HolderValue::Owner(own.0)) {
+    pub(super) fn wake_readers(&mut self, gate: &Key, own @ (own_owner, _): Member, now: Instant) {
+        if self.holder(gate, now).is_some_and(|holder| holder.value != HolderValue::Owner(own_owner)) {
             return;
         }
         let Some(queue) = self.queues.get_mut(gate).filter(|_| self.may_publish) else { return };

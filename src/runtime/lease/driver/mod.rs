@@ -62,20 +62,19 @@ pub(crate) struct Driver {
 
 impl Driver {
     fn new(lease: Box<Lease>, hold: metrics::Hold, epoch: Arc<Epoch>) -> Self {
-        let (mailbox, listening, extras, is_renewed, counted, is_registered) = Default::default();
         Self {
             lease,
-            mailbox,
+            mailbox: None,
             open_calls: 0,
             watched: Arc::default(),
             hold,
-            listening,
-            extras,
-            is_renewed,
+            listening: None,
+            extras: None,
+            is_renewed: None,
             releases_in_background: false,
             is_renewal_late: false,
-            counted,
-            is_registered,
+            counted: None,
+            is_registered: false,
             is_loss_logged: false,
             obstacle: None,
             displaced_on: None,

@@ -38,9 +38,17 @@ pub(crate) async fn run(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdo
 async fn work(nodes: Arc<[Node]>, orders: Orders, clock: Clock, shutdown: CancellationToken) {
     let Orders { receiver: mut orders, fresh } = orders;
     let (replied, mut with_replies) = mpsc::unbounded_channel();
-    let (leases, due, in_flight, result_senders) = Default::default();
-    let mut work =
-        Work { nodes, clock, replied, fresh, leases, due, in_flight, result_senders, closed: false };
+    let mut work = Work {
+        nodes,
+        clock,
+        replied,
+        fresh,
+        leases: HashMap::new(),
+        due: BTreeSet::new(),
+        in_flight: BTreeSet::new(),
+        result_senders: HashMap::new(),
+        closed: false,
+    };
     loop {
         // Process orders and replies first, so that neither a released lease nor a just-confirmed one is extended.
         let mut taken = 0;
