@@ -171,6 +171,7 @@ macro_rules! document {
         /// [troubleshooting.md#a-lock-was-lost]: crate::docs::troubleshooting#a-lock-was-lost
         /// [troubleshooting.md#a-node-does-not-start]: crate::docs::troubleshooting#a-node-does-not-start
         /// [troubleshooting.md#a-node-is-erratic-or-waits-are-long]: crate::docs::troubleshooting#a-node-is-erratic-or-waits-are-long
+        /// [troubleshooting.md#who-holds-my-lock]: crate::docs::troubleshooting#who-holds-my-lock
         ///
         #[doc = include_str!($file)]
         pub mod $name {

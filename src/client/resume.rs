@@ -60,6 +60,7 @@ impl LockGuard {
             return Err(driver.lease().end().map_or(Lost::Expired, Lost::of));
         };
         driver.transfer();
+        driver.log_step("transferred");
         Ok(parts)
     }
 }
@@ -151,6 +152,9 @@ impl ResumeRequest {
 
     /// Keeps the lock's [`metadata`](crate::LockRequest::metadata) visible, at the cost of one more round trip. Otherwise it
     /// expires with the TTL that the lock had before.
+    ///
+    /// A [`holder_name`](crate::RedlockBuilder::holder_name) is not kept, unless a node has missed
+    /// its removal by `into_parts`.
     pub fn keep_metadata(mut self) -> Self {
         self.keeps_metadata = true;
         self
@@ -207,6 +211,7 @@ impl ResumeRequest {
             // A lease that is being resumed has no other failures.
             _ => {}
         }
+        driver.log_step("resumed");
         if self.keeps_metadata {
             driver.adopt_record().await;
         }

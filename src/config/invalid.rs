@@ -269,6 +269,15 @@ pub enum InvalidRequest {
         "a redis+cluster:// node needs a prefix with a hash tag, such as \"{{locks}}:\", so that all keys are in one slot"
     )]
     PrefixWithoutHashTag,
+    /// The [`holder_name`](crate::RedlockBuilder::holder_name) is too long.
+    #[error("holder_name has {length} bytes, at most {maximum} are allowed")]
+    #[non_exhaustive]
+    HolderNameTooLong {
+        /// The length given, in bytes.
+        length: usize,
+        /// The upper limit.
+        maximum: usize,
+    },
 }
 
 impl InvalidRequest {

@@ -16,6 +16,7 @@ use crate::protocol::lock::renewal;
 use crate::protocol::lock::{Drift, Quorum, Timeouts, Ttl};
 use crate::protocol::nodes::group::predecessor_wait;
 use crate::protocol::nodes::restart::RestartDelay;
+use crate::protocol::primitives::holder::MAX_METADATA;
 use crate::protocol::waiting::strategy::Wait;
 
 pub(crate) use connection::ConnectionOptions;
@@ -66,6 +67,8 @@ pub(crate) const BACKLOG: usize = 4 * MAX_ATTEMPTS as usize;
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     pub(crate) prefix: Vec<u8>,
+    /// Describes the holder of each renewed lock without metadata. Empty if there is none.
+    pub(crate) holder_name: String,
     pub(crate) ttl: Duration,
     pub(crate) max_ttl: Option<Duration>,
     pub(crate) drift: Drift,
@@ -123,6 +126,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             prefix: Vec::new(),
+            holder_name: String::new(),
             ttl: DEFAULT_TTL,
             max_ttl: None,
             drift: Drift::default(),
@@ -224,6 +228,12 @@ impl Config {
             return Err(InvalidRequest::PrefixTooLong {
                 length: self.prefix.len(),
                 maximum: MAX_KEY_LENGTH - 1,
+            });
+        }
+        if self.holder_name.len() > MAX_METADATA {
+            return Err(InvalidRequest::HolderNameTooLong {
+                length: self.holder_name.len(),
+                maximum: MAX_METADATA,
             });
         }
         self.delay()?;

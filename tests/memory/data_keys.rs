@@ -41,15 +41,17 @@ async fn each_client_warns_once_and_without_the_data() {
     let (logs, _capturing) = LogCapture::start();
     let cluster = nodes_with(DATA);
 
+    let is_warning = |line: &&str| line.contains(HINT) && !line.starts_with("DEBUG");
     for clients in 1..=2 {
         let redlock = client(&cluster).await;
         assert_eq!(redlock.try_run("cache", async |_| anyhow::Ok(())).await.unwrap(), None);
         redlock.change_nodes(cluster.nodes(), cluster.majority()).await.unwrap();
         assert_eq!(redlock.try_run("cache", async |_| anyhow::Ok(())).await.unwrap(), None);
 
-        assert_eq!(logs.text().matches(HINT).count(), clients);
+        assert_eq!(logs.text().lines().filter(is_warning).count(), clients);
     }
-    for warning in logs.text().lines().filter(|line| line.contains(HINT)) {
+    assert!(!logs.text().lines().any(|line| line.contains(HINT) && line.contains("card")));
+    for warning in logs.text().lines().filter(is_warning) {
         assert!(warning.starts_with("WARN") && warning.ends_with("key=cache") && !warning.contains("card"));
     }
 }

@@ -42,7 +42,8 @@ impl Shop {
             .build()?;
         let provider = Provider::new(&required("PROVIDER_URL")?).context("PROVIDER_URL is invalid")?;
         let nodes = required("REDQUORUM_NODES")?;
-        let redlock = Redlock::builder().node_list(nodes).prefix("shop:").keep_alive().build().await?;
+        let builder = Redlock::builder().node_list(nodes).prefix("shop:");
+        let redlock = builder.holder_name(this_process()).keep_alive().build().await?;
         Ok(Self { redlock, pool, provider, shutdown: CancellationToken::new() })
     }
 
@@ -75,4 +76,11 @@ pub async fn with_timeout<T>(step: impl Future<Output = Result<T, Error>>) -> Re
 
 fn required(name: &str) -> anyhow::Result<String> {
     std::env::var(name).ok().with_context(|| format!("set {name}, or use `make service`"))
+}
+
+/// The name that `redquorum status` shows for this instance's locks.
+fn this_process() -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname");
+    let host = host.as_deref().map_or("an unknown host", str::trim);
+    format!("pid {} on {host}", std::process::id())
 }

@@ -53,7 +53,7 @@ pub(super) fn of_holder(value: &HolderValue) -> Option<String> {
 fn refusal(failed: &Failed, epoch: &Epoch) -> Option<String> {
     let has_reached = |node| epoch.node_table.server_info(node).scripts.is_some();
     let obstacle = Obstacle::of(&failed.round).filter(|obstacle| match obstacle.kind {
-        Kind::KeyMissing | Kind::TooYoung => false,
+        Kind::KeyMissing | Kind::TooYoung | Kind::Failing | Kind::Backlog => false,
         // A group that this client has never reached may well be misconfigured.
         Kind::Unreachable => epoch.node_table.needs_confirmation(obstacle.node) && has_reached(obstacle.node),
         _ => true,

@@ -68,7 +68,9 @@ pub enum ReleaseError {
 impl fmt::Display for ReleaseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Expired { key, .. } => write!(f, "lock \"{key}\" had expired before it was released")?,
+            Self::Expired { key, .. } => {
+                write!(f, "lock \"{key}\" had expired or been lost before it was released")?
+            }
             Self::TakenOver { key, .. } => {
                 write!(f, "lock \"{key}\" was taken over or revoked before it was released")?
             }

@@ -11,5 +11,6 @@ pub(crate) mod guard;
 pub(crate) mod guard_trait;
 pub(crate) mod options;
 pub(crate) mod request;
+mod request_log;
 pub(crate) mod target;
 pub(crate) mod work;

@@ -8,6 +8,7 @@ use tracing::Instrument;
 
 use super::guard::LockGuard;
 use super::options::Options;
+use super::request_log::RequestLog;
 use crate::client::error::AcquireError;
 use crate::client::nodes::epochs::{Epochs, RunningEpoch};
 use crate::config::InvalidRequest;
@@ -67,6 +68,7 @@ impl Acquired {
 
 impl Target {
     pub(crate) async fn acquire(&self, epochs: &Epochs) -> Result<Acquired, AcquireError> {
+        let log = RequestLog::new(self.first_name(), epochs);
         if self.options.wait == Some(Wait::No) {
             epochs.first_connections().await;
         }
@@ -74,7 +76,13 @@ impl Target {
         let mut metered = metrics::Acquire::begin(self.options.metrics_kind, || started);
         loop {
             let running = epochs.present();
-            let (spec, is_renewed) = self.check(&running.epoch).inspect_err(|_| metered.dismiss())?;
+            let (spec, is_renewed) = match self.check(&running.epoch) {
+                Ok(checked) => checked,
+                Err(invalid) => {
+                    metered.dismiss();
+                    return log.end(Err(invalid.into()));
+                }
+            };
             let ttl = spec.params.ttl;
             let first_guarded = spec.target.first_guarded();
             let admission = backlog::enter(&running.epoch, &spec, started).await;
@@ -85,7 +93,14 @@ impl Target {
             }
             let lease = leases.as_ref().map(|leases| leases[first_guarded].lease());
             metered.end(lease.map_err(AcquireError::label), || epochs.clock().now());
-            return Ok(self.guards(leases?, ttl, is_renewed, &running));
+            return Ok(self.guards(log.end(leases)?, ttl, is_renewed, &running));
+        }
+    }
+
+    fn first_name(&self) -> &[u8] {
+        match &self.kind {
+            Kind::All(names) => names.first().unwrap_or(&self.name),
+            _ => &self.name,
         }
     }
 

@@ -8,7 +8,8 @@ use crate::protocol::lock::fencing::FencingToken;
 use crate::protocol::lock::message::HolderValue;
 use crate::protocol::primitives::holder::HolderRecord;
 
-/// The description that a holder published with [`LockRequest::metadata`](crate::LockRequest::metadata).
+/// The description that a holder published with [`LockRequest::metadata`](crate::LockRequest::metadata),
+/// or else its client's [`holder_name`](crate::RedlockBuilder::holder_name).
 ///
 /// `Display` shows the metadata on one line, with control and invisible characters escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -55,7 +55,10 @@ pub struct NodeReport {
     /// The node's reply, or why there was none.
     pub outcome: Outcome,
     /// The time from the start of the round until the client read the reply or gave up on it.
+    /// Zero if the outcome comes from a later poll of the lock's queue, which is not timed.
     pub elapsed: Duration,
+    /// Set if the outcome comes from such a poll: how long before the report the round began.
+    round_age: Option<Duration>,
     /// Whether the request was not sent for lack of a connection.
     is_down: bool,
     fault: Option<NodeFault>,
@@ -244,7 +247,7 @@ impl Inspection {
             && !self.is_writer_waiting
     }
 
-    /// The number of queued waiters, summed over all nodes. It omits the first waiter while the queue's node has
+    /// The number of queued waiters, summed over the nodes that replied. It omits the first waiter while the queue's node has
     /// reserved the key for it, which happens during a hand-over and when the holder has no key on that node. The
     /// waiters of a killed process count until the holder releases the lock.
     pub fn waiting(&self) -> u32 {
@@ -277,7 +280,10 @@ impl fmt::Display for Inspection {
         } else {
             format!("held by {holder}")
         };
-        writeln!(f, "lock \"{}\": {state}, {} waiting", self.key, self.waiting())?;
+        // The queue may be on a node that has not replied.
+        let is_complete = self.nodes.iter().all(|node| node.state.is_ok());
+        let scope = if is_complete { "" } else { " on the nodes that replied" };
+        writeln!(f, "lock \"{}\": {state}, {} waiting{scope}", self.key, self.waiting())?;
         for (index, NodeInspection { address, state }) in self.nodes.iter().enumerate() {
             write!(f, "n{} {address}: ", index + 1)?;
             match state {
@@ -389,13 +395,14 @@ impl Report {
     }
 
     /// Replaces one node's outcome with the holder that it reported most recently.
-    pub(crate) fn with_holder(&self, node: NodeId, holder: Holder, elapsed: Duration) -> Self {
+    pub(crate) fn with_holder(&self, node: NodeId, holder: Holder, round_age: Duration) -> Self {
         let mut nodes = self.nodes.to_vec();
         if let Some(report) = nodes.get_mut(node.index()) {
             report.holder_kind = Some(HolderKind::of(&holder.value));
             report.fault = None;
             report.outcome = Outcome::new(&Reply::Held(holder), Instant::default());
-            report.elapsed = elapsed;
+            report.elapsed = Duration::ZERO;
+            report.round_age = Some(round_age);
             report.is_down = false;
         }
         Self { nodes: nodes.into(), ..self.clone() }
@@ -504,7 +511,15 @@ impl NodeReport {
             Some(Reply::Held(holder)) => Some(HolderKind::of(&holder.value)),
             _ => None,
         };
-        Self { address: node.address().clone(), outcome, elapsed: vote.elapsed, is_down, fault, holder_kind }
+        Self {
+            address: node.address().clone(),
+            outcome,
+            elapsed: vote.elapsed,
+            round_age: None,
+            is_down,
+            fault,
+            holder_kind,
+        }
     }
 
     /// The kind of the node's error, for the CLI.
@@ -518,6 +533,9 @@ impl NodeReport {
         let Self { address, outcome, elapsed, .. } = self;
         match outcome {
             Outcome::Granted => write!(f, "{address} {done} after {elapsed:.1?}"),
+            _ if self.round_age.is_some() => write!(f, "{address} {outcome}, at the last poll of its queue"),
+            // The client knew this outcome without asking.
+            Outcome::NonVoting(_) if elapsed.is_zero() => write!(f, "{address} {outcome}"),
             Outcome::TooYoung { .. } | Outcome::NonVoting(_) | Outcome::NotOurs | Outcome::Held { .. } => {
                 write!(f, "{address} {outcome}, answered after {elapsed:.1?}")
             }
@@ -582,6 +600,12 @@ impl fmt::Display for Report {
             node.tell(f, self.done)?;
         }
         f.write_str(")")?;
+        // The holders and TTLs that they name may be long gone.
+        if let Some(age) = self.nodes.iter().find_map(|node| node.round_age)
+            && self.count(|outcome| *outcome != Outcome::Pending) > 1
+        {
+            write!(f, ". The other replies are {age:.1?} old")?;
+        }
         // Advice for developers. A service may show the error's own text to its callers, and error libraries do not pass
         // `#` on, but they do print this source.
         if self.is_too_young {
@@ -652,6 +676,7 @@ mod tests {
                 address: "node".into(),
                 outcome: (*outcome).clone(),
                 elapsed: Duration::ZERO,
+                round_age: None,
                 is_down: false,
                 fault: None,
                 holder_kind: None,
@@ -670,6 +695,7 @@ mod tests {
             address: "node".into(),
             outcome: Outcome::Granted,
             elapsed: Duration::from_millis(2),
+            round_age: None,
             is_down: false,
             fault: None,
             holder_kind: None,
@@ -695,6 +721,7 @@ mod tests {
             address: "node".into(),
             outcome: held,
             elapsed: Duration::from_millis(2),
+            round_age: None,
             is_down: false,
             fault: None,
             holder_kind: None,

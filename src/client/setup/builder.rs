@@ -186,6 +186,33 @@ impl RedlockBuilder {
         self
     }
 
+    /// Names this client as the holder of its locks, so that a stuck lock leads to its process.
+    /// [`Redlock::inspect`] shows the name, as do the CLI's `status`, `list` and `watch`. It may
+    /// have 512 bytes, and anyone who can read the nodes sees it. Default: empty, for no name.
+    ///
+    /// ```
+    /// # let host = "web-1";
+    /// let name = format!("pid {} on {host}", std::process::id());
+    /// let builder = redquorum::Redlock::builder().holder_name(name);
+    /// ```
+    ///
+    /// A lock gets the name at its first renewal, within a third of its TTL. So a short lock costs
+    /// nothing more, and each renewal [costs one more `SET`][cost] on each node. The client leaves
+    /// that out while a node is congested, so names can be missing during an overload.
+    ///
+    /// - A request's own [`metadata`](crate::LockRequest::metadata) is shown instead of the name,
+    ///   and so is the value of an election's leader. A job's history does not use the name.
+    /// - Readers are not named, since they share one key.
+    /// - A lock without renewal is named when you extend it.
+    /// - [`into_parts`](crate::LockGuard::into_parts) removes the name. The client that resumes the
+    ///   lock writes its own.
+    ///
+    /// [cost]: crate::docs::reference::measurements#what-a-holders-name-costs
+    pub fn holder_name(mut self, name: impl Into<String>) -> Self {
+        self.config.holder_name = name.into();
+        self
+    }
+
     /// Validates the settings, connects to the nodes, and returns the client once a quorum is connected.
     ///
     /// ```no_run

@@ -43,6 +43,9 @@ pub struct Settings {
     /// See [`RedlockBuilder::client_name`].
     #[serde(alias = "client-name")]
     pub client_name: Option<String>,
+    /// See [`RedlockBuilder::holder_name`].
+    #[serde(alias = "holder-name")]
+    pub holder_name: Option<String>,
     /// See [`RedlockBuilder::ttl`].
     #[serde(deserialize_with = "duration")]
     pub ttl: Option<Duration>,
@@ -137,6 +140,9 @@ impl Settings {
         }
         if let Some(name) = &self.client_name {
             builder = builder.client_name(name);
+        }
+        if let Some(name) = &self.holder_name {
+            builder = builder.holder_name(name);
         }
         if let Some(attempts) = self.max_in_flight {
             builder = builder.max_in_flight(attempts);

@@ -23,6 +23,9 @@ pub enum Kind {
     /// The node is in its restart delay, or is a group whose new primary may not vote yet.
     TooYoung,
     Demoted,
+    /// The node's address leads to the same server as that of this other node.
+    SameServer(NodeId),
+    SeveralServers,
     /// The server turns the client away, or serves nobody at present.
     Unusable(NodeFault),
     /// The server lacks a command, or an ACL forbids a command or the key.
@@ -30,21 +33,31 @@ pub enum Kind {
     /// The node does not reply, and the last connection attempt has shown more than that.
     Unconnected(NodeFault),
     Unreachable,
+    /// The node has replied with an error that shows no cause, or with nonsense.
+    Failing,
+    /// The client has too many open calls to ask the node.
+    Backlog,
 }
 
 impl Obstacle {
-    /// The obstacle that best explains a round's failure. A node that has not replied counts as unreachable.
+    /// The obstacle that best explains a round's failure. A node that has not replied counts as
+    /// unreachable only while the round waits for it.
     pub fn of(round: &Round) -> Option<Self> {
         let outage = outage(round);
         let obstacle = |(node, reply): (NodeId, Option<&Reply>)| {
-            Some(Self { node, kind: reply.map_or(Some(Kind::Unreachable), Kind::of_reply)?, outage })
+            let kind = match reply {
+                Some(reply) => Kind::of_reply(reply)?,
+                None if round.verdict() == Verdict::Pending => Kind::Unreachable,
+                None => return None,
+            };
+            Some(Self { node, kind, outage })
         };
         let replies = round.quorum().all().zip(round.votes().map(|vote| vote.reply));
         let is_denied = !round.quorum().is_reached_without(round.denied());
         let explains_failure = |obstacle: &Self| match obstacle.kind {
             Kind::KeyMissing => is_denied,
-            // The denials ended the round, often before a healthy node could reply.
-            Kind::Unconnected(_) | Kind::Unreachable => !is_denied,
+            // The denials would have ended the round without this failure too.
+            Kind::Unconnected(_) | Kind::Unreachable | Kind::Failing | Kind::Backlog => !is_denied,
             _ => true,
         };
         // A pending node may only be distant, so one that has failed comes first.
@@ -71,8 +84,14 @@ impl Kind {
             Reply::Uncounted(Uncounted::Unconfirmed) => Some(Self::Unconfirmed),
             Reply::Uncounted(Uncounted::TooYoung { .. }) => Some(Self::TooYoung),
             Reply::Uncounted(Uncounted::Replica) => Some(Self::Demoted),
+            Reply::Uncounted(Uncounted::SameServer(other)) => Some(Self::SameServer(*other)),
+            Reply::Uncounted(Uncounted::SeveralServers) => Some(Self::SeveralServers),
             Reply::Forbidden(message) => Self::of_message(message).or(Some(Self::Forbidden)),
-            Reply::Refused(message) | Reply::Unknown(Unknown::Error(message)) => Self::of_message(message),
+            Reply::Refused(message) | Reply::Unknown(Unknown::Error(message)) => {
+                Self::of_message(message).or(Some(Self::Failing))
+            }
+            Reply::Unknown(Unknown::Garbled(_)) => Some(Self::Failing),
+            Reply::NotSent(NotSent::Backlog) => Some(Self::Backlog),
             Reply::NotSent(NotSent::Down(message)) | Reply::Unknown(Unknown::ConnectionLost(message)) => {
                 Self::of_message(message).or(Some(Self::Unreachable))
             }
@@ -114,6 +133,10 @@ mod tests {
         let taken = || Reply::Held(Holder::UNNAMED);
         for (replies, expected) in [
             (vec![taken(), taken()], None),
+            // The third node has had no time to reply.
+            (vec![Reply::Refused("over quota".into()); 2], Some((0, Kind::Failing))),
+            (vec![Reply::NotSent(NotSent::Backlog); 2], Some((0, Kind::Backlog))),
+            (vec![Reply::Uncounted(Uncounted::SeveralServers); 2], Some((0, Kind::SeveralServers))),
             (vec![down("refused"), taken(), taken()], None),
             (vec![down("refused"), taken(), Reply::Granted], Some((0, Kind::Unreachable))),
             (vec![Reply::Granted, Reply::Granted, Reply::Granted], None),

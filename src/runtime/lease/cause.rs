@@ -1,6 +1,6 @@
 //! Words an [`Obstacle`], with what the client knows of the node. The text has no addresses.
 
-use crate::protocol::lock::message::NodeFault;
+use crate::protocol::lock::message::{NodeFault, Uncounted};
 use crate::protocol::lock::obstacle::{Kind, Obstacle};
 use crate::protocol::lock::round::Round;
 use crate::protocol::nodes::group::CONFIRMATION_VALIDITY;
@@ -51,6 +51,14 @@ pub(crate) fn describe(Obstacle { node, kind, .. }: Obstacle, epoch: &Epoch) -> 
         (Kind::Demoted, ..) => {
             "is a replica: unless a failover is under way, use an address that leads to the primary alone"
         }
+        (Kind::SameServer(other), ..) => {
+            return format!("{node} has no vote, since {}", Uncounted::SameServer(other));
+        }
+        (Kind::SeveralServers, ..) => {
+            return format!("{node} has no vote, since {}", Uncounted::SeveralServers);
+        }
+        (Kind::Failing, ..) => "replies with an error, or with something unexpected",
+        (Kind::Backlog, ..) => "was not asked, since too many of this client's requests wait for it",
         (Kind::KeyMissing, ..) if has_restarted => "has lost the key in a restart",
         (
             Kind::KeyMissing,

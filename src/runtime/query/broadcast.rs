@@ -1,6 +1,7 @@
 //! One request to several nodes, outside any lease.
 
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::coop::consume_budget;
@@ -15,7 +16,7 @@ use crate::runtime::epoch::Epoch;
 /// A request that has been handed to the nodes. Dropping it only discards the replies.
 pub(crate) struct Broadcast<'a> {
     epoch: &'a Epoch,
-    mailbox: std::sync::Arc<Mailbox>,
+    mailbox: Arc<Mailbox>,
     pending: NodeSet,
     /// One reply per node. Each starts as a timeout, and is replaced when the node replies.
     replies: Vec<Reply>,
@@ -42,6 +43,15 @@ impl<'a> Broadcast<'a> {
         Self::start(epoch, nodes, &Operation::Auxiliary { key: key.clone(), request }, timeouts)
     }
 
+    /// Sends an auxiliary request to the nodes that have time for it, and discards their replies.
+    pub(crate) fn send_dispensable(epoch: &'a Epoch, key: &Key, request: Auxiliary) {
+        let operation = Operation::Auxiliary { key: key.clone(), request };
+        let mailbox = Mailbox::new();
+        for node in epoch.quorum.all() {
+            let _ = epoch.send(node, Traffic::Dispensable, call(&operation, &mailbox));
+        }
+    }
+
     /// Sends a non-auxiliary operation to these nodes. The operation must need no cleanup.
     pub(crate) fn operation(epoch: &'a Epoch, nodes: NodeSet, operation: &Operation) -> Self {
         Self::start(epoch, nodes, operation, epoch.timeouts())
@@ -58,14 +68,7 @@ impl<'a> Broadcast<'a> {
         let mut replies = vec![Reply::Unknown(Unknown::Timeout(timeouts.reply)); epoch.nodes.len()];
         let mut pending = NodeSet::EMPTY;
         for node in nodes & epoch.quorum.all() {
-            let call = Outgoing {
-                operation: operation.clone(),
-                overwrite_ttl: None,
-                cleanup: None,
-                mailbox: mailbox.clone(),
-                call: CallId::default(),
-            };
-            match epoch.send(node, Traffic::of(operation), call) {
+            match epoch.send(node, Traffic::of(operation), call(operation, &mailbox)) {
                 Ok(_) => pending.insert(node),
                 Err(reason) => replies[node.index()] = Reply::NotSent(reason),
             }
@@ -114,5 +117,15 @@ impl<'a> Broadcast<'a> {
             quorum_replied = quorum.is_reached_by(replied).then(|| clock.now().since(started));
         }
         self.replies
+    }
+}
+
+fn call(operation: &Operation, mailbox: &Arc<Mailbox>) -> Outgoing {
+    Outgoing {
+        operation: operation.clone(),
+        overwrite_ttl: None,
+        cleanup: None,
+        mailbox: mailbox.clone(),
+        call: CallId::default(),
     }
 }

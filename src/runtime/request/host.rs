@@ -124,14 +124,16 @@ impl RequestHost {
     }
 
     /// For each key acquired so far, publishes a holder record saying that the request still waits for another key.
-    pub(super) fn describe_early_keys(&mut self, metadata: &str) {
+    pub(super) fn describe_early_keys(&mut self, metadata: Option<&str>) {
         let held =
             self.leases.iter_mut().flatten().filter(|running| running.driver.lease().validity().is_some());
         held.for_each(|running| running.driver.describe_as_waiting(metadata));
     }
 
     pub(super) fn take_leases(&mut self) -> Leases {
-        self.leases.iter_mut().flatten().for_each(|running| running.driver.withdraw_description());
+        for running in self.leases.iter_mut().flatten() {
+            running.driver.withdraw_description();
+        }
         self.leases.drain(..).flatten().map(|running| running.driver).collect()
     }
 
@@ -211,7 +213,8 @@ impl RequestHost {
             Event::Failed(_) if self.epoch.has_ended() => return Some(NotAcquired::RuntimeEnded),
             Event::Failed(failure) => tracing::debug!(%key, %failure, "not acquired"),
             Event::Held(validity) => {
-                tracing::debug!(%key, remaining = ?validity.remaining(self.now()), "acquired")
+                let holder = self.lease(index)?.owner();
+                tracing::debug!(%key, %holder, remaining = ?validity.remaining(self.now()), "acquired")
             }
             _ => {}
         }
@@ -229,6 +232,7 @@ impl RequestHost {
             epoch.check_holder_value(key, &holder.value);
         }
         if position.entered {
+            tracing::debug!(%key, ahead = position.before, "queued");
             metrics::queue_position(position.before.saturating_add(1));
         }
         let is_own = || position.holder.as_ref().is_some_and(|holder| epoch.open_work.holds(&holder.value));

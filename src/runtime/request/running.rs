@@ -39,7 +39,7 @@ impl Running {
     /// Call it before each wait. Returns the timer for that wait.
     pub(super) fn prepare_to_wait(&mut self, metadata: Option<&str>) -> Timer {
         if self.request.holds_early_keys() {
-            self.host.describe_early_keys(metadata.unwrap_or_default());
+            self.host.describe_early_keys(metadata);
         }
         self.host.timer(&self.request)
     }

@@ -3,5 +3,7 @@
 mod correct_setups;
 mod facades;
 mod hazards;
+mod holder_names;
 mod logging;
 mod monitoring;
+mod true_causes;

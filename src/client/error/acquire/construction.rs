@@ -21,11 +21,12 @@ impl AcquireError {
             NotAcquired::NoRandomness(why) => return Self::NoRandomness(why),
             NotAcquired::Failed(key, end) => (key, end),
         };
+        let round_age = epoch.clock.now().since(last.round.started());
         let last = match (Self::of_failure(&last, key, params, epoch), holder) {
             (Self::Held { key, report }, Some((node, holder))) => {
                 let is_own = epoch.open_work.holds(&holder.value);
                 let report = report.with_hint(hint::of_holder(&holder.value));
-                let report = report.with_holder(node, holder, waited.unwrap_or_default());
+                let report = report.with_holder(node, holder, round_age);
                 Self::Held { key, report: report.of_own_lock(is_own) }
             }
             (error, _) => error,

@@ -5,6 +5,10 @@
 //!   lagging node with its next renewal.
 //! - Waiters need no admission, and when their polls time out they move to the next node with more of them. So the *poll
 //!   window* limits the polls in flight on a saturated node.
+//! - A congested node gets no holders' names. Renewals share their commands, but each name has its
+//!   own, so the names would crowd out the renewals.
+
+use std::time::Duration;
 
 use crate::protocol::load::delay::{Delay, Load};
 use crate::protocol::lock::lease::Lease;
@@ -13,6 +17,10 @@ use crate::protocol::primitives::owner::OwnerKind;
 
 /// So many open calls are no backlog, however slow the node is. It is also the narrowest poll window.
 const FEW_CALLS: usize = 16;
+
+/// A backlog that never drains is soon taken for distance, so its node no longer counts as
+/// congested. Dispensable calls therefore also stop at this delay, if there is a backlog.
+const MAX_DISPENSABLE_DELAY: Duration = Duration::from_millis(400);
 
 /// A semaphore's poll names all slots. So many add about the size of a plain poll.
 const SLOTS_PER_POLL: usize = 4;
@@ -26,6 +34,8 @@ pub enum Traffic {
     NewWork,
     /// A waiter's poll.
     Poll,
+    /// A holder's name, which no lock needs, and which the next renewal repeats.
+    Dispensable,
 }
 
 impl Traffic {
@@ -69,6 +79,10 @@ impl InFlight {
         match traffic {
             Traffic::Essential => None,
             Traffic::NewWork => lags().then_some(NotSent::Backlog),
+            Traffic::Dispensable => {
+                let is_backlogged = self.calls > FEW_CALLS && delay.latest > MAX_DISPENSABLE_DELAY;
+                (is_backlogged || delay.load() >= Load::Congested).then_some(NotSent::Backlog)
+            }
             Traffic::Poll if self.polls < self.poll_window => None,
             // After `Backlog` the waiter tries again here, and after any other refusal it moves to the next node.
             Traffic::Poll => Some(if lags() { NotSent::Suspect } else { NotSent::Backlog }),
@@ -97,5 +111,28 @@ pub fn poll_size(owner: Owner) -> usize {
     match OwnerKind::of(owner) {
         OwnerKind::QueuedForPermit { last_slot } => 1 + usize::from(last_slot) / SLOTS_PER_POLL,
         _ => 1,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::fixtures::ms;
+
+    #[test]
+    fn a_dispensable_call_reaches_a_distant_node_but_not_a_busy_one() {
+        for (shortest, latest, calls, is_sent) in [
+            (1, 50, 500, true),
+            (1, 150, 1, false),
+            (900, 900, FEW_CALLS, true),
+            (900, 900, FEW_CALLS + 1, false),
+        ] {
+            let delay = Delay { latest: ms(latest), shortest: ms(shortest) };
+            let in_flight = InFlight { calls, polls: 0, poll_window: usize::MAX };
+
+            let refusal = in_flight.shed(Traffic::Dispensable, delay, || None);
+
+            assert_eq!(refusal.is_none(), is_sent, "{calls} calls, {latest} ms");
+        }
     }
 }

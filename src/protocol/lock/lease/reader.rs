@@ -15,6 +15,10 @@ impl Lease {
         self.reader = Some(Box::new(Reader { gate }));
     }
 
+    pub fn is_reader(&self) -> bool {
+        self.reader.is_some()
+    }
+
     /// The reader's form of an exclusive lease's operation.
     pub(super) fn for_reader(&self, reader: &Reader, operation: Operation) -> Operation {
         let action = match operation {

@@ -1,4 +1,4 @@
-//! The optional features of a held lease: a holder record, and a minimum hold.
+//! The state that only some leases need, and the minimum hold.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,74 +6,17 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use super::Driver;
+use super::record::Record;
 use crate::protocol::lock::Instant;
-use crate::protocol::lock::message::{Auxiliary, Data, HOLDER_SUFFIX, Key, Reply, auxiliary_key};
-use crate::protocol::primitives::holder::HolderRecord;
-use crate::runtime::query::broadcast::Broadcast;
 
 #[derive(Default)]
 pub(super) struct Extras {
-    record: Option<(Key, Arc<[u8]>)>,
+    pub(super) record: Option<Record>,
     /// Where a postponed release runs.
     runtime: Option<Handle>,
 }
 
 impl Driver {
-    /// Publishes the holder's metadata, now and after each extension.
-    pub(crate) fn describe(&mut self, metadata: &str) {
-        self.set_record(metadata, false);
-    }
-
-    /// Publishes the metadata for a key whose request still waits for another key, unless a record is already set.
-    pub(crate) fn describe_as_waiting(&mut self, metadata: &str) {
-        if self.extras.is_none() {
-            self.set_record(metadata, true);
-        }
-    }
-
-    /// Overwrites the published record with a placeholder that matches no owner.
-    pub(crate) fn withdraw_description(&mut self) {
-        if let Some((key, _)) = self.extras.as_mut().and_then(|extras| extras.record.take()) {
-            let write = Auxiliary::WriteRecord { value: (*b"-").into(), ttl: self.lease.longest_ttl() };
-            Broadcast::send(&self.epoch, self.epoch.quorum.all(), &key, write);
-        }
-    }
-
-    fn set_record(&mut self, metadata: &str, is_waiting: bool) {
-        let token = self.lease.fencing_token();
-        let acquired = self.epoch.clock.wall_micros() / 1_000;
-        let record = HolderRecord { token, acquired, metadata: metadata.to_owned(), is_waiting };
-        let key = auxiliary_key(self.lease.key(), &self.epoch.config.prefix, HOLDER_SUFFIX);
-        self.extras.get_or_insert_default().record = Some((key, record.encode(self.lease.owner()).into()));
-        self.publish();
-    }
-
-    /// Reads the holder record that another process stored for this owner, and keeps publishing it.
-    pub(crate) async fn adopt_record(&mut self) {
-        let epoch = &*self.epoch;
-        let owner = self.lease.owner();
-        let key = auxiliary_key(self.lease.key(), &epoch.config.prefix, HOLDER_SUFFIX);
-        let find = |replies: &[Reply]| {
-            replies.iter().find_map(|reply| match reply {
-                Reply::Data(Data::Record(stored)) => {
-                    HolderRecord::decode(stored, owner).map(|_| stored.clone())
-                }
-                _ => None,
-            })
-        };
-        let read = Broadcast::send(epoch, epoch.quorum.all(), &key, Auxiliary::ReadRecord);
-        let record = find(&read.until(|replies| find(replies).is_some()).await);
-        self.extras.get_or_insert_default().record = record.map(|record| (key, record));
-        self.publish();
-    }
-
-    pub(super) fn publish(&self) {
-        if let Some((key, value)) = self.extras.as_ref().and_then(|extras| extras.record.as_ref()) {
-            let write = Auxiliary::WriteRecord { value: value.clone(), ttl: self.lease.longest_ttl() };
-            Broadcast::send(&self.epoch, self.epoch.quorum.all(), key, write);
-        }
-    }
-
     /// Sets a minimum hold of `duration` from now, capped at the lock's current validity. If the driver is dropped
     /// earlier, a task on `runtime` releases the lock when the minimum hold ends.
     pub(crate) fn hold_at_least(&mut self, duration: Duration, runtime: &Handle) {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Driver;
-use crate::protocol::lock::message::Key;
+use crate::protocol::lock::lease::Lease;
 use crate::runtime::epoch::watched::Lost;
 
 /// The shortest interval between a client's warnings of expired guards. Code that outlives its lock tends to do so on every
@@ -22,7 +22,7 @@ impl Driver {
     /// Logs the loss of the lock, if it is lost and that has not been logged.
     pub(crate) fn log_loss(&mut self) {
         if let Some(loss) = self.take_loss() {
-            loss.log(self.lease.key());
+            loss.log(&self.lease);
         }
     }
 
@@ -42,7 +42,7 @@ impl Driver {
         if self.is_renewed == Some(false) && loss.why == Lost::Expired {
             self.log_expired_guard();
         } else {
-            loss.log(self.lease.key());
+            loss.log(&self.lease);
         }
     }
 
@@ -80,7 +80,7 @@ impl Driver {
 }
 
 impl Loss {
-    fn log(self, key: &Key) {
-        tracing::warn!(%key, why = %self.why, cause = self.cause, "lock lost");
+    fn log(self, lease: &Lease) {
+        tracing::warn!(key = %lease.key(), why = %self.why, cause = self.cause, holder = %lease.owner(), "lock lost");
     }
 }

@@ -8,6 +8,7 @@
 mod background;
 mod extras;
 mod loss_log;
+mod record;
 mod transfer;
 
 use std::fmt;
@@ -21,7 +22,7 @@ use crate::clock::Clock;
 use crate::metrics;
 use crate::node::{Node, Outgoing};
 use crate::protocol::load::admission::shedding::Traffic;
-use crate::protocol::lock::lease::{Event, Lease, NotExtended};
+use crate::protocol::lock::lease::{Event, Lease, NotExtended, Released};
 use crate::protocol::lock::message::Operation;
 use crate::protocol::lock::obstacle::Obstacle;
 use crate::protocol::lock::round::{Round, Verdict};
@@ -40,6 +41,8 @@ pub(crate) struct Driver {
     open_calls: u32,
     watched: Arc<Watched>,
     hold: metrics::Hold,
+    /// When the lock was granted or resumed. Until then, when it was asked for.
+    granted_at: Instant,
     /// Keeps an owner that has queued registered for wake-ups until its releases have been handed to the nodes.
     listening: Option<Box<Listening>>,
     extras: Option<Box<extras::Extras>>,
@@ -48,7 +51,9 @@ pub(crate) struct Driver {
     /// Whether a call that runs work returns without waiting for the release.
     pub(crate) releases_in_background: bool,
     /// Whether the latest renewal started so late that missing replies are no sign of a node's failure.
-    pub(super) is_renewal_late: bool,
+    is_renewal_late: bool,
+    /// Whether any renewal has started on schedule since the last confirmed one.
+    has_tried_in_time: bool,
     epoch: Arc<Epoch>,
     /// Makes `close` wait for the lease.
     counted: Option<Counted>,
@@ -63,6 +68,7 @@ pub(crate) struct Driver {
 impl Driver {
     fn new(lease: Box<Lease>, hold: metrics::Hold, epoch: Arc<Epoch>) -> Self {
         Self {
+            granted_at: lease.round().started(),
             lease,
             mailbox: None,
             open_calls: 0,
@@ -73,6 +79,7 @@ impl Driver {
             is_renewed: None,
             releases_in_background: false,
             is_renewal_late: false,
+            has_tried_in_time: false,
             counted: None,
             is_registered: false,
             is_loss_logged: false,
@@ -106,6 +113,18 @@ impl Driver {
         self.mailbox.take_if(|_| self.open_calls == 0);
     }
 
+    pub(super) fn awaits_replies(&self) -> bool {
+        self.open_calls > 0
+    }
+
+    /// Logs a step in the lock's life, with the value by which observers know its holder.
+    pub(crate) fn log_step(&self, step: &str) {
+        // A subscriber that panics during unwinding would abort the process.
+        if !std::thread::panicking() {
+            tracing::debug!(key = %self.lease.key(), holder = %self.lease.owner(), "{step}");
+        }
+    }
+
     /// A uniform number for the jitter of the lease's renewal.
     pub(super) fn jitter(&self) -> u32 {
         self.epoch.random.number() as u32
@@ -132,6 +151,12 @@ impl Driver {
         self.epoch.nodes.len() == 1 && self.epoch.node_table.needs_confirmation(NodeId::new(0))
     }
 
+    /// Records that the renewal task starts an extension.
+    pub(super) fn note_renewal(&mut self, is_late: bool) {
+        self.is_renewal_late = is_late;
+        self.has_tried_in_time |= !is_late;
+    }
+
     /// Why the last extension failed, or the present one is overdue.
     pub(crate) fn extension_failure(&self) -> Option<String> {
         let round = self.lease.round();
@@ -140,16 +165,21 @@ impl Driver {
         }
         let waited = self.epoch.clock.now().since(round.started());
         let is_overdue = round.verdict() == Verdict::Pending && waited > self.epoch.timeouts().reply;
-        if let Some(obstacle) = self.obstacle.or_else(|| self.unanswered_obstacle().filter(|_| is_overdue)) {
-            let cause = super::cause::describe_with_outage(obstacle, &self.epoch);
-            return Some(match self.displaced_on {
-                Some(node) => format!("{cause}, and another client has the key on {node}"),
-                None => cause,
-            });
-        }
+        let obstacle = self.obstacle.or_else(|| self.unanswered_obstacle().filter(|_| is_overdue));
         let has_expired = self.watched.lost_by(self.epoch.clock.now()) == Some(Lost::Expired);
-        (has_expired && self.is_renewed == Some(true)).then(|| {
+
+        let cause = if let Some(obstacle) = obstacle {
+            super::cause::describe_with_outage(obstacle, &self.epoch)
+        } else if !has_expired || self.is_renewed != Some(true) {
+            return None;
+        } else if self.has_tried_in_time {
+            "a renewal started in time, but this client saw no quorum confirm it".to_owned()
+        } else {
             "no renewal was sent in time, because this process was paused, blocked or overloaded".to_owned()
+        };
+        Some(match self.displaced_on {
+            Some(node) => format!("{cause}, and another client has the key on {node}"),
+            None => cause,
         })
     }
 
@@ -178,6 +208,7 @@ impl Driver {
     /// Starts the release. [`Event::Released`] follows.
     pub(crate) fn release(&mut self) {
         self.end(Lease::release);
+        self.log_step("releasing");
     }
 
     /// Releases without an event, in any state.
@@ -207,11 +238,19 @@ impl Driver {
         let event = self.lease.poll_event()?;
         self.hold.happened(event, || self.epoch.clock.now());
         match event {
+            Event::Held(_) => self.granted_at = self.epoch.clock.now(),
             Event::Extended(_) => {
+                self.has_tried_in_time = false;
                 self.obstacle = None;
                 self.displaced_on = None;
-                self.publish();
+                self.renew_record();
+                self.log_step("renewed");
             }
+            Event::Released(released) => self.log_step(match released {
+                Released::Confirmed => "released",
+                Released::Gone | Released::TakenOver => "ended before its release",
+                Released::Unconfirmed => "release not confirmed, trying again",
+            }),
             Event::NotExtended(NotExtended::Unconfirmed | NotExtended::Lost) => {
                 let round = self.lease.round();
                 self.obstacle = Obstacle::of(round);
@@ -349,6 +388,7 @@ impl Drop for Driver {
             self.report_unreleased();
         }
         let loss = self.take_loss();
+        let was_held = self.lease.validity().is_some();
         self.abandon();
         if self.listening.is_some() {
             let now = self.epoch.clock.now();
@@ -361,6 +401,9 @@ impl Drop for Driver {
         self.counted = None;
         if let Some(loss) = loss {
             self.log_late_loss(loss);
+        }
+        if was_held {
+            self.log_step("releasing");
         }
     }
 }

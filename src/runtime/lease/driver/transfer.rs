@@ -25,6 +25,7 @@ impl Driver {
         let timeout = epoch.timeouts().reply;
         let deadline = healing.writes_due(timeout);
         self.lease.stop_healing();
+        self.withdraw_name().await;
         let nodes = self.lease.queue_entries();
         if !nodes.is_empty() {
             let request = Auxiliary::LeaveQueue { owner: self.lease.owner(), client: epoch.wakeups.client() };

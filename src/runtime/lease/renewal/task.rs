@@ -6,6 +6,7 @@ use std::task::{Context, Wake, Waker};
 
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
+use tracing::Span;
 
 use super::{Fresh, IN_RENEWAL_TASK, LeaseId, Order, Orders, Slot};
 use crate::clock::Clock;
@@ -99,11 +100,13 @@ struct Renewing {
     slot: Arc<Slot>,
     schedule: Renewal,
     waits_for: Due,
+    /// The span of the latest extension, until all its replies have been handled.
+    span: Span,
 }
 
 impl Renewing {
     fn new(slot: Arc<Slot>, schedule: Renewal) -> Box<Self> {
-        Box::new(Self { slot, schedule, waits_for: Due::Nothing })
+        Box::new(Self { slot, schedule, waits_for: Due::Nothing, span: Span::none() })
     }
 }
 
@@ -224,6 +227,7 @@ impl Work {
             if let Some(entry) = self.leases.get(&id)
                 && let Some(driver) = entry.slot.driver.lock().as_mut()
             {
+                let _entered = entry.span.enter();
                 driver.take_answers();
                 driver.mutate(|lease, _| entry.schedule.handle_timeout(lease, now));
             }
@@ -245,7 +249,8 @@ impl Work {
                 && let Some(driver) = entry.slot.driver.lock().as_mut()
                 && !driver.watched().view().is_outlived_by(driver.lease(), now)
             {
-                driver.is_renewal_late = entry.schedule.is_late(driver.lease(), now);
+                entry.span = tracing::debug_span!(parent: None, "extend", key = %driver.lease().key());
+                driver.note_renewal(entry.schedule.is_late(driver.lease(), now));
                 driver.mutate(|lease, _| entry.schedule.extend(lease, now));
             }
         }
@@ -257,8 +262,11 @@ impl Work {
     /// Handles a lease's replies and its event, and reschedules it.
     fn process(&mut self, id: LeaseId) {
         let leases = self.leases.len();
-        let Some(Renewing { slot, schedule, .. }) = self.leases.get_mut(&id).map(Box::as_mut) else { return };
+        let Some(Renewing { slot, schedule, span, .. }) = self.leases.get_mut(&id).map(Box::as_mut) else {
+            return;
+        };
         let waits_for = slot.driver.lock().as_mut().map_or(Due::Nothing, |driver| {
+            let _entered = span.clone().entered();
             let waker = Waker::from(Arc::new(ReplyWaker(id, self.replied.clone())));
             while driver.poll_replies(&mut Context::from_waker(&waker)).is_ready() {}
             let now = self.clock.now();
@@ -282,6 +290,9 @@ impl Work {
             // Late replies can end a lease without an event.
             if driver.lease().end().is_some() {
                 driver.log_loss();
+            }
+            if !driver.awaits_replies() {
+                *span = Span::none();
             }
             driver.free_mailbox();
             schedule.due(driver.lease())
