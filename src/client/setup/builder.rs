@@ -577,26 +577,26 @@ mod tests {
         let most = millis(DEFAULT_RETRY_MOST);
         let rows = [
             format!("| `ttl` | {ttl} |"),
-            format!("| `wait`, `wait_forever` | {wait},"),
-            format!("| `retry_delay` | random, up to {least} at first, doubling to {most} |"),
+            format!("| `wait`, `wait_forever` | {wait} |"),
+            format!("| `retry_delay` | Up to {least} at first, doubling to {most} |"),
             format!("| `startup_timeout` | {}, or", seconds(DEFAULT_STARTUP_TIMEOUT)),
-            "| `restart_delay`, `without_restart_delay` | the longest TTL of a request".to_owned(),
-            format!("`probe_interval` | every {}", seconds(crate::protocol::nodes::restart::PROBE_INTERVAL)),
+            format!("| `restart_delay`, `without_restart_delay` | {ttl}. It follows `max_ttl`"),
+            format!("`probe_interval` | Every {}", seconds(crate::protocol::nodes::restart::PROBE_INTERVAL)),
             format!("from 1 byte to {MAX_KEY_LENGTH} bytes |"),
             format!(
-                "from {} to {}, by",
+                "From {} to {}, by",
                 crate::protocol::load::admission::MIN_ATTEMPTS,
                 crate::protocol::load::admission::MAX_ATTEMPTS
             ),
-            format!("from 1 to {} are possible", crate::protocol::lock::MAX_NODES),
+            format!("The nodes, from 1 to {} |", crate::protocol::lock::MAX_NODES),
             format!(
                 "| {} before the end of validity |",
                 millis(crate::runtime::epoch::watched::LOSS_LEAD_TIME)
             ),
-            "| `keep_alive` | only if a request asks for it |".to_owned(),
+            "| `keep_alive` | Off |".to_owned(),
             format!("| `fencing_retention` | {} days", DEFAULT_FENCING_RETENTION.as_secs() / 86_400),
             format!("more than {} ahead", seconds(crate::protocol::lock::fencing::MAX_CLOCK_LEAD)),
-            "| `max_hold` | none: until it is released |".to_owned(),
+            "| `max_hold` | No limit |".to_owned(),
             format!("again after a {}th of the TTL", renewal::RETRY_DIVISOR),
         ];
         assert_eq!(Config::default().keeping, KeepAlive { alive: false, max_hold: None });
@@ -606,8 +606,13 @@ mod tests {
             "a third, or up to a third earlier"
         );
         let table = include_str!("../../../docs/defaults.md");
+        let without_description = |line: &str| match line.split(" | ").collect::<Vec<_>>()[..] {
+            [setting, _, default] => format!("{setting} | {default}"),
+            _ => String::new(),
+        };
+        let defaults: String = table.lines().map(without_description).collect();
         for row in rows {
-            assert!(table.contains(&row), "{row:?} is not in docs/defaults.md");
+            assert!(table.contains(&row) || defaults.contains(&row), "{row:?} is not in docs/defaults.md");
         }
     }
 }
