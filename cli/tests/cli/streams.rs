@@ -128,7 +128,7 @@ fn broken_streams_do_not_affect_a_parts_file_lock() {
     // A caller that asks for a token and does not read it blocks the CLI, as it would any program.
     for output in STATES.into_iter().filter(|state| *state != State::Unread) {
         for error in STATES {
-            let is_held = || cluster.iter().filter(|server| server.exists("job")).count() > 1;
+            let is_held = || cluster[0].exists("job");
             let step = |args: &[&str]| {
                 let code = with([State::Closed, output, error], &cli(&cluster, &[args, &parts].concat()));
                 assert_eq!(code, 0, "{args:?} {output:?} {error:?}");
