@@ -223,3 +223,15 @@ fn a_hung_node_ends_the_contenders_part() {
 fn an_outage_ends_the_slowed_part() {
     assert_outage_ends(Part::Slowed, Server::kill9);
 }
+
+#[test]
+fn a_restart_delay_does_not_end_the_run() {
+    let bench = Bench::new();
+    let running = bench.run_until(Part::Contended, "--restart-delay 15s --slow 1ms");
+
+    bench.cluster[1].restart();
+
+    let output = running.end();
+    assert!(output.status.success() && !out(&output).contains("Partial"), "{output:?}");
+    assert_eq!(bench.granted(Part::Contended), COUNT);
+}

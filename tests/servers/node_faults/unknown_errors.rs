@@ -15,7 +15,7 @@ const FILTER: &[Quirk] = &[Quirk::Rejects(&["XX", "blocked"], "ERR not allowed")
 
 /// Such a client keeps a probe counter. Its restart delay is short, because the server is new.
 fn with_delay(hosted: &StandIn) -> RedlockBuilder {
-    Redlock::builder().nodes([hosted.url()]).ttl(ms(3_000)).probe_interval(ms(200))
+    Redlock::builder().nodes([hosted.url()]).ttl(ms(3_000)).probe_interval(ms(200)).without_address_check()
 }
 
 fn without_delay(hosted: &StandIn) -> RedlockBuilder {

@@ -42,7 +42,8 @@ const UNCONFIRMED_RELEASES: &str = "some nodes did not confirm every release: th
 ///
 /// By default it has three parts: one client alone, several clients that contend for one lock, and
 /// one client while a local proxy slows down the node that matters most. If the nodes grant no lock
-/// for 10 s, it reports what it has measured, marked as partial, and exits with 69.
+/// for 10 s, it reports what it has measured, marked as partial, and exits with 69. A restart delay
+/// does not count as such an outage.
 ///
 /// With --rate, requests start on a schedule instead, and latency counts from the scheduled start.
 /// Use that to measure an outage or an overload, since a stall then delays every request that is due.
@@ -73,7 +74,8 @@ pub struct Args {
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
 
-    /// Writes every request, with each node's time, to this CSV file
+    /// Writes every request, with each node's time, to this CSV file. Of the contenders' requests,
+    /// it has only the granted ones
     ///
     /// The columns are part, scheduled_ms, started_ms, latency_ms and outcome. Further columns (n1_ms, n2_ms, …) give the time
     /// until each node granted the lock, or are empty if no grant was seen.

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use redquorum::Redlock;
+use redquorum::{AcquireError, Redlock};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -81,10 +81,18 @@ impl Monitor {
         self.has_new_grant.store(true, Ordering::Relaxed);
     }
 
-    /// Stops the run unless the nodes grant a free lock within [`MAX_OUTAGE`].
+    /// Stops the run unless the nodes grant a free lock within [`MAX_OUTAGE`]. Nodes that are back
+    /// by then also get the time for their restart delay.
     pub async fn check_nodes(&self) {
         let key = format!("{}:check-{:08x}", self.key, rand::random::<u32>());
-        if let Some(Err(error)) = self.until_stopped(self.redlock.lock(key).wait(MAX_OUTAGE)).await {
+        let check = async {
+            match self.redlock.lock(&key).wait(MAX_OUTAGE).await {
+                Err(AcquireError::NodesTooYoung { .. }) => self.redlock.acquire(&key).await,
+                result => result,
+            }
+        };
+
+        if let Some(Err(error)) = self.until_stopped(check).await {
             self.stop(Cause::Failure(error.into()));
         }
     }
