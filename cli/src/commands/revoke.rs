@@ -24,8 +24,9 @@ use crate::output::{Output, json};
 /// dead, or the lock gets a second holder.
 ///
 /// Check the name: a mistyped one can overwrite your application's data. Any random value looks like
-/// a lock, even a session token. If the value was not redquorum's, commands that restore it are
-/// printed. Other values, such as a counter, are refused with exit code 64 unless --holder names them.
+/// a lock, even a session token. If `revoke` overwrites a value that redquorum did not write, it
+/// prints commands that restore it. A value that does not look random, such as a counter, is refused
+/// with exit code 64 unless --holder names it.
 #[derive(clap::Args, Clone, Debug)]
 #[command(
     after_help = "Exit codes: 0 revoked   75 another holder   76 not held   69 unconfirmed   64 no revocable lock"

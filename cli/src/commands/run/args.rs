@@ -98,7 +98,8 @@ pub struct Args {
     #[arg(short = 'E', long, alias = "conflict-exit-code", value_name = "CODE", default_value_t = crate::exit::HELD)]
     pub held_code: u8,
 
-    /// Prints only errors, and warnings that a scheduled job may be skipped or repeated. Prints nothing if the lock is held
+    /// Prints only errors, the processes that `run` stops, and a scheduled job's own warnings. Hides the
+    /// warnings about unsafe servers, and prints nothing if another client holds the lock
     #[arg(short, long)]
     pub quiet: bool,
 
