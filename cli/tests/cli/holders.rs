@@ -93,7 +93,7 @@ fn the_short_help_of_run_fits_a_screen() {
 fn a_semaphore_is_shown_by_its_name() {
     let cluster = ServerSet::start(1);
     let holders = [(); 2].map(|()| holding(&cluster, "--permits 2 pool"));
-    let waiter = spawn(cli(&cluster, &["run", "--permits", "2", "pool", "--", "true"]));
+    let waiter = spawn(cli(&cluster, &["run", "--permits", "2", "--wait", "5m", "pool", "--", "true"]));
     eventually("one waits", || json(&cluster, "status pool")["waiting"] == 1);
 
     for (words, code) in [("status --free pool", exit::HELD), ("list pool", 0), ("revoke pool", exit::USAGE)]

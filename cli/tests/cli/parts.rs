@@ -28,8 +28,12 @@ impl Steps {
         run_to_end(cli(&self.cluster, &[args, &["--parts", &self.file()]].concat()))
     }
 
+    fn running(&self) -> impl Iterator<Item = &harness::Server> {
+        self.cluster.iter().filter(|server| server.is_running())
+    }
+
     fn is_held(&self) -> bool {
-        self.cluster.iter().filter(|server| server.exists("job")).count() > 1
+        self.running().filter(|server| server.exists("job")).count() > 1
     }
 }
 
@@ -38,6 +42,8 @@ impl Steps {
 #[test]
 fn a_lock_passes_from_process_to_process() {
     let steps = Steps::new();
+    // The quorum now needs each node that is left.
+    steps.cluster[1].kill9();
     let acquired = steps.step(&["acquire", "--ttl", "30s", "--fenced", "job"]);
     assert_eq!(code(&acquired), 0, "{acquired:?}");
     assert!(out(&acquired).trim().parse::<u64>().is_ok_and(|token| token > 0), "{acquired:?}");
@@ -53,7 +59,7 @@ fn a_lock_passes_from_process_to_process() {
     assert_eq!(code(&extended), 0, "{extended:?}");
     let value: serde_json::Value = serde_json::from_str(&out(&extended)).expect("JSON");
     assert!(value["validity_ms"].as_f64() > Some(500_000.0), "{value}");
-    assert!(steps.cluster.iter().all(|server| server.pttl("job") > Some(Duration::from_secs(500))));
+    assert!(steps.running().all(|server| server.pttl("job") > Some(Duration::from_secs(500))));
 
     assert_eq!(code(&steps.step(&["release"])), 0);
     assert!(!steps.is_held() && !steps.scratch.path("lock").exists());
@@ -196,6 +202,7 @@ fn a_damaged_parts_file_error_explains_that_the_lock_expires() {
 /// Each process has a quorum of near nodes before it is connected to the distant one.
 #[test]
 fn acquire_and_extend_leave_the_key_on_a_distant_node() {
+    harness::no_late_node("it sets the distance of each node itself");
     let steps = Steps::new();
     let distant = Proxy::start(&steps.cluster[2]);
     distant.replies(Mode::Delay(Duration::from_millis(70)));

@@ -212,7 +212,7 @@ fn a_watchdog_that_is_killed_early_is_replaced() {
 /// lock.
 #[test]
 fn file_descriptor_exhaustion_is_an_error() {
-    harness::no_late_replies("hundreds of round trips in a row");
+    harness::no_late_node("dozens of processes in a row, each of which would wait for that node");
     let cluster = ServerSet::start(3);
     let mut refused = 0;
     for files in (4..40).step_by(2) {
@@ -252,7 +252,7 @@ fn file_descriptor_exhaustion_is_an_error() {
 /// Invariant: running out of threads or processes is an error too.
 #[test]
 fn thread_exhaustion_is_an_error() {
-    harness::no_late_replies("hundreds of round trips in a row");
+    harness::no_late_node("dozens of processes in a row, each of which would wait for that node");
     let cluster = ServerSet::start(3);
     // The limit does not apply to root.
     let other = ["--reuid=65534", "--regid=65534", "--clear-groups"];

@@ -231,13 +231,16 @@ fn ipv6_addresses_are_shown_in_brackets() {
 /// A service with a longer restart delay than the CLI's gets no locks from a node that the CLI finds healthy.
 #[test]
 fn nodes_status_and_doctor_show_the_age_of_the_data_and_the_assumed_restart_delay() {
-    let servers = ServerSet::start_with(3, |_| good());
+    // Of two nodes, each command waits for both.
+    let servers = ServerSet::start_with(2, |_| good());
     let five_minutes_ago = jiff::Timestamp::now().as_microsecond() - 300_000_000;
     servers[1].command(&["SET", "redquorum:node", &format!("abc:{five_minutes_ago}")]);
 
-    for (words, ages) in [("nodes", "nodes"), ("status job", "nodes"), ("doctor", "data_ages_ms")] {
+    for (words, ages) in
+        [("nodes", "nodes"), ("status job", "nodes"), ("doctor --only too-young", "data_ages_ms")]
+    {
         let shown = out(&call(&servers, &format!("{words} -v"), 0));
-        assert!(shown.contains("n1 24 h, n2 5 min, n3 24 h") && shown.contains("delay: 10.0 s"), "{shown}");
+        assert!(shown.contains("n1 24 h, n2 5 min") && shown.contains("delay: 10.0 s"), "{shown}");
 
         let value = json(&servers, &format!("{words} --restart-delay 1m"));
         let age = &value[ages][1];

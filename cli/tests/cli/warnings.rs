@@ -124,14 +124,21 @@ fn nodes_check_flag_does_not_record_a_node_list() {
 #[test]
 fn node_lists_that_share_only_a_minority_cause_a_warning_before_the_job_starts() {
     let cluster = ServerSet::start(5);
-    let proxies = connecting_last(&cluster, &[0, 1, 3, 4]);
-    let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
+    let urls = cluster.urls();
     let run = |urls: &[String]| {
         let output = run_to_end(cli_with(urls, &["run", "job", "--", "sh", "-c", "echo working >&2"]));
         assert_eq!(code(&output), 0, "{output:?}");
         err(&output)
     };
-    assert_eq!(run(&urls[..3]), "working\n");
+    // The first job runs until the shared node knows that it is connected to all of its nodes.
+    let first = spawn(cli_with(&urls[..3], &["run", "job", "--", "sleep", "600"]));
+    let all_named = regex::Regex::new("([0-9a-f]{16}@[0-9.:]+,){2}[0-9a-f]{16}@").expect("a pattern");
+    let record = || format!("{:?}", cluster[2].command(&["ZRANGE", "redquorum:lists", "0", "-1"]));
+    eventually("its list is recorded", || all_named.is_match(&record()));
+    assert_eq!(err(&stop(first)), "");
+
+    // The second job's quorum needs the shared node.
+    cluster[4].kill9();
 
     let shown = run(&urls[2..]);
 

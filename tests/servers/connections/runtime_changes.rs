@@ -35,6 +35,11 @@ async fn permissions_can_be_revoked_and_restored_at_runtime() {
     assert!(named && !told.contains("s3cret"), "{told}");
 
     cluster.command(&["ACL", "SETUSER", "app", "+@all"]);
+    // The client reconnects once it may use scripts again, which would interrupt the release.
+    let is_ready = |node: &redquorum::NodeStatus| {
+        node.health == redquorum::Health::Up && node.scripts == Some(redquorum::Scripts::Allowed)
+    };
+    eventually(2 * SOON, "all nodes run scripts", || redlock.nodes().iter().all(is_ready)).await;
     let (guard, _) = acquired(&redlock, KEY, 2 * SOON).await;
     guard.release().await.expect("still ours");
     eventually(SOON, "no key is left", || clients::keys_left(&cluster) == 0).await;

@@ -37,6 +37,7 @@ fn hold_in_a_task(guard: LockGuard) {
 /// that drop has returned.
 #[test]
 fn guards_in_tasks_are_released_before_the_program_ends() {
+    harness::no_late_replies("the end of a program waits only 500 ms for its releases");
     let cluster = ServerSet::start(3);
     let links = cluster.proxies();
     links.iter().for_each(|link| link.requests(Mode::Delay(ms(20))));
@@ -52,6 +53,9 @@ fn guards_in_tasks_are_released_before_the_program_ends() {
             let _redlock = on_thread(name, move || {
                 runtime.block_on(async {
                     let redlock = building.build().await.unwrap();
+                    // Blocks, since one of the runtimes has no timers.
+                    let are_up = || redlock.nodes().iter().all(|node| node.health == redquorum::Health::Up);
+                    harness::eventually_blocking(clients::SOON, "every node is connected", are_up);
                     let requests =
                         (0..300).map(|key| redlock.lock(format!("k{key}")).keep_alive().into_future());
                     futures::future::try_join_all(requests)

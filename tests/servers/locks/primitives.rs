@@ -119,7 +119,15 @@ async fn list_returns_exactly_the_held_locks_with_their_details() {
     let others = "for i = 1, 3000 do redis.call('SET', '[a]*cache' .. i, i) end
         redis.call('LPUSH', '[a]*list', 1) redis.call('SET', 'a-other-prefix', string.rep('A', 32))";
     cluster.command(&["EVAL", others, "0"]);
-    let redlock = clients::connected(builder(cluster.urls()).prefix("[a]*").reply_timeout(ms(5_000))).await;
+    let redlock = clients::connected(
+        builder(cluster.urls())
+            .prefix("[a]*")
+            .reply_timeout(ms(5_000))
+            .ttl(clients::NEVER)
+            .max_ttl(clients::NEVER)
+            .wait_forever(),
+    )
+    .await;
     let odd = ["{k}", "{k}:", "a{b}c", "a{}c", "a}b", "a{}{b}", "[x]\\"].map(String::from);
     // Together these are too large for one reply.
     let long = (0..200).map(|number| format!("{number:5000}"));

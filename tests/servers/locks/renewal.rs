@@ -51,7 +51,10 @@ async fn close_returns_after_it_has_ended_renewed_locks() {
         let keys: Vec<_> = (0..200).map(|key| format!("k{round}:{key}")).collect();
         let guards = join_all(keys.iter().map(|key| acquire_renewed(&redlock, key))).await;
         // Lets the slower node reply, so that no call is open when the client closes.
-        tokio::time::sleep(ms(50)).await;
+        let has_all_replies = |guard: &LockGuard| {
+            clients::count(&guard.report(), |outcome| *outcome == redquorum::Outcome::Pending) == 0
+        };
+        eventually(SOON, "each node has replied", || guards.iter().all(has_all_replies)).await;
 
         assert!(!redlock.close(Duration::ZERO).await);
 

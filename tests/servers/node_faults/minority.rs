@@ -14,6 +14,7 @@ const TTL: Duration = Duration::from_secs(4);
 async fn client(urls: Vec<String>) -> Redlock {
     let redlock = Redlock::builder().nodes(urls).ttl(TTL).build().await.unwrap();
     until_status(&redlock, TTL + 2 * SOON, "all count", all_count).await;
+    clients::all_connected(&redlock).await;
     redlock
 }
 
@@ -36,7 +37,10 @@ fn restart(server: &Server, how: fn(&Server)) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_lock_excludes_rivals_for_the_time_that_it_promised() {
     let servers = ServerSet::start(5);
-    let (redlock, rival) = (client(servers.urls()).await, client(servers.urls()).await);
+    // The holder knows of the loss only if its check gets the reply of every node.
+    let redlock =
+        clients::connected(Redlock::builder().nodes(servers.urls()).ttl(TTL).reply_timeout(TTL / 2)).await;
+    let rival = client(servers.urls()).await;
     let guard = on_a_bare_quorum(&servers, redlock.lock("k").without_keep_alive()).await;
     let promised = tokio::time::Instant::now() + guard.remaining();
 

@@ -569,6 +569,7 @@ fn refused(server: &Server, user: &str) -> BTreeSet<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_documented_permission_is_needed_for_its_stated_feature() {
     use clients::undelayed::builder;
+    harness::no_late_replies("it tells a queue from a leftover entry by how long that lasts");
     let cluster = ServerSet::start_with(3, |_| Server::builder().aof().args(["--acllog-max-len", "100000"]));
     let documented = documented_rules();
     let rights: Vec<_> = documented.iter().filter_map(|rule| rule.strip_prefix('+')).collect();

@@ -12,6 +12,7 @@ use crate::support::{Scratch, cli, code, eventually, out, run_to_end};
 /// next one follows once it votes.
 #[test]
 fn a_rolling_upgrade_does_not_pause_locks() {
+    harness::no_late_node("the proxy does not listen at the addresses of these hosts");
     let Some(network) = Network::enter() else { return };
     let hosts = ["node-0", "node-1", "node-2"];
     hosts.iter().for_each(|host| network.plug_in(host));
