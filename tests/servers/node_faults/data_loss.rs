@@ -652,6 +652,7 @@ async fn changing_credentials_does_not_end_a_nodes_restart_delay() {
     until_status(&redlock, PROBE_INTERVAL + SOON, "the first stands aside", |votes| is_too_young(&votes[0]))
         .await;
     redlock.change_nodes(cluster.urls_as("app", "pw"), []).await.expect("the same nodes");
+    clients::all_connected(&redlock).await;
 
     let votes: Vec<_> = redlock.nodes().iter().map(|node| node.vote).collect();
     assert!(is_too_young(&votes[0]) && all_count(&votes[1..]), "{votes:?}");
