@@ -1,7 +1,8 @@
 //! Metrics for Prometheus: a worker takes a lock again and again, and an endpoint shows the counts.
 //!
 //! ```sh
-//! cargo run --features testing,metrics --example prometheus       # then: curl http://127.0.0.1:9464/metrics
+//! cargo run --features testing,metrics --example prometheus
+//! curl http://127.0.0.1:9464/metrics    # in another shell
 //! ```
 //!
 //! With `ONCE=1` it prints them once and ends.

@@ -149,7 +149,9 @@ impl Redlock {
     /// work ended, the result is [`WithLockError::Lost`] with what the work returned.
     ///
     /// ```no_run
-    /// # fn example(redlock: redquorum::blocking::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # fn example(
+    /// #     redlock: redquorum::blocking::Redlock,
+    /// # ) -> Result<(), Box<dyn std::error::Error>> {
     /// let sent = redlock.with_lock("newsletter", |guard| {
     ///     let mut sent = 0;
     ///     while sent < 1_000 && guard.is_valid() {

@@ -84,7 +84,8 @@ impl<G: Guard> LockGuard<G> {
     /// use std::sync::atomic::{AtomicBool, Ordering};
     /// use std::time::Duration;
     ///
-    /// let (guard, stop) = (redlock.lock("report").keep_alive().acquire()?, AtomicBool::new(false));
+    /// let (guard, stop) =
+    ///     (redlock.lock("report").keep_alive().acquire()?, AtomicBool::new(false));
     /// std::thread::scope(|scope| {
     ///     let work = scope.spawn(|| {
     ///         while !stop.load(Ordering::Relaxed) {

@@ -73,7 +73,10 @@ impl Redlock {
     /// The client must have the same nodes and the same prefix as the one that made the parts.
     ///
     /// ```no_run
-    /// # async fn example(here: redquorum::Redlock, there: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn example(
+    /// #     here: redquorum::Redlock,
+    /// #     there: redquorum::Redlock,
+    /// # ) -> Result<(), Box<dyn std::error::Error>> {
     /// let guard = here.acquire("invoice:4711").await?;
     /// let parts = guard.into_parts().await?;
     /// // … to another process …

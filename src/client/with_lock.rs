@@ -132,7 +132,10 @@ impl<G: Guard> LockRequest<G> {
     ///
     /// type Work<'g> = Pin<Box<dyn Future<Output = u32> + Send + 'g>>;
     ///
-    /// fn start<F>(redlock: Redlock, work: F) -> tokio::task::JoinHandle<Result<u32, WithLockError<u32>>>
+    /// fn start<F>(
+    ///     redlock: Redlock,
+    ///     work: F,
+    /// ) -> tokio::task::JoinHandle<Result<u32, WithLockError<u32>>>
     /// where
     ///     F: for<'g> FnOnce(&'g LockGuard) -> Work<'g> + Send + 'static,
     /// {

@@ -441,7 +441,10 @@ impl MemoryNode {
     /// # use redquorum::testing::MemoryCluster;
     /// # let cluster = MemoryCluster::new(3);
     /// # let redlock = cluster.builder().build().await?;
-    /// cluster.nodes().iter().for_each(|node| node.put("order:1", b"another", Some(Duration::from_secs(5))));
+    /// cluster
+    ///     .nodes()
+    ///     .iter()
+    ///     .for_each(|node| node.put("order:1", b"another", Some(Duration::from_secs(5))));
     /// assert!(redlock.try_acquire("order:1").await.is_err_and(|error| error.is_contention()));
     /// assert!(redlock.acquire("order:1").await.is_ok(), "after five seconds");
     /// # Ok(())
@@ -477,7 +480,10 @@ impl MemoryNode {
     /// # let cluster = MemoryCluster::new(3);
     /// # let redlock = cluster.builder().build().await?;
     /// let guard = redlock.lock("order:1").fenced().await?;
-    /// assert_eq!(cluster.node(0).fencing_counter("order:1"), guard.fencing_token().map(u64::from));
+    /// assert_eq!(
+    ///     cluster.node(0).fencing_counter("order:1"),
+    ///     guard.fencing_token().map(u64::from)
+    /// );
     /// # Ok(())
     /// # }
     /// ```

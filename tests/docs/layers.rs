@@ -185,7 +185,8 @@ fn every_module_belongs_to_a_layer() {
 #[test]
 fn the_import_parser_finds_imports_and_ignores_other_text() {
     let text = "//! [`crate::client`]\nuse crate::node::{self, Node};\nlet x = crate::metrics::a(crate::Lost);\n\
-                // crate::blocking\n#[cfg(feature = \"testing\")]\nuse crate::registry::X;\n#[cfg(test)]\nmod tests {\n\
+                // crate::blocking\n\
+                #[cfg(feature = \"testing\")]\nuse crate::registry::X;\n#[cfg(test)]\nmod tests {\n\
                 use crate::client::Y;\n}\n#[cfg(test)]\nmod tests;\nuse crate::{runtime::Z, task};\n";
     assert_eq!(
         imports(text, "crate::"),

@@ -18,7 +18,8 @@ use crate::runtime::lease::cause::describe_fault;
 /// # async fn main() {
 /// use redquorum::{BuildError, Redlock};
 ///
-/// let twice = Redlock::builder().nodes(["redis://10.0.0.1", "redis://10.0.0.1:6379"]).build().await;
+/// let twice =
+///     Redlock::builder().nodes(["redis://10.0.0.1", "redis://10.0.0.1:6379"]).build().await;
 /// assert!(matches!(twice, Err(BuildError::DuplicateNode { first: 1, second: 2, .. })));
 /// # }
 /// ```

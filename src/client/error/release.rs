@@ -17,7 +17,9 @@ use crate::protocol::lock::message::Key;
 /// use redquorum::ReleaseError;
 ///
 /// match redlock.acquire("report").await?.release().await {
-///     Err(ReleaseError::TakenOver { .. } | ReleaseError::Expired { .. }) => println!("the work took too long"),
+///     Err(ReleaseError::TakenOver { .. } | ReleaseError::Expired { .. }) => {
+///         println!("the work took too long")
+///     }
 ///     Err(error) => println!("{error}"),
 ///     Ok(()) => {}
 /// }

@@ -17,7 +17,9 @@ use crate::runtime::epoch::watched::Lost;
 /// match redlock.with_lock("report", async |_guard| "four pages").await {
 ///     Ok(report) => println!("{report}"),
 ///     Err(WithLockError::Lost { reason, output: None, .. }) => println!("half done: {reason}"),
-///     Err(WithLockError::Lost { output: Some(report), .. }) => println!("{report}, but another holder may have worked at the same time"),
+///     Err(WithLockError::Lost { output: Some(report), .. }) => {
+///         println!("{report}, but another holder may have worked at the same time")
+///     }
 ///     Err(error) => println!("not begun: {error}"),
 /// }
 /// # Ok(())

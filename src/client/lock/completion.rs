@@ -28,9 +28,16 @@ impl<G: Guard> LockRequest<G> {
     /// ```no_run
     /// # struct Pool;
     /// # async fn credit(_: Pool, _: u64) -> std::io::Result<()> { Ok(()) }
-    /// # async fn example(redlock: redquorum::Redlock, pool: Pool, amount: u64) -> std::io::Result<()> {
+    /// # async fn example(
+    /// #     redlock: redquorum::Redlock,
+    /// #     pool: Pool,
+    /// #     amount: u64,
+    /// # ) -> std::io::Result<()> {
     /// // `credit` reads, writes and commits. A commit after this call would not be under the lock.
-    /// redlock.lock("account:7").run_to_completion(async move |_guard| credit(pool, amount).await).await?;
+    /// redlock
+    ///     .lock("account:7")
+    ///     .run_to_completion(async move |_guard| credit(pool, amount).await)
+    ///     .await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -71,8 +78,12 @@ impl<G: Guard> LockRequest<G> {
     /// handlers spawn the call there:
     ///
     /// ```
-    /// async fn on_main<T: Send + 'static>(main: &tokio::runtime::Handle, call: impl Future<Output = T> + Send + 'static) -> T {
-    ///     let mut task = tokio::task::JoinSet::new(); // dropping it ends only the wait for the lock
+    /// async fn on_main<T: Send + 'static>(
+    ///     main: &tokio::runtime::Handle,
+    ///     call: impl Future<Output = T> + Send + 'static,
+    /// ) -> T {
+    ///     // Dropping it ends only the wait for the lock.
+    ///     let mut task = tokio::task::JoinSet::new();
     ///     task.spawn_on(call, main);
     ///     task.join_all().await.remove(0)
     /// }

@@ -172,7 +172,8 @@ impl LockGuard {
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// let guard = redlock.lock("report").keep_alive().await?;
-    /// let request = tokio::time::timeout(guard.remaining(), async { "a read from another service" });
+    /// let request =
+    ///     tokio::time::timeout(guard.remaining(), async { "a read from another service" });
     /// let answer = request.await?;
     /// # Ok(())
     /// # }
@@ -193,7 +194,9 @@ impl LockGuard {
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// let guard = redlock.lock("report").fenced().keep_alive().await?;
     /// if let Some(token) = guard.fencing_token() {
-    ///     println!("UPDATE reports SET body = $1, token = {token} WHERE name = $2 AND token <= {token}");
+    ///     println!(
+    ///         "UPDATE reports SET body = $1, token = {token} WHERE name = $2 AND token <= {token}"
+    ///     );
     /// }
     /// # Ok(())
     /// # }
@@ -294,7 +297,9 @@ impl LockGuard {
     /// let mut guard = redlock.acquire("report").await?;
     /// match guard.extend(Duration::from_secs(10)).await {
     ///     Ok(()) => println!("for another {:?}", guard.remaining()),
-    ///     Err(ExtendError::Unconfirmed { remaining, .. }) => println!("still for {remaining:?}, try again"),
+    ///     Err(ExtendError::Unconfirmed { remaining, .. }) => {
+    ///         println!("still for {remaining:?}, try again")
+    ///     }
     ///     Err(error) => return Err(error.into()),
     /// }
     /// # Ok(())

@@ -73,7 +73,8 @@ impl Redlock {
 /// # async fn example(redlock: redquorum::Redlock, pool: Pool) -> std::io::Result<()> {
 /// let work = async move |_guard| -> std::io::Result<_> {
 ///     let transaction = pool.begin().await?;
-///     // PostgreSQL cancels a statement that stalls. Its error then ends the work, and frees the lock.
+///     // PostgreSQL cancels a statement that stalls. Its error then ends the work, and frees the
+///     // lock.
 ///     transaction.execute("SET LOCAL statement_timeout = '5s'").await?;
 ///     // It also rolls the transaction back if this process pauses.
 ///     transaction.execute("SET LOCAL idle_in_transaction_session_timeout = '5s'").await?;
@@ -194,7 +195,9 @@ impl<G> LockRequest<G> {
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// match redlock.lock("report").without_waiting().keep_alive().await {
     ///     Ok(guard) => println!("my turn, for {:?}", guard.remaining()),
-    ///     Err(error) if error.is_contention() => println!("held by another client, which may yet fail"),
+    ///     Err(error) if error.is_contention() => {
+    ///         println!("held by another client, which may yet fail")
+    ///     }
     ///     Err(error) => return Err(error.into()),
     /// }
     /// # Ok(())
@@ -299,7 +302,9 @@ impl<G> LockRequest<G> {
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), redquorum::Error> {
     /// let request = redlock.lock("reminder").hold_at_least(std::time::Duration::from_secs(5));
-    /// request.try_run(async |_guard| Ok::<_, redquorum::Error>(eprintln!("disk nearly full"))).await?;
+    /// request
+    ///     .try_run(async |_guard| Ok::<_, redquorum::Error>(eprintln!("disk nearly full")))
+    ///     .await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -314,7 +319,11 @@ impl<G> LockRequest<G> {
     /// ```no_run
     /// # async fn update() -> std::io::Result<()> { Ok(()) }
     /// # async fn example(redlock: redquorum::Redlock) -> std::io::Result<()> {
-    /// redlock.lock("cart:7").release_in_background().run_to_completion(async |_guard| update().await).await?;
+    /// redlock
+    ///     .lock("cart:7")
+    ///     .release_in_background()
+    ///     .run_to_completion(async |_guard| update().await)
+    ///     .await?;
     /// # Ok(())
     /// # }
     /// ```

@@ -134,7 +134,8 @@ impl NodeAddress {
     ///
     /// ```
     /// # use redquorum::{NodeAddress, Redlock};
-    /// let nodes = NodeAddress::parse_list("redis://:secret@10.0.0.1, 10.0.0.2:6379, 10.0.0.3:6379")?;
+    /// let nodes =
+    ///     NodeAddress::parse_list("redis://:secret@10.0.0.1, 10.0.0.2:6379, 10.0.0.3:6379")?;
     /// assert_eq!(nodes[0].to_string(), "10.0.0.1:6379");
     /// let builder = Redlock::builder().nodes(nodes);
     /// # Ok::<(), redquorum::BuildError>(())

@@ -21,8 +21,8 @@ const GRANTED: &str = "granted";
 /// Each node's reply in one round of an acquire, extension or release. `Display` prints one line:
 ///
 /// ```text
-/// 1 granted, 1 unknown, 1 pending of 3 nodes, 2 needed (n1 127.0.0.1:7101 granted after 0.4ms; n2 127.0.0.1:7102 no answer
-/// within 50.0ms; n3 127.0.0.1:7103 not waited for)
+/// 1 granted, 1 unknown, 1 pending of 3 nodes, 2 needed (n1 127.0.0.1:7101 granted after 0.4ms; n2
+/// 127.0.0.1:7102 no answer within 50.0ms; n3 127.0.0.1:7103 not waited for)
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
@@ -458,7 +458,9 @@ impl Report {
     /// ```no_run
     /// # async fn example(redlock: redquorum::Redlock) -> Result<(), Box<dyn std::error::Error>> {
     /// let report = redlock.acquire("report").await?.report();
-    /// report.nodes().iter().for_each(|node| println!("{}: {} after {:?}", node.address, node.outcome, node.elapsed));
+    /// report.nodes().iter().for_each(|node| {
+    ///     println!("{}: {} after {:?}", node.address, node.outcome, node.elapsed)
+    /// });
     /// # Ok(())
     /// # }
     /// ```

@@ -50,7 +50,9 @@ impl Redlock {
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), redquorum::Error> {
-    /// let redlock = redquorum::Redlock::connect("redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3").await?;
+    /// let redlock =
+    ///     redquorum::Redlock::connect("redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3")
+    ///         .await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -150,7 +152,8 @@ impl RedlockBuilder {
     ///
     /// ```
     /// # use redquorum::Redlock;
-    /// let builder = Redlock::builder().nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]);
+    /// let builder =
+    ///     Redlock::builder().nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]);
     /// ```
     pub fn nodes<N: IntoNode>(mut self, nodes: impl IntoIterator<Item = N>) -> Self {
         self.nodes.extend(nodes.into_iter().map(IntoNode::into_node));
@@ -219,9 +222,12 @@ impl RedlockBuilder {
     /// # async fn example() {
     /// use redquorum::{BuildError, Redlock};
     ///
-    /// match Redlock::builder().nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"]).build().await {
+    /// let nodes = ["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"];
+    /// match Redlock::builder().nodes(nodes).build().await {
     ///     Ok(redlock) => println!("{redlock:?}"),
-    ///     Err(BuildError::NotConnected { trouble, .. }) => eprintln!("check the nodes: {trouble}"),
+    ///     Err(BuildError::NotConnected { trouble, .. }) => {
+    ///         eprintln!("check the nodes: {trouble}")
+    ///     }
     ///     Err(error) => eprintln!("check the settings: {error}"),
     /// }
     /// # }
@@ -259,7 +265,10 @@ impl RedlockBuilder {
     /// use redquorum::Redlock;
     ///
     /// static LOCKS: LazyLock<Redlock> = LazyLock::new(|| {
-    ///     Redlock::builder().node_list("10.0.0.1:6379,10.0.0.2:6379,10.0.0.3:6379").build_lazy().expect("valid settings")
+    ///     Redlock::builder()
+    ///         .node_list("10.0.0.1:6379,10.0.0.2:6379,10.0.0.3:6379")
+    ///         .build_lazy()
+    ///         .expect("valid settings")
     /// });
     ///
     /// async fn report() -> Result<(), redquorum::Error> {
@@ -368,7 +377,8 @@ impl RedlockBuilder {
     /// # use std::time::Duration;
     /// # use redquorum::Redlock;
     /// // Another service locks the same names for up to a minute.
-    /// let builder = Redlock::builder().ttl(Duration::from_secs(5)).restart_delay(Duration::from_secs(60));
+    /// let builder =
+    ///     Redlock::builder().ttl(Duration::from_secs(5)).restart_delay(Duration::from_secs(60));
     /// ```
     pub fn restart_delay(mut self, longest_ttl: Duration) -> Self {
         self.config.delay = Delay::Of(longest_ttl);
@@ -514,7 +524,8 @@ impl RedlockBuilder {
     /// # use std::time::Duration;
     /// # use redquorum::Redlock;
     /// // The work takes 2 s, so it should not begin with less.
-    /// let builder = Redlock::builder().ttl(Duration::from_secs(10)).min_validity(Duration::from_secs(2));
+    /// let builder =
+    ///     Redlock::builder().ttl(Duration::from_secs(10)).min_validity(Duration::from_secs(2));
     /// ```
     pub fn min_validity(mut self, min_validity: Duration) -> Self {
         self.config.min_validity = Some(min_validity);

@@ -23,7 +23,8 @@ use crate::client::nodes::address::NodeAddress;
 ///     locks: redquorum::Settings,
 /// }
 ///
-/// let config: Config = serde_json::from_str(r#"{ "locks": { "nodes": "a:6379,b:6379,c:6379" } }"#)?;
+/// let config: Config =
+///     serde_json::from_str(r#"{ "locks": { "nodes": "a:6379,b:6379,c:6379" } }"#)?;
 /// let redlock = config.locks.builder().build().await?;
 /// # Ok(())
 /// # }

@@ -16,8 +16,11 @@ pub fn schema() -> Value {
             schema.remove(keyword);
         }
     });
-    let mut generator =
-        SchemaSettings::draft2020_12().for_serialize().with_transform(plain_numbers).into_generator();
+    let mut generator = SchemaSettings::draft2020_12()
+        .for_serialize()
+        .with_transform(plain_numbers)
+        .with_transform(RecursiveTransform(unwrap_description))
+        .into_generator();
     let commands = [
         ("acquire", generator.subschema_for::<Step>()),
         ("extend", generator.subschema_for::<Step>()),
@@ -51,4 +54,12 @@ pub fn schema() -> Value {
                         command. Standard error has one event a line, defined under event_NAME. Fields may be added.",
         "$defs": definitions,
     })
+}
+
+/// Joins the lines of each paragraph, so that the schema does not depend on how comments wrap.
+fn unwrap_description(schema: &mut schemars::Schema) {
+    if let Some(Value::String(text)) = schema.get_mut("description") {
+        let paragraphs: Vec<_> = text.split("\n\n").map(|it| it.replace('\n', " ")).collect();
+        *text = paragraphs.join("\n\n");
+    }
 }

@@ -24,7 +24,9 @@ use crate::protocol::lock::message::Key;
 /// match redlock.try_acquire("report").await {
 ///     Ok(guard) => guard.release().await?,
 ///     Err(AcquireError::Held { .. }) => println!("another client has it: try again later"),
-///     Err(AcquireError::NodesTooYoung { remaining, .. }) => println!("nodes were restarted: wait {remaining:?}"),
+///     Err(AcquireError::NodesTooYoung { remaining, .. }) => {
+///         println!("nodes were restarted: wait {remaining:?}")
+///     }
 ///     Err(error) => eprintln!("check the nodes: {error:#}"),
 /// }
 /// # Ok(())
